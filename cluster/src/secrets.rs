@@ -1,18 +1,29 @@
 //! Leaving secrets out of rows, for backups that others may read.
 //!
-//! Gateways, nodes, AWS's certificates and admin tokens have public keys and hashes only. Secrets are the keys of MQTT devices and of policies.
+//! Gateways, nodes, AWS's certificates and admin tokens have public keys and hashes only. Secrets are the keys of MQTT devices and of policies,
+//! and whatever a feature removes from its own rows.
 
 use bytes::Bytes;
-use twin_storage::families::{Family, cluster};
+use twin_storage::families::{Family, RowType, cluster};
 
 use crate::directory::ClusterRow;
 use crate::directory::certificates::DeviceCertificateRow;
 use crate::directory::tokens::TokenRow;
+use crate::feature::Features;
 use crate::recovery::RecoveryError;
 use crate::rows::{decode, encode};
 
 /// The row without its secret; `None`: nothing would be left of use, as of a policy, which is its key.
-pub fn without_secrets(family: Family, key: &[u8], value: Bytes) -> Result<Option<Bytes>, RecoveryError> {
+pub fn without_secrets(
+    features: &Features,
+    family: Family,
+    key: &[u8],
+    value: Bytes,
+) -> Result<Option<Bytes>, RecoveryError> {
+    let row_type = RowType::of(family, key)?;
+    if let Some(feature) = features.owner_of(row_type) {
+        return Ok(Some((feature.remove_secrets)(row_type, value)?));
+    }
     Ok(match family {
         Family::Token => {
             let row: TokenRow = decode("token", &value)?;

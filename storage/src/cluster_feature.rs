@@ -22,6 +22,9 @@ impl ClusterFeature {
     /// Rotation of the key that the keys of MQTT devices are derived from.
     pub const DEVICE_KEY_ROTATION: Self = Self { name: "device-key-rotation", format: FORMAT_CELLS };
 
+    /// Rules, filters, series, reminders and sinks.
+    pub const AUTOMATION: Self = Self::named("automation");
+
     /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
     pub const fn named(name: &'static str) -> Self {
         Self { name, format: FORMAT_NAMED_FEATURES }

@@ -277,6 +277,8 @@ pub enum TwinCommand {
     Note(DeviceNote),
     /// Keeps, forgets or publishes the device's will.
     Will(Box<WillChange>),
+    /// A request to the owner's [`TurnHook`](crate::grain::TurnHook). The twin itself refuses it.
+    Hook(HookRequest),
     /// Opens a direct method call; the grain commits its number, then sends it down once.
     CallMethod {
         /// Method name.
@@ -293,6 +295,26 @@ pub enum TwinCommand {
         /// The call's outcome, if it had an idempotency key.
         end: MethodCallOutcome,
     },
+}
+
+/// A request that only a [`TurnHook`](crate::grain::TurnHook) understands.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HookRequest {
+    /// The request, in the hook's own encoding.
+    pub body: bytes::Bytes,
+    /// The budget that admits the request.
+    pub class: HookRequestClass,
+}
+
+/// The budget that admits a [`HookRequest`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HookRequestClass {
+    /// Changes no row.
+    Read,
+    /// An ordinary write.
+    Write,
+    /// A write that may use the share reserved for alarms.
+    Urgent,
 }
 
 /// A note on a device that no section holds. At most [`NOTE_BYTES_MAX`](crate::limits::NOTE_BYTES_MAX) each.
@@ -358,6 +380,11 @@ impl TwinCommand {
             self,
             Self::Attach { .. } | Self::State { .. } | Self::Report { .. } | Self::Alarm { .. } | Self::Event { .. }
         )
+    }
+
+    /// Is this an event that needs most of an entry for itself?
+    pub fn is_large_event(&self) -> bool {
+        matches!(self, Self::Event { payload, .. } if payload.len_at_most() > crate::limits::LARGE_EVENT_BYTES)
     }
 
     /// May a life of the id begin or end with it? Then it needs the floor.

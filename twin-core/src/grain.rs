@@ -18,6 +18,7 @@
 
 mod ask;
 mod done;
+mod hook;
 mod owner;
 mod reply;
 mod seat;
@@ -25,6 +26,7 @@ mod turns;
 
 pub use ask::QueuedCommand;
 pub use done::CommitCompletion;
+pub use hook::{HookEffects, HookState, TurnHook};
 pub use owner::{CommitTicket, OwningCell, TwinCommit};
 pub use reply::{AnswerReceiver, ReplyHandle};
 pub use seat::{Grain, GrainGuard};

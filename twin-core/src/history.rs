@@ -35,6 +35,8 @@ crate::record! {
         pub client: Option<Box<str>> = None,
         /// SHA-256 of the public key of that client's certificate.
         pub certificate: Option<Bytes> = None,
+        /// Name of the rule that made the change.
+        pub rule: Option<Box<str>> = None,
     }
 }
 

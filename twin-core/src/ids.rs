@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::limits::DEFINITION_NAME_BYTES_MAX;
 use crate::limits::{
     CHANGE_ID_BYTES_MAX, GATEWAY_NAME_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SITE_ID_BYTES_MAX, TOKEN_NAME_BYTES_MAX,
     TWIN_ID_BYTES_MAX,
@@ -171,6 +172,15 @@ name!(
     ChangeId,
     "change id",
     CHANGE_ID_BYTES_MAX,
+    "A-Z a-z 0-9 - . _",
+    |c| c.is_ascii_alphanumeric() || "-._".contains(c)
+);
+
+name!(
+    /// The name of a rule, filter, series, sink or reminder. 1-64 characters of `A-Z a-z 0-9 - . _`.
+    DefinitionName,
+    "name",
+    DEFINITION_NAME_BYTES_MAX,
     "A-Z a-z 0-9 - . _",
     |c| c.is_ascii_alphanumeric() || "-._".contains(c)
 );

@@ -12,6 +12,7 @@ pub mod convergence;
 pub mod credentials;
 pub mod delta;
 pub mod document;
+pub mod duration_text;
 pub mod event;
 pub mod fleet_change;
 pub mod grain;

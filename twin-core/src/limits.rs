@@ -13,6 +13,8 @@ pub const GATEWAY_NAME_BYTES_MAX: usize = 64;
 pub const TOKEN_NAME_BYTES_MAX: usize = 64;
 /// Longest id of a change of many twins.
 pub const CHANGE_ID_BYTES_MAX: usize = 64;
+/// Longest name of a rule, filter, series, sink or reminder.
+pub const DEFINITION_NAME_BYTES_MAX: usize = 64;
 /// Longest method or event name.
 pub const NAME_BYTES_MAX: usize = 128;
 
@@ -42,6 +44,8 @@ pub const PAYLOAD_BYTES_MAX: usize = 32 * 1024;
 /// Largest payload of any event. Devices that speak MQTT send messages of 256 KiB, as to Azure IoT Hub; a body that becomes one text may
 /// have an escape for every second character.
 pub const EVENT_BYTES_MAX: usize = 640 * 1024;
+/// Payload size above which an event is committed apart from earlier turns of its batch, which leaves room in its entry for a hook's rows.
+pub const LARGE_EVENT_BYTES: usize = 128 * 1024;
 /// Largest payload of a method call to such a device, and of its answer. Azure IoT Hub's bound.
 pub const CALL_BYTES_MAX: usize = 128 * 1024;
 /// Greatest age of the time at which a twin's rows say that its device was heard. Whoever reports says it with each

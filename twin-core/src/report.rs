@@ -44,6 +44,7 @@ pub enum ReportError {
 pub struct PackedReport {
     paths: Arc<[Path]>,
     ops: Bytes,
+    age_ms: u32,
 }
 
 impl PartialEq for PackedReport {
@@ -58,6 +59,8 @@ pub struct PackedOps {
     ops: Bytes,
     /// The highest index of a path.
     highest: Option<u64>,
+    /// Time that the report has waited in its gateway.
+    pub age_ms: u32,
 }
 
 impl PackedOps {
@@ -74,7 +77,7 @@ impl PackedOps {
                 RawOp::Remove => {}
             }
         }
-        Ok(Self { ops: bytes.slice(from..reader.at()), highest })
+        Ok(Self { ops: bytes.slice(from..reader.at()), highest, age_ms: 0 })
     }
 }
 
@@ -125,11 +128,21 @@ impl PackedReport {
     }
 
     /// Builds a report from operations and the table that their paths are in.
-    pub fn over(paths: Arc<[Path]>, PackedOps { ops, highest }: PackedOps) -> Result<Self, ReportError> {
+    pub fn over(paths: Arc<[Path]>, PackedOps { ops, highest, age_ms }: PackedOps) -> Result<Self, ReportError> {
         match highest {
             Some(index) if index >= paths.len() as u64 => Err(ReportError::UnknownPath { index, known: paths.len() }),
-            _ => Ok(Self { paths, ops }),
+            _ => Ok(Self { paths, ops, age_ms }),
         }
+    }
+
+    /// Time that the report has waited in its gateway, in milliseconds. Zero for a fresh report, and for one from an earlier SDK.
+    pub fn age_ms(&self) -> u32 {
+        self.age_ms
+    }
+
+    /// Sets the report's age.
+    pub fn aged(self, age_ms: u32) -> Self {
+        Self { age_ms, ..self }
     }
 
     /// The report's encoded length as received, in bytes.
@@ -168,7 +181,7 @@ impl PackedReport {
             at += 1;
         }
         // No larger than it is: it may be a small part of what came.
-        Self { paths: paths.into(), ops: ops.into_boxed_slice().into() }
+        Self { paths: paths.into(), ops: ops.into_boxed_slice().into(), age_ms: 0 }
     }
 
     /// The paths of its operations, in their order.
@@ -199,7 +212,7 @@ impl From<&[Op]> for PackedReport {
         if let Err(error) = rmp_serde::encode::write(&mut bytes, &wire) {
             unreachable!("plain operations always encode to memory: {error}");
         }
-        Self { paths: ops.iter().map(|op| op.path().clone()).collect(), ops: bytes.into() }
+        Self { paths: ops.iter().map(|op| op.path().clone()).collect(), ops: bytes.into(), age_ms: 0 }
     }
 }
 

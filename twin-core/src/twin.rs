@@ -11,6 +11,7 @@ mod both;
 mod calls;
 mod device;
 mod fleet_step;
+mod hooked;
 mod in_site;
 mod life;
 mod once;
@@ -18,6 +19,8 @@ mod read;
 mod steer;
 mod store;
 mod will;
+
+pub use hooked::{HookedTurn, WriteCheck};
 
 use crate::command::{CommandAnswer, TwinCommand};
 use crate::credentials::{CredentialRegistration, DeviceCredentials};
@@ -41,6 +44,8 @@ pub struct Twin {
     id: TwinId,
     /// Boxed: most ids that are asked about and absent should cost nothing, and grains are many.
     life: Option<Box<ExistingTwin>>,
+    /// The stored row of the owner's hook, until the hook takes it. Boxed, as most twins have none.
+    hook_row: Option<Box<bytes::Bytes>>,
 }
 
 /// The inputs that a step needs from outside the twin.
@@ -117,7 +122,7 @@ impl CommandEffect {
 impl Twin {
     /// A twin that does not exist.
     pub fn absent(id: TwinId) -> Self {
-        Self { id, life: None }
+        Self { id, life: None, hook_row: None }
     }
 
     /// The twin's id.
@@ -168,6 +173,20 @@ impl Twin {
             life.heard(&mut effect.changed, context.now);
         }
         self.step_of(effect, context)
+    }
+
+    /// Carries out any command, with or without an idempotency key. `time` is called only for one with a key.
+    pub(crate) fn run(
+        &mut self,
+        command: TwinCommand,
+        time: &dyn Fn() -> crate::once::OwnerTime,
+        context: StepContext,
+    ) -> StepResult {
+        match command {
+            TwinCommand::Once(once) => self.step_once(*once, time(), context),
+            TwinCommand::By(authored) => self.run(authored.command, time, context).by(&authored.author),
+            command => self.step(command, context),
+        }
     }
 
     fn step_of(&self, effect: Result<CommandEffect, Refusal>, context: StepContext) -> StepResult {
@@ -233,6 +252,9 @@ impl Twin {
                 Err(Refusal::Invalid { message: "a delete, or a change with a key, is a step of its own".to_owned() })
             }
             TwinCommand::InSite { site, command } => self.effect_of(self.unwrap_in_site(&site, *command)?, context),
+            TwinCommand::Hook(_) => {
+                Err(Refusal::Invalid { message: "this node runs no feature that handles the request".to_owned() })
+            }
             TwinCommand::Read => Ok(CommandEffect::unchanged(self.document_answer(false)?)),
             TwinCommand::View { audience } => Ok(CommandEffect::unchanged(self.view_answer(&audience)?)),
             TwinCommand::ReadDelta { since } => {

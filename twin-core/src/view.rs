@@ -29,6 +29,8 @@ use crate::path::Path;
 use crate::section::{Reported, Section, Versioned};
 use crate::value::Value;
 
+pub(crate) use fields::reported_scalar;
+
 pub use converge::UnappliedDesired;
 pub use fields::{Scalar, StoredTwin};
 pub(crate) use pack::{ViewFields, pack};

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use twin_automation_engine::Automation;
 use twin_changes::Changes;
 use twin_cluster::feature::Features;
 use twin_cluster::{CellHandle, ClusterOptions, NodeHandle};
@@ -117,7 +118,7 @@ impl World {
 
 /// The features that test nodes run, unless a test gives others.
 pub fn features() -> Features {
-    Features::default().with::<Changes>()
+    Features::default().with::<Changes>().with::<Automation>()
 }
 
 async fn start(storage: StorageOptions, options: ClusterOptions) -> CellHandle {

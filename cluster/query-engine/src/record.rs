@@ -11,7 +11,7 @@ use twin_core::numbers::Version;
 use twin_core::recovery::short_version;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
-use twin_core::value::{Number, Value};
+use twin_core::value::Value;
 use twin_core::view::{Scalar, StoredTwin, ViewError};
 use twin_query::{FieldSource, SectionPart, TwinField};
 use twin_transports::auth::hex;
@@ -179,13 +179,6 @@ impl FieldSource for TwinRecord<'_> {
         if let TwinField::Section(kind, SectionPart::Value(path)) = field {
             return self.readable(self.stored.value(*kind, path));
         }
-        Ok(self.scalar(field)?.and_then(|scalar| match scalar {
-            Scalar::Bool(value) => Some(value.into()),
-            Scalar::Integer(value) => Some(Value::Number(Number::Integer(value))),
-            Scalar::Float(value) => Some(Value::Number(Number::Float(value))),
-            Scalar::Text(text) => Some(text.into()),
-            Scalar::Time(at) => Some(Value::String(twin_core::time_text::rfc3339(at).into())),
-            Scalar::Other => None,
-        }))
+        Ok(self.scalar(field)?.and_then(Scalar::to_value))
     }
 }

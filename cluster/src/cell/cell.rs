@@ -10,6 +10,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 use twin_consensus::refusals::{out_of, owner_changed};
 use twin_consensus::{CommitCallback, LeaderEpoch, LeaderHandle, LeadershipHooks};
+use twin_core::command::HookRequestClass;
 use twin_core::command::TwinCommand;
 use twin_core::event::{EventNo, TwinEvent};
 use twin_core::grain::{OwningCell as _, ReplyHandle};
@@ -32,6 +33,7 @@ use super::slots::{HomeSlotRow, VersionFloors};
 use crate::directory::{CellRow, Directory};
 use crate::events::replay::{EventPredicate, EventReplay, EventReplayer};
 use crate::events::{EventBroadcaster, EventId, EventSubscription, ReportSelection, StreamResetReason};
+use crate::feature::{CellHook, HookContext};
 use crate::grains::{BatchContext, GrainTable, sampled_span};
 use crate::limits::{GRAIN_LOOK_INTERVAL, REPLAYS_READ_MAX, RETRY_BUSY_MS};
 use crate::refusals::unreadable;
@@ -48,6 +50,7 @@ pub(crate) struct Cell {
     leadership: RwLock<Option<Arc<CellLeadership>>>,
     /// Says which sites the cell serves.
     pub(super) directory: OnceLock<Arc<Directory>>,
+    hook_context: OnceLock<HookContext>,
     pub(super) grains: GrainTable<CellLeadership>,
     pub(super) floors: VersionFloors,
     pub(super) kept_events: Arc<EventRetention>,
@@ -84,6 +87,7 @@ impl Cell {
             term: AtomicU64::default(),
             leadership: RwLock::new(None),
             directory: OnceLock::new(),
+            hook_context: OnceLock::new(),
             grains,
             floors: VersionFloors::default(),
             kept_events: Arc::new(EventRetention::new(kept_events_bytes_max)),
@@ -115,6 +119,16 @@ impl Cell {
     /// Directory of the cell's sites. Set once, before the cell has a leader.
     pub(crate) fn asks(&self, directory: Arc<Directory>) {
         let _ = self.directory.set(directory);
+    }
+
+    /// Sets what each leadership creates its hook from. Called once, before the cell has a leader.
+    pub(crate) fn set_hook_context(&self, context: HookContext) {
+        let _ = self.hook_context.set(context);
+    }
+
+    /// The hook of the present leadership.
+    pub(crate) fn hook(&self) -> Option<Arc<dyn CellHook>> {
+        self.leadership.read().as_ref()?.hook.clone()
     }
 
     /// Refuses while the site is between two cells.
@@ -396,6 +410,12 @@ impl BudgetClass {
         match command {
             TwinCommand::Alarm { .. } => Self::Alarms,
             TwinCommand::Event { .. } => Self::Events,
+            TwinCommand::Hook(request) => match request.class {
+                HookRequestClass::Read => Self::Read,
+                HookRequestClass::Write => Self::Rows,
+                HookRequestClass::Urgent => Self::Alarms,
+            },
+            TwinCommand::InSite { command, .. } => Self::of(command),
             command if command.is_read() => Self::Read,
             _ => Self::Rows,
         }
@@ -407,14 +427,16 @@ const COMMAND_OVERHEAD_BYTES: usize = 512;
 
 impl LeadershipHooks for Cell {
     fn begin(&self, lead: LeaderHandle) {
-        let (floors, lineage) = match self.committed_floors().and_then(|floors| Ok((floors, self.lineage()?))) {
-            Ok(read) => read,
-            Err(refusal) => {
-                // Without the floors a twin that is made again could get old numbers: the cell stays closed.
-                tracing::error!(%refusal, "the cell does not open");
-                return;
-            }
-        };
+        let hook = || self.hook_context.get().map_or(Ok(None), |context| context.hook(&lead));
+        let (floors, lineage, hook) =
+            match self.committed_floors().and_then(|floors| Ok((floors, self.lineage()?, hook()?))) {
+                Ok(read) => read,
+                Err(refusal) => {
+                    // Without the floors a twin that is made again could get old numbers: the cell stays closed.
+                    tracing::error!(%refusal, "the cell does not open");
+                    return;
+                }
+            };
         self.floors.load(floors);
         let Some(cell) = self.me.upgrade() else { return };
         // In this order: an observation that began under the epoch before ends behind the beginning of this one.
@@ -428,7 +450,7 @@ impl LeadershipHooks for Cell {
         let begun = self.grains.clock().monotonic();
         let clock = OwnerClock { cell: self.reader.cell(), lineage, term: lead.term };
         let histories = HistoryWriteCache::default();
-        *self.leadership.write() = Some(Arc::new(CellLeadership { cell, lead, clock, begun, histories }));
+        *self.leadership.write() = Some(Arc::new(CellLeadership { cell, lead, clock, begun, histories, hook }));
         self.ready.send_replace(true);
     }
 

@@ -36,7 +36,8 @@ impl HistoryWriteCache {
     ) -> Vec<RowChange> {
         let mut rows = Vec::new();
         for change in changes {
-            let Some(new) = change.history.take() else { continue };
+            let mut entries = std::mem::take(&mut change.history).into_iter();
+            let Some(new) = entries.next() else { continue };
             let key = cluster_family::history(&change.twin);
             let stored = if new.is_first { Ok(None) } else { self.latest(reader, lead, &key) };
             let history = stored.and_then(|row| Ok(History::of_life(new.incarnation, row.as_deref())?));
@@ -45,7 +46,10 @@ impl HistoryWriteCache {
                 tracing::error!(twin = %change.twin, %error, "a twin's history cannot be read, and begins anew");
                 History::default()
             });
-            rows.push(RowChange::put(Family::Cluster, key, history.append(*new)));
+            let row = entries.fold(history.append(new), |row, next| {
+                History::of_life(next.incarnation, Some(&row)).unwrap_or_default().append(next)
+            });
+            rows.push(RowChange::put(Family::Cluster, key, row));
         }
         rows
     }

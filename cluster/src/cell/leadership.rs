@@ -10,6 +10,7 @@ use twin_consensus::{CommitPermit, LeaderHandle};
 use twin_core::credentials::{CredentialRegistration, DeviceCredentials};
 use twin_core::event::{TwinEvent, TwinEventKind};
 use twin_core::fleet_change::{FleetChangedProperty, FleetStepDone};
+use twin_core::grain::TurnHook;
 use twin_core::grain::{CommitCompletion, CommitTicket, OwningCell, TwinCommit};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::{Floor, OwnerClock, WallTime};
@@ -30,6 +31,7 @@ use super::histories::HistoryWriteCache;
 use super::wills::WillRow;
 use crate::directory::certificates::DeviceCertificateRow;
 use crate::events::replay::{kept_row, kind_of};
+use crate::feature::CellHook;
 use crate::grains::{GrainOwner, GrainTable};
 use crate::rows::encode;
 
@@ -44,6 +46,8 @@ pub(crate) struct CellLeadership {
     pub(super) begun: Duration,
     /// Rows of twins' histories that are not applied yet.
     pub(super) histories: HistoryWriteCache,
+    /// The feature that takes part in turns.
+    pub(super) hook: Option<Arc<dyn CellHook>>,
 }
 
 impl CellLeadership {
@@ -126,9 +130,24 @@ impl OwningCell for CellLeadership {
         directory.credentials_to_reserve(site, twin.last_gateway(), own)
     }
 
+    fn hook(&self) -> Option<&dyn TurnHook> {
+        Some(self.hook.as_deref()?)
+    }
+
     fn commit(&self, mut changes: Vec<TwinCommit>, done: CommitCompletion<CommitPermit>) -> CommitTicket {
         let histories = self.histories.append(&self.cell.reader, &self.lead, &mut changes);
-        let ticket = self.commit_with(changes, &histories, done);
+        let effects: Vec<_> = changes.iter_mut().filter_map(|change| change.hook.take()).collect();
+        let ticket = match self.hook.as_ref().filter(|_| !effects.is_empty()) {
+            None => self.commit_with(changes, histories.clone(), done),
+            Some(hook) => {
+                let mut commit = Some((changes, done));
+                hook.commit(effects, &mut |mut rows| {
+                    let Some((changes, done)) = commit.take() else { unreachable!("a hook commits once") };
+                    rows.extend_from_slice(&histories);
+                    self.commit_with(changes, rows, done)
+                })
+            }
+        };
         self.histories.committed_as(&self.lead, ticket, histories);
         ticket
     }
@@ -152,15 +171,14 @@ impl OwningCell for CellLeadership {
 }
 
 impl CellLeadership {
-    /// Commits changes of twins, and the rows of their histories in the same entry.
+    /// Commits changes of twins, and further rows in the same entry.
     fn commit_with(
         &self,
         changes: Vec<TwinCommit>,
-        histories: &[RowChange],
+        mut rows: Vec<RowChange>,
         done: CommitCompletion<CommitPermit>,
     ) -> CommitTicket {
-        let mut rows = Vec::with_capacity(changes.len() + histories.len());
-        rows.extend_from_slice(histories);
+        rows.reserve(changes.len());
         let mut events: Vec<TwinEvent> = Vec::new();
         let mut raise = None;
         for TwinCommit { twin, rows: images, events: outbound, delete_floor, registered, fleet_step, will, .. } in

@@ -1,12 +1,16 @@
 //! The view that a feature has of a cell: leadership, rows, twins, sites, and the registry's placement.
 
+use std::any::Any;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use twin_consensus::LeaderHandle;
+use twin_consensus::refusals::owner_changed;
 use twin_core::clock::Clock;
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::credentials::DeviceCredentials;
 use twin_core::history::{Author, History};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
@@ -17,6 +21,7 @@ use twin_storage::{ClusterFeature, GroupReader};
 use twin_transports::server::SubmittedMessage;
 
 use super::definition::Feature;
+use super::hook::CellHook;
 use super::supervisor::{Driver, supervise};
 use crate::FIRST_CELL;
 use crate::directory::in_another_cell;
@@ -74,6 +79,17 @@ impl FeatureContext {
     /// The present leadership, through which rows are committed. Refused if this node does not lead the cell.
     pub fn lead(&self) -> Result<LeaderHandle, Refusal> {
         self.cell.directory.lead()
+    }
+
+    /// The hook of the present leadership. Refused if this node does not lead the cell.
+    pub fn hook<H: CellHook>(&self) -> Result<Arc<H>, Refusal> {
+        let hook: Arc<dyn Any + Send + Sync> = self.cell.store.hook().ok_or_else(owner_changed)?;
+        hook.downcast().map_err(|_| owner_changed())
+    }
+
+    /// See [`Features::settings`](super::Features::settings).
+    pub fn settings<S: Any + Default + Send + Sync>(&self) -> Arc<S> {
+        self.cell.node.options.features.settings()
     }
 
     /// Sleeps. Returns `false` early if the cell stops on this node.
@@ -134,6 +150,17 @@ impl FeatureContext {
     /// Submits commands to existing twins. They are refused once `lead` has ended.
     pub fn submit_all(&self, lead: &LeaderHandle, commands: Vec<SubmittedMessage>) {
         self.cell.store.submit_all_under(lead, commands);
+    }
+
+    /// Carries out a command on a twin. With a `limit`, twins of other sites do not exist.
+    pub async fn call(
+        &self,
+        twin: &TwinId,
+        command: TwinCommand,
+        bytes: usize,
+        limit: Option<&SiteId>,
+    ) -> Result<CommandAnswer, Refusal> {
+        self.cell.call(twin, self.cell.confine(command, limit)?, bytes).await
     }
 
     /// The author that histories name for an admin token or a policy.

@@ -18,6 +18,7 @@ use twin_storage::ClusterFeature;
 use twin_storage::families::RowType;
 
 use super::context::FeatureContext;
+use super::hook::{CellHook, HookContext};
 use super::requests::answer_encoded;
 use crate::limits::QUESTION_TIMEOUT;
 use crate::rows::RowError;
@@ -50,6 +51,11 @@ pub trait Feature: Sized + Send + 'static {
         async {}
     }
 
+    /// Creates the feature's hook for a new leadership. At most one feature may have one. An error keeps the cell closed.
+    fn hook(_context: &HookContext, _lead: &LeaderHandle) -> Result<Option<Arc<dyn CellHook>>, Refusal> {
+        Ok(None)
+    }
+
     /// Answers a request, on the node that leads the cell. Runs to its end even if the caller has gone.
     fn answer(self, request: Self::Request) -> impl Future<Output = Result<Self::Response, Refusal>> + Send;
 
@@ -67,11 +73,21 @@ pub trait Feature: Sized + Send + 'static {
     fn restore_row(_row_type: &RowType, value: Bytes, _raise: CounterRaise) -> Result<Bytes, RowError> {
         Ok(value)
     }
+
+    /// Removes the secrets from one of the feature's rows, for a backup without keys.
+    fn remove_secrets(_row_type: &RowType, value: Bytes) -> Result<Bytes, RowError> {
+        Ok(value)
+    }
 }
 
-/// The features of a node.
+/// The features of a node, and their settings.
 #[derive(Clone, Debug, Default)]
-pub struct Features(Vec<FeatureHooks>);
+pub struct Features {
+    hooks: Vec<FeatureHooks>,
+    settings: Vec<Arc<dyn Any + Send + Sync>>,
+}
+
+type CreateHook = fn(&HookContext, &LeaderHandle) -> Result<Option<Arc<dyn CellHook>>, Refusal>;
 
 /// A [`Feature`] with its type erased.
 #[derive(Clone, Debug)]
@@ -79,26 +95,41 @@ pub(crate) struct FeatureHooks {
     pub(crate) cluster_feature: ClusterFeature,
     pub(crate) request_name: &'static str,
     pub(crate) lead: fn(FeatureContext, LeaderHandle) -> BoxFuture<'static, ()>,
+    pub(crate) hook: CreateHook,
     /// Takes an encoded request, and returns the encoded result.
     pub(crate) answer: fn(FeatureContext, Vec<u8>) -> BoxFuture<'static, Vec<u8>>,
     pub(crate) settle_site: fn(FeatureContext, SiteId) -> BoxFuture<'static, ()>,
     pub(crate) prepare_cell_recovery: fn(FeatureContext) -> BoxFuture<'static, Result<(), Refusal>>,
     pub(crate) restore_row: fn(&RowType, Bytes, CounterRaise) -> Result<Bytes, RowError>,
+    pub(crate) remove_secrets: fn(&RowType, Bytes) -> Result<Bytes, RowError>,
 }
 
 impl Features {
     /// Adds a feature.
     pub fn with<F: Feature>(mut self) -> Self {
-        self.0.push(FeatureHooks {
+        self.hooks.push(FeatureHooks {
             cluster_feature: F::CLUSTER_FEATURE,
             request_name: F::REQUEST_NAME,
             lead: |cell, lead| Box::pin(cell.feature::<F>().lead(lead)),
             answer: |cell, request| Box::pin(answer_encoded::<F>(cell, request)),
             settle_site: |cell, site| Box::pin(cell.feature::<F>().settle_site(site)),
             prepare_cell_recovery: |cell| Box::pin(cell.feature::<F>().prepare_cell_recovery()),
+            hook: F::hook,
             restore_row: F::restore_row,
+            remove_secrets: F::remove_secrets,
         });
         self
+    }
+
+    /// Adds a feature's settings, which all cells of the node share.
+    pub fn with_settings<S: Any + Send + Sync>(mut self, settings: S) -> Self {
+        self.settings.push(Arc::new(settings));
+        self
+    }
+
+    /// The settings of a type, or its default if none were added.
+    pub fn settings<S: Any + Default + Send + Sync>(&self) -> Arc<S> {
+        self.settings.iter().find_map(|settings| settings.clone().downcast().ok()).unwrap_or_default()
     }
 
     /// The names that a node with these features announces.
@@ -118,7 +149,7 @@ impl Features {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &FeatureHooks> {
-        self.0.iter()
+        self.hooks.iter()
     }
 }
 

@@ -31,6 +31,8 @@ pub(crate) struct GatewaySession {
     pub hello: VerifiedHello,
     /// Time at which the session was opened.
     pub opened_at: WallTime,
+    /// The same moment by the node's monotonic clock.
+    opened: Duration,
     downlink: Arc<dyn Downlink>,
 }
 
@@ -131,8 +133,10 @@ impl GatewaySessions {
             } else {
                 table.on_old_keys.remove(&gateway);
                 let way = hello.way.clone();
-                let old =
-                    table.open.insert(gateway.clone(), GatewaySession { number, hello, opened_at: now, downlink });
+                let old = table.open.insert(
+                    gateway.clone(),
+                    GatewaySession { number, hello, opened_at: now, opened: self.clock.monotonic(), downlink },
+                );
                 if old.as_ref().is_none_or(|old| old.hello.way != way) {
                     self.changed(&gateway, Some(way));
                 }
@@ -255,6 +259,13 @@ impl GatewaySessions {
         for gateway in gateways {
             table.heard.entry(gateway).or_default().ended = self.clock.monotonic();
         }
+    }
+
+    /// Returns whether a gateway has a session, and since when by the monotonic clock; `None`: this node has never seen it.
+    pub(crate) fn connection(&self, gateway: &GatewayId) -> (bool, Option<Duration>) {
+        self.look(gateway, |session, heard| {
+            (session.is_some(), session.map(|session| session.opened).or(heard.map(|heard| heard.ended)))
+        })
     }
 
     /// Has the gateway had no session for [`TAKEOVER_AFTER`]? What was before `since` counts for nothing.

@@ -7,6 +7,7 @@ use twin_core::refusal::Refusal;
 use twin_core::rows::TwinRows;
 use twin_core::twin::Twin;
 use twin_storage::GroupReader;
+use twin_storage::families::RowType;
 use twin_storage::families::{Family, home, twin_alarms, twin_desired, twin_head, twin_hot, twin_marks};
 
 use crate::refusals::unreadable;
@@ -14,13 +15,14 @@ use crate::refusals::unreadable;
 type RowKeyFn = fn(&TwinId) -> Bytes;
 
 /// A row of each is what a twin consists of.
-const KEYS: [(Family, RowKeyFn); 6] = [
+const KEYS: [(Family, RowKeyFn); 7] = [
     (Family::Home, home::key),
     (Family::TwinHot, twin_hot::key),
     (Family::TwinHead, twin_head::key),
     (Family::TwinDesired, twin_desired::key),
     (Family::TwinMarks, twin_marks::key),
     (Family::TwinAlarms, twin_alarms::key),
+    (RowType::AGENDA.family, |twin| RowType::AGENDA.twin_key(twin)),
 ];
 
 /// Reads twins' committed rows, all of one snapshot. Blocks.
@@ -35,9 +37,10 @@ pub(crate) fn load_many(reader: &GroupReader, twins: &[TwinId]) -> Result<Vec<Re
         places[at] = place;
     }
     let load = |(twin, place): (&TwinId, usize)| {
-        let [home, hot, head, desired, marks, alarms] =
+        let [home, hot, head, desired, marks, alarms, hook_row] =
             std::array::from_fn(|family| rows[family * twins.len() + place].take());
         Twin::load(twin.clone(), TwinRows { home, hot, head, desired, marks, alarms })
+            .map(|twin| twin.with_hook_row(hook_row))
             .map_err(|error| unreadable(twin, error))
     };
     Ok(twins.iter().zip(places).map(load).collect())

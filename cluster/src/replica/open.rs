@@ -20,6 +20,7 @@ use crate::cell::{AdmissionControl, Cell};
 use crate::directory::{Directory, MemberRoster, SiteGates, gateway_address};
 use crate::events::EventBroadcaster;
 use crate::feature::FeatureStates;
+use crate::feature::HookContext;
 use crate::gateways::{CellGateways, GatewaySessions, MethodCalls, UplinkArbiter};
 use crate::grains::GrainTable;
 use crate::moves::SiteMoveLocks;
@@ -88,6 +89,15 @@ impl OpenedCell {
             storage.budgets(),
             counters.clone(),
         );
+        cell.set_hook_context(HookContext {
+            reader: reader.clone(),
+            registry: registry.as_ref().map_or(&reader, |registry| registry.reader()).clone(),
+            clock: clock.clone(),
+            random: options.random.clone(),
+            features: options.features.clone(),
+            sessions: sessions.clone(),
+            mqtt_gateway: options.mqtt_gateway.as_ref().map(|(name, _)| name.clone()),
+        });
         let directory = Directory::of_cell(id, reader, clock.clone(), registry);
         let hosts = Arc::new(GroupHosts::new(directory, cell, sessions, Arc::<MethodCalls>::default(), observers));
         Ok(Self { id, files, hosts, counters })

@@ -68,7 +68,8 @@ impl Sites {
                 if let Some(hanging) = self.describe_contents(site).await? {
                     return Err(Refusal::SiteNotEmpty { site: site.clone(), hanging });
                 }
-                if is_further {
+                // A hook writes rows of any site that is not marked.
+                if is_further || self.cell.store.hook().is_some_and(|hook| hook.is_active()) {
                     return directory.mark_deleting(&lead, site).await.map(|()| true);
                 }
                 // Refuse a moving site before anything of it is erased.
@@ -120,7 +121,10 @@ impl Sites {
                 });
             }
         }
+        self.cell.store.hook().inspect(|hook| hook.settle());
+        lead.confirmed().await?;
         self.erase_site_rows(lead, site).await?;
+        self.cell.store.hook().inspect(|hook| hook.site_erased(site));
         self.cell.uplinks.forget(site);
         if self.cell.id != FIRST_CELL {
             return self.release_site(lead, site).await;

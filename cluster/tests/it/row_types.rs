@@ -1,6 +1,7 @@
 //! Every declared type of row that belongs to a site or a twin moves with the site, and is deleted with its owner.
 
 use bytes::Bytes;
+use twin_cluster::FeatureError;
 use twin_cluster::rows::encode;
 use twin_cluster::{CellHandle, EnrolmentPolicy};
 use twin_cluster_harness::cells::{add_cell, leader};
@@ -14,6 +15,7 @@ use twin_core::numbers::AttachmentNo;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_core::will::Will;
+use twin_storage::ClusterFeature;
 use twin_storage::RowChange;
 use twin_storage::families::{RowOwner, RowType, SiteLocator};
 use twin_testkit::until;
@@ -38,6 +40,9 @@ fn present(cell: &CellHandle) -> Vec<&'static str> {
 /// Gives the site and its twin a row of every owned type: by real operations, and else a sample made from the declaration.
 async fn fill(cell: &CellHandle) -> Result<(), Refusal> {
     let (site, twin) = (SiteId::new(SITE).unwrap(), twin(TWIN));
+    if let Err(FeatureError::Refusal(refusal)) = cell.registry().require_feature(ClusterFeature::AUTOMATION).await {
+        return Err(refusal);
+    }
     cell.sites().put_site(&site, EnrolmentPolicy::Open).await?;
     if rows(cell, &RowType::GATEWAY).is_empty() {
         cell.sites().add_gateway(&site, &GatewayName::new("g").unwrap(), None).await?;

@@ -1,11 +1,12 @@
 //! The list of the features that a node runs.
 
+use twin_automation_engine::Automation;
 use twin_changes::Changes;
 use twin_cluster::feature::Features;
 
 /// All features of this release.
 pub(crate) fn features() -> Features {
-    Features::default().with::<Changes>()
+    Features::default().with::<Changes>().with::<Automation>()
 }
 
 #[cfg(test)]

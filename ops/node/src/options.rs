@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use twin_automation_engine::AllowedHost;
 use twin_cluster::ClusterOptions;
 use twin_core::clock::{Clock, SystemClock};
 use twin_storage::{Disk, StateKey, StorageOptions};
@@ -53,6 +54,8 @@ pub struct NodeOptions {
     pub peer: Option<PeerOptions>,
     /// The host at which REST clients and gateways reach it, as the other nodes know it; `None`: the one where it listens.
     pub advertise: Option<String>,
+    /// The hosts that sinks may connect to.
+    pub sink_hosts: Vec<AllowedHost>,
     /// Name of the node, caps and budgets. The addresses in it are filled in by the node.
     pub cluster: ClusterOptions,
     /// The node's clock.
@@ -123,6 +126,7 @@ impl NodeOptions {
             rest_certificate: None,
             peer: None,
             advertise: None,
+            sink_hosts: Vec::new(),
             cluster: ClusterOptions::default(),
             clock: Arc::new(SystemClock::new()),
         }

@@ -104,6 +104,14 @@ pub(crate) enum CommandError {
         /// Why it did not move.
         why: String,
     },
+    /// The receiver of a sink did not accept a sample.
+    #[error("sink {sink}: {why}")]
+    Undelivered {
+        /// The sink.
+        sink: String,
+        /// The node's error.
+        why: String,
+    },
     /// Standard output could not be written.
     #[error("can't write the output: {0}")]
     Output(#[from] io::Error),
@@ -132,6 +140,7 @@ impl CommandError {
             | Self::Items { .. }
             | Self::Needed { .. }
             | Self::Stayed { .. }
+            | Self::Undelivered { .. }
             | Self::ChangeStopped { .. }
             | Self::Unwell { unreachable: false, .. } => 1,
             Self::Usage(_) | Self::Output(_) => 2,

@@ -115,6 +115,9 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "MIB", env = "TWIND_AUDIT_LOG_MIB", default_value_t = twin_node::limits::AUDIT_BYTES_DEFAULT >> 20)]
     #[arg(value_parser = clap::value_parser!(u64).range(twin_node::limits::AUDIT_MIB))]
     pub(crate) audit_log_mib: u64,
+    /// Hosts that sinks may connect to, separated by commas: HOST for the default port of a URL's scheme, or HOST:PORT. None by default
+    #[arg(long, value_name = "HOSTS", env = "TWIND_SINK_HOSTS", value_delimiter = ',')]
+    pub(crate) sink_hosts: Vec<twin_node::AllowedHost>,
     /// Where the admin REST listens; beyond loopback it is served over TLS
     #[arg(long, value_name = "ADDR", env = "TWIND_HTTP", default_value = HTTP_DEFAULT, value_parser = address)]
     pub(crate) http: SocketAddr,

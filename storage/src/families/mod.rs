@@ -11,6 +11,7 @@
 //!
 //! [`RowType`] declares the owner of every type of row in these families.
 
+pub mod automation;
 pub mod cell;
 pub mod cluster;
 pub mod feature;
@@ -40,7 +41,7 @@ use twin_core::ids::{SiteId, TwinId};
 use crate::open::{FORMAT_NAMED_FEATURES, FORMAT_VERSION};
 
 /// How many families there are.
-pub(crate) const FAMILY_COUNT: usize = 16;
+pub(crate) const FAMILY_COUNT: usize = 17;
 
 macro_rules! families {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $table:literal;)*) => {
@@ -98,6 +99,8 @@ families! {
     TwinAlarms = 15, "twin_alarms";
     /// Registry: the named cluster features in use, see [`feature`].
     Feature = 16, "feature";
+    /// Rules, alarms, reminders, series and the queues of sinks, see [`automation`].
+    Automation = 17, "automation";
 }
 
 impl Family {
@@ -209,7 +212,8 @@ mod tests {
         assert_eq!(Family::TwinHot.number(), 1);
         assert_eq!(Family::Cluster.number(), 12);
         assert_eq!(Family::from_number(0), None);
-        assert_eq!(Family::from_number(17), None);
+        assert_eq!(Family::Automation.number(), 17);
+        assert_eq!(Family::from_number(18), None);
     }
 
     #[test]

@@ -143,6 +143,32 @@ row_types! {
     SITE_MARK = Self::shared("SiteMark", &[SITE_MARK], RowOwner::Placement).transient().needing(ClusterFeature::CELLS);
     /// A copied part of an incoming site.
     SITE_PART = Self::shared("SitePart", &[SITE_PART], RowOwner::Placement).transient().needing(ClusterFeature::CELLS);
+    /// The definitions of all rules, filters, series and sinks.
+    DEFINITIONS = Self::automation("Definitions", &[1], RowOwner::Registry).singleton();
+    /// The revision of the definitions, which is cheaper to poll.
+    DEFINITIONS_REVISION = Self::automation("DefinitionsRevision", &[2], RowOwner::Registry).singleton();
+    /// A further cell's copy of the definitions.
+    DEFINITIONS_COPY = Self::automation("DefinitionsCopy", &[3], RowOwner::Cell).singleton().transient();
+    /// A twin's reminders, rule states and alarms. The row is loaded with the twin.
+    AGENDA = Self::automation("Agenda", &[4], RowOwner::Twin);
+    /// The points of a twin's series.
+    SERIES = Self::automation("Series", &[5], RowOwner::Twin);
+    /// A site's clock. A move installs this and the following types before the site's twins, which may take turns at once.
+    SITE_CLOCK = Self::automation("SiteClock", &[6], RowOwner::Site(SiteLocator::Key));
+    /// The revision of the definitions that all twins of a site have seen.
+    SITE_SWEEP = Self::automation("SiteSweep", &[7], RowOwner::Site(SiteLocator::Key));
+    /// A twin's next deadline, ordered by time.
+    WAKE_UP = Self::automation("WakeUp", &[8], RowOwner::Site(SiteLocator::Key));
+    /// An open alarm.
+    OPEN_ALARM = Self::automation("OpenAlarm", &[9], RowOwner::Site(SiteLocator::Key));
+    /// A recently cleared alarm.
+    CLEARED_ALARM = Self::automation("ClearedAlarm", &[10], RowOwner::Site(SiteLocator::Key));
+    /// The alarms of a site itself.
+    SITE_ALARMS = Self::automation("SiteAlarms", &[11], RowOwner::Site(SiteLocator::Key));
+    /// The counters of a site's queue for one sink.
+    QUEUE = Self::automation("Queue", &[12], RowOwner::Site(SiteLocator::Key));
+    /// An item in such a queue.
+    QUEUE_ITEM = Self::automation("QueueItem", &[13], RowOwner::Site(SiteLocator::Key));
 }
 
 impl RowType {
@@ -153,6 +179,10 @@ impl RowType {
     /// Declares a type in [`Family::Cluster`], which released formats share among many types. New types get a family of their own.
     const fn shared(name: &'static str, prefix: &'static [u8], owner: RowOwner) -> Self {
         Self { prefix, ..Self::new(name, Family::Cluster, owner) }
+    }
+
+    const fn automation(name: &'static str, prefix: &'static [u8], owner: RowOwner) -> Self {
+        Self { prefix, ..Self::new(name, Family::Automation, owner) }.needing(ClusterFeature::AUTOMATION)
     }
 
     const fn singleton(self) -> Self {

@@ -290,8 +290,10 @@ pub const GOODBYE_PAUSE: Duration = Duration::from_millis(5);
 
 /// Notes of when messages were appended are this far apart at least: the age of a backlog is right by as much.
 pub const AGE_NOTE_EVERY: Duration = Duration::from_secs(1);
-/// Most notes of when messages were appended: a kilobyte.
-pub const AGE_NOTES_MAX: usize = 64;
+/// Most notes of when messages were appended: 48 KiB, which dates the reports of a three-day outage to about five minutes.
+pub const AGE_NOTES_MAX: usize = 2048;
+/// Age from which a report is sent with its age. Above [`AGE_NOTE_EVERY`], so that a fresh report costs no extra byte.
+pub const AGE_SENT_MIN: Duration = Duration::from_secs(2);
 
 /// Round trips that are timed to each node of a survey. The shortest counts: the others waited in some queue.
 pub const PROBES: usize = 3;

@@ -34,6 +34,8 @@ record! {
 
 record! {
     /// A state message, which covers the numbers `first..=last` of (stay, state class).
+    ///
+    /// A message that has waited in its gateway has a sixth element: its age in milliseconds. Earlier nodes skip it.
     #[derive(Clone, Debug, PartialEq)]
     pub struct StateMessage {
         /// Index into the table of twin ids.

@@ -112,8 +112,14 @@ impl<'a> FrameBodyDecoder<'a> {
         }
         let stay = Stay { boot: Boot::new(reader.unsigned()?), counter: small(reader)? };
         let (first, more) = (Seq::new(reader.unsigned()?), reader.unsigned()?);
-        let body = self.body(reader)?;
-        skip(reader, fields - 5)?;
+        let mut body = self.body(reader)?;
+        if fields > 5 {
+            let age_ms = small(&mut MsgpackReader::new(reader.raw()?)).unwrap_or(0);
+            if let IncomingBody::Report(ops) = &mut body {
+                ops.age_ms = age_ms;
+            }
+            skip(reader, fields - 6)?;
+        }
         Ok(IncomingMessage { twin, stay, first, more, body })
     }
 

@@ -69,6 +69,8 @@ pub struct BatchEncoder {
     added_twins: Vec<TwinId>,
     added_paths: Vec<Path>,
     added_bytes: usize,
+    /// See [`Self::set_age`].
+    age_ms: u32,
 }
 
 /// The table entries that must be added for a message.
@@ -95,7 +97,13 @@ impl BatchEncoder {
             added_twins: Vec::new(),
             added_paths: Vec::new(),
             added_bytes: 0,
+            age_ms: 0,
         }
+    }
+
+    /// Sets the age of the state messages that are pushed from now on. Zero is not sent.
+    pub fn set_age(&mut self, age_ms: u32) {
+        self.age_ms = if self.class == StreamClass::State { age_ms } else { 0 };
     }
 
     /// Messages in the batch so far.
@@ -222,7 +230,7 @@ impl BatchEncoder {
 
     fn write(&mut self, stamp: &BatchMessageStamp<'_>, body: &[u8]) {
         let out = &mut self.messages;
-        pack::array(out, 5);
+        pack::array(out, if self.age_ms > 0 { 6 } else { 5 });
         pack::uint(out, u64::from(self.slots[stamp.slot as usize] - 1));
         if self.class == StreamClass::Telemetry {
             pack::uint(out, stamp.stay.boot.get());
@@ -235,6 +243,9 @@ impl BatchEncoder {
             pack::uint(out, stamp.last.get() - stamp.first.get());
         }
         out.extend_from_slice(body);
+        if self.age_ms > 0 {
+            pack::uint(out, u64::from(self.age_ms));
+        }
         self.count += 1;
     }
 

@@ -3,6 +3,8 @@
 //! Each end is known by the address of its own socket, so a node is cut off from all others at once, in one direction or in both.
 #![allow(clippy::disallowed_methods, reason = "packets are late by the machine's clock")]
 
+pub mod receiver;
+
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::io;

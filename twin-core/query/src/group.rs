@@ -13,7 +13,7 @@ use crate::limits::GROUPS_MAX;
 use crate::operand::{FieldCache, FieldIndex};
 use crate::question::{AggregateFunction, ColumnSource, OrderBy, ParsedQuery, SelectClause, SelectItem};
 use crate::rank::in_order;
-use crate::record::{FieldSource, of_value};
+use crate::record::FieldSource;
 use crate::size::{ByteBudget, map_bytes, name_bytes, value_bytes};
 
 /// About what a group takes besides its values.
@@ -199,7 +199,7 @@ impl FinishedGroup {
 
     fn compare(&self, other: &Self, question: &ParsedQuery, items: &[SelectItem]) -> Ordering {
         let compare = |a: Option<&Value>, b: Option<&Value>, is_descending| {
-            in_order(a.map(of_value), b.map(of_value), is_descending)
+            in_order(a.map(Scalar::from), b.map(Scalar::from), is_descending)
         };
         let asked = question.order_by.iter().map(|order| {
             let [a, b] = [self, other].map(|group| match order.by {
@@ -237,8 +237,8 @@ impl AggregateState {
             }
             (Self::Extreme(extreme), scalar) => {
                 let is_descending = function == AggregateFunction::Max;
-                let is_beyond = in_order(Some(scalar), extreme.as_ref().map(of_value), is_descending).is_lt();
-                if is_beyond && let Some(value) = crate::record::to_value(scalar) {
+                let is_beyond = in_order(Some(scalar), extreme.as_ref().map(Scalar::from), is_descending).is_lt();
+                if is_beyond && let Some(value) = scalar.to_value() {
                     let before = extreme.replace(value);
                     let bytes = |value: &Option<Value>| value.as_ref().map_or(0, value_bytes);
                     return bytes(extreme).saturating_sub(bytes(&before));
@@ -317,6 +317,6 @@ pub(crate) fn put(key: &mut Vec<u8>, value: &Value) {
                 put(key, member);
             }
         }
-        value => put_scalar(key, of_value(value)),
+        value => put_scalar(key, Scalar::from(value)),
     }
 }

@@ -4,7 +4,6 @@ use twin_core::numbers::WallTime;
 use twin_core::value::Value;
 use twin_core::view::Scalar;
 
-use crate::record::of_value;
 use crate::truth::{ThreeValuedBool, compare};
 
 /// Values of a list, by type, each in order.
@@ -28,7 +27,7 @@ impl ValueList {
             }
         }
         for values in [&mut list.texts, &mut list.numbers, &mut list.bools] {
-            values.sort_by(|a, b| compare(of_value(a), of_value(b)).unwrap_or(std::cmp::Ordering::Equal));
+            values.sort_by(|a, b| compare(Scalar::from(a), Scalar::from(b)).unwrap_or(std::cmp::Ordering::Equal));
         }
         list
     }
@@ -45,7 +44,7 @@ impl ValueList {
         if values.is_empty() {
             return None;
         }
-        let order = |listed: &Value| compare(of_value(listed), value).unwrap_or(std::cmp::Ordering::Less);
+        let order = |listed: &Value| compare(Scalar::from(listed), value).unwrap_or(std::cmp::Ordering::Less);
         Some(values.binary_search_by(order).is_ok())
     }
 

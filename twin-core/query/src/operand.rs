@@ -6,7 +6,7 @@ use twin_core::value::Value;
 use twin_core::view::Scalar;
 
 use crate::field::TwinField;
-use crate::record::{FieldSource, of_value};
+use crate::record::FieldSource;
 
 /// Place of a field among those of its question.
 pub(crate) type FieldIndex = usize;
@@ -52,7 +52,7 @@ impl<'a, R: FieldSource> FieldCache<'a, R> {
     pub(crate) fn operand(&mut self, operand: &'a Operand) -> Result<Option<Scalar<'a>>, R::Error> {
         match operand {
             Operand::Field(slot) => self.field(*slot),
-            Operand::Literal(value) => Ok(Some(of_value(value))),
+            Operand::Literal(value) => Ok(Some(Scalar::from(value))),
             Operand::Time(at) => Ok(Some(Scalar::Time(*at))),
         }
     }
@@ -61,7 +61,7 @@ impl<'a, R: FieldSource> FieldCache<'a, R> {
     pub(crate) fn value(&mut self, slot: FieldIndex) -> Result<Option<Value>, R::Error> {
         match self.field(slot)? {
             None => Ok(None),
-            Some(scalar) => match crate::record::to_value(scalar) {
+            Some(scalar) => match scalar.to_value() {
                 Some(value) => Ok(Some(value)),
                 None => self.record.value(&self.fields[slot]),
             },

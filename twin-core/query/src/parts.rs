@@ -5,11 +5,11 @@
 
 use serde::{Deserialize, Serialize};
 use twin_core::value::Value;
+use twin_core::view::Scalar;
 
 use crate::error::QueryResultError;
 use crate::group::{AggregateGroup, AggregateState, GroupAggregator, put};
 use crate::question::{AggregateFunction, ColumnSource};
-use crate::record::of_value;
 use crate::size::value_bytes;
 
 /// A value that may be missing, which is not the same as null.
@@ -123,7 +123,7 @@ impl AggregateState {
             (tally @ Self::Extreme(_), PartialAggregate::Extreme(extreme)) => {
                 let extreme: Option<Value> = extreme.into();
                 if let (Some(function), Some(value)) = (function, &extreme) {
-                    return Ok(tally.add(function, of_value(value)));
+                    return Ok(tally.add(function, Scalar::from(value)));
                 }
             }
             _ => return Err(QueryResultError::Part),

@@ -10,7 +10,7 @@ use crate::error::QueryResultError;
 use crate::operand::FieldCache;
 use crate::parts::OptionalValue;
 use crate::question::{ColumnSource, OrderBy, ParsedQuery, SelectClause, SortOrder};
-use crate::record::{FieldSource, of_value};
+use crate::record::FieldSource;
 use crate::size::{ByteBudget, value_bytes};
 use crate::truth::compare;
 
@@ -66,7 +66,7 @@ impl<T> Ord for RankedRow<T> {
     fn cmp(&self, other: &Self) -> Ordering {
         let keys = self.keys.iter().zip(&other.keys);
         let in_order = |(a, b): (&SortKey, &SortKey)| {
-            in_order(a.value.as_ref().map(of_value), b.value.as_ref().map(of_value), a.is_descending)
+            in_order(a.value.as_ref().map(Scalar::from), b.value.as_ref().map(Scalar::from), a.is_descending)
         };
         keys.map(in_order).find(|order| order.is_ne()).unwrap_or_else(|| self.number.cmp(&other.number))
     }
@@ -120,7 +120,7 @@ impl<T> TopRows<T> {
                 },
                 (OrderBy::Item(_), SelectClause::Whole) => continue,
             };
-            let value = reading.field(slot)?.and_then(crate::record::to_value);
+            let value = reading.field(slot)?.and_then(twin_core::view::Scalar::to_value);
             keys.push(SortKey { value, is_descending: order.is_descending });
         }
         self.add_keyed(keys, row)
@@ -180,9 +180,8 @@ impl<T> TopRows<T> {
 
 /// Later ones come behind equal ones.
 fn comes_before<T>(keys: &[SortKey], last: &RankedRow<T>) -> bool {
-    let order = keys
-        .iter()
-        .zip(&last.keys)
-        .map(|(a, b)| in_order(a.value.as_ref().map(of_value), b.value.as_ref().map(of_value), a.is_descending));
+    let order = keys.iter().zip(&last.keys).map(|(a, b)| {
+        in_order(a.value.as_ref().map(Scalar::from), b.value.as_ref().map(Scalar::from), a.is_descending)
+    });
     order.into_iter().find(|order| order.is_ne()).is_some_and(Ordering::is_lt)
 }

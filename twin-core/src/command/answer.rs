@@ -73,6 +73,8 @@ pub enum CommandAnswer {
     Delta(DesiredDelta),
     /// The latest alarms, oldest first.
     Alarms(Vec<RecordedAlarm>),
+    /// The answer to a [`TwinCommand::Hook`](super::TwinCommand::Hook), in the hook's own encoding.
+    Hook(bytes::Bytes),
     /// The call is committed under this number and goes down to this gateway.
     CallOpened {
         /// The call's number.

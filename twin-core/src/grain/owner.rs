@@ -1,6 +1,7 @@
 //! The interface through which a grain uses the cell that owns it.
 
 use super::done::CommitCompletion;
+use super::hook::{HookEffects, TurnHook};
 use crate::credentials::{CredentialRegistration, DeviceCredentials};
 use crate::event::TwinEvent;
 use crate::fleet_change::FleetStepDone;
@@ -30,8 +31,10 @@ pub struct TwinCommit {
     pub fleet_step: Option<Box<FleetStepDone>>,
     /// New state of the device's kept will, in the same commit; `None`: as it is.
     pub will: Option<StoredWillUpdate>,
-    /// Entry that the owner appends to the twin's history, in the same commit.
-    pub history: Option<Box<NewHistoryEntry>>,
+    /// Entries that the owner appends to the twin's history, in the same commit.
+    pub history: Vec<NewHistoryEntry>,
+    /// Changes of the hook's rows, likewise.
+    pub hook: Option<HookEffects>,
 }
 
 /// Place of a commit among all that an owner was given. The default is before all of them.
@@ -82,6 +85,11 @@ pub trait OwningCell: Send + Sync + 'static {
         _latest: Option<&CredentialRegistration>,
     ) -> Result<Option<DeviceCredentials>, Refusal> {
         Ok(None)
+    }
+
+    /// The hook that takes part in turns, if there is one.
+    fn hook(&self) -> Option<&dyn TurnHook> {
+        None
     }
 
     /// Commits changes of different twins, in the order of the calls. `done` gets `Ok` after they are applied. A change with a

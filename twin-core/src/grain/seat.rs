@@ -5,12 +5,13 @@ use std::sync::Arc;
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 
 use super::done::CommitCompletion;
+use super::hook::HookState;
 use super::owner::{CommitTicket, OwningCell, TwinCommit};
 use crate::command::{CommandAnswer, MethodCallOutcome, TwinCommand};
 use crate::credentials::CredentialRegistration;
 use crate::numbers::{Floor, WallTime};
 use crate::refusal::Refusal;
-use crate::twin::{StepContext, Twin};
+use crate::twin::{HookedTurn, StepContext, Twin};
 
 /// An active twin, shared by all that bring it commands. Cheap to clone.
 #[derive(Clone, Default)]
@@ -29,6 +30,7 @@ pub struct GrainState {
     newest: CommitTicket,
     /// The credentials that this grain has committed last. Until they are applied, the stored row is older.
     registered: Option<Box<CredentialRegistration>>,
+    hook_state: HookState,
     /// A turn began and did not end: its step panicked, and what is in memory is worth nothing.
     is_broken: bool,
 }
@@ -96,9 +98,9 @@ fn close_stale_calls(twin: &mut Twin, now: WallTime) -> Vec<TwinCommit> {
         let context = StepContext { now, floor: Floor::default(), observed: false, gateway_away: false };
         let step = twin.step(TwinCommand::CloseCall { call, end: MethodCallOutcome::Unknown }, context);
         let rows = twin.encode(step.changed);
-        let (delete_floor, registered, fleet_step, will, history) = (None, None, None, None, None);
+        let (delete_floor, registered, fleet_step, will) = (None, None, None, None);
         let (twin, events) = (twin.id().clone(), step.events);
-        TwinCommit { twin, rows, events, delete_floor, registered, fleet_step, will, history }
+        TwinCommit { twin, rows, events, delete_floor, registered, fleet_step, will, history: Vec::new(), hook: None }
     };
     stale.into_iter().map(close).collect()
 }
@@ -170,6 +172,7 @@ impl GrainState {
         {
             return TurnResult { answer: Err(owner.closed(twin.id(), None).unwrap_or(refusal)), change: None };
         }
+        let is_site_limited = matches!(command, TwinCommand::InSite { .. });
         let command = match command {
             TwinCommand::InSite { site, command } => match twin.unwrap_in_site(&site, *command) {
                 Ok(command) => command,
@@ -200,22 +203,31 @@ impl GrainState {
         let gateway_away = matches!(command, TwinCommand::Attach { .. })
             && twin.gateway().is_some_and(|gateway| owner.is_away(gateway, twin.id()));
         let context = StepContext { now, floor, observed: owner.observed(twin.id(), twin.site()), gateway_away };
-        let mut step = match command {
-            TwinCommand::Once(once) => twin.step_once(*once, owner.time(), context),
-            TwinCommand::By(authored) => match authored.command {
-                TwinCommand::Once(once) => twin.step_once(*once, owner.time(), context).by(&authored.author),
-                command => twin.step(command, context).by(&authored.author),
-            },
-            command => twin.step(command, context),
-        };
+        let time = || owner.time();
+        let (mut step, mut history, hook) =
+            match owner.hook().filter(|hook| hook.is_active() || matches!(command, TwinCommand::Hook(_))) {
+                None => (twin.run(command, &time, context), Vec::new(), None),
+                Some(hook) => {
+                    let mut turn = HookedTurn::new(twin, context, &time, is_site_limited);
+                    let effects = hook.turn(&mut turn, command, &mut self.hook_state);
+                    let (step, history) = turn.finish();
+                    (step, history, effects)
+                }
+            };
+        if let Some(entry) = step.history {
+            history.insert(0, *entry);
+        }
         if reservation.is_some() && step.delete_floor.is_some() {
             step.registered = reservation;
         }
         if step.registered.is_some() {
             self.registered.clone_from(&step.registered);
         }
-        let has_changed =
-            !step.changed.is_empty() || step.registered.is_some() || step.fleet_step.is_some() || step.will.is_some();
+        let has_changed = !step.changed.is_empty()
+            || step.registered.is_some()
+            || step.fleet_step.is_some()
+            || step.will.is_some()
+            || hook.is_some();
         let change = has_changed.then(|| TwinCommit {
             twin: twin.id().clone(),
             rows: twin.encode(step.changed),
@@ -224,7 +236,8 @@ impl GrainState {
             registered: step.registered,
             fleet_step: step.fleet_step,
             will: step.will,
-            history: step.history,
+            history,
+            hook,
         });
         self.is_broken = false;
         let mut answer = step.answer;

@@ -57,6 +57,9 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
             std::hint::black_box((lives, documents));
         }
         for (seat, command, reply) in seated.drain(..) {
+            if command.is_large_event() {
+                self.give();
+            }
             if self.is_empty() {
                 self.hold(admission.clone());
             }
@@ -75,7 +78,7 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
         let mut has_changed = false;
         for (at, QueuedCommand { command, reply, admission, span }) in asks.into_iter().enumerate() {
             // This turn rests on the one before, which the owner must know of first.
-            if at > 0
+            if (at > 0 || command.is_large_event())
                 && let Some(ticket) = self.give().filter(|_| has_changed)
             {
                 seat.committed_as(ticket);
@@ -182,7 +185,8 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
         }
         self.bytes += change.rows.iter().filter_map(|(_, row)| row.as_ref()).map(bytes::Bytes::len).sum::<usize>();
         self.bytes += change.events.iter().map(TwinEvent::kept_bytes).sum::<usize>();
-        self.bytes += change.history.as_ref().filter(|new| !new.is_first).map_or(0, |_| HISTORY_BYTES_MAX);
+        self.bytes += change.history.last().filter(|new| !new.is_first).map_or(0, |_| HISTORY_BYTES_MAX);
+        self.bytes += change.hook.as_ref().map_or(0, |effects| effects.bytes);
         self.changes.push(change);
         self.changed.push(settled);
         true

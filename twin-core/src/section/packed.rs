@@ -142,6 +142,11 @@ impl PackedReported {
         self.version = Version::new(by.number(self.version.get()));
     }
 
+    /// The stored form of the root object.
+    pub(crate) fn root_bytes(&self) -> &[u8] {
+        self.root.bytes()
+    }
+
     /// Size of the stored form, in bytes.
     pub fn size_bytes(&self) -> usize {
         self.root.bytes().len()

@@ -6,8 +6,11 @@ use crate::command::CommandAnswer;
 use crate::convergence::ConvergenceInputs;
 use crate::document::TwinDocument;
 use crate::ids::GatewayId;
+use crate::path::Path;
 use crate::refusal::Refusal;
 use crate::rows::UnansweredCall;
+use crate::section::{PropertyMetadata, Section, SectionKind, SectionTreeNode, Tags, Versioned};
+use crate::view::{Scalar, reported_scalar};
 use crate::view::{TwinView, ViewAudience, ViewFields, pack};
 
 impl Twin {
@@ -82,6 +85,35 @@ impl Twin {
     /// The latest alarms; `None`: there is no such twin.
     pub fn alarms(&self) -> Option<&Alarms> {
         Some(&self.life.as_deref()?.alarms)
+    }
+
+    /// The tags; `None`: there is no such twin.
+    pub fn tags(&self) -> Option<&Tags> {
+        Some(&self.life.as_deref()?.head.tags)
+    }
+
+    /// The desired properties; `None`: there is no such twin.
+    pub fn desired(&self) -> Option<&Section<Versioned>> {
+        Some(self.life.as_deref()?.desired.section())
+    }
+
+    /// The value at a path of a section, without copying it; `None`: there is none.
+    pub fn scalar(&self, kind: SectionKind, at: &Path) -> Option<Scalar<'_>> {
+        fn of_tree<'a, S: PropertyMetadata>(section: &'a Section<S>, at: &Path) -> Option<Scalar<'a>> {
+            if at.is_root() {
+                return Some(Scalar::Other);
+            }
+            Some(match section.node(at)? {
+                SectionTreeNode::Leaf { value, .. } => value.into(),
+                SectionTreeNode::Object(_) => Scalar::Other,
+            })
+        }
+        let life = self.life.as_deref()?;
+        match kind {
+            SectionKind::Tags => of_tree(&life.head.tags, at),
+            SectionKind::Desired => of_tree(life.desired.section(), at),
+            SectionKind::Reported => reported_scalar(&life.hot.reported, at),
+        }
     }
 
     /// How far the device has followed.

@@ -33,7 +33,12 @@ impl Twin {
                 None => Alarms::default(),
             },
         };
-        Ok(Self { id, life: Some(Box::new(life)) })
+        Ok(Self { id, life: Some(Box::new(life)), hook_row: None })
+    }
+
+    /// Attaches the stored row of the owner's hook, for [`HookedTurn::take_hook_row`](super::HookedTurn::take_hook_row).
+    pub fn with_hook_row(self, row: Option<Bytes>) -> Self {
+        Self { hook_row: row.map(Box::new), ..self }
     }
 
     /// After-images of the rows named; `None`: the row is gone.

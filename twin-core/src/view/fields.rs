@@ -11,8 +11,8 @@ use crate::msgpack::{MsgpackReader, MsgpackToken};
 use crate::numbers::{Incarnation, Version, WallTime};
 use crate::path::Path;
 use crate::rows::{FORMAT, RowKind};
-use crate::section::SectionKind;
-use crate::value::Value;
+use crate::section::{PackedReported, SectionKind};
+use crate::value::{Number, Value};
 
 /// A twin in its rows, as stored. What needs a row that is not given is an error.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,6 +40,32 @@ pub enum Scalar<'a> {
     Time(WallTime),
     /// An object, an array, or a null in one.
     Other,
+}
+
+impl<'a> From<&'a Value> for Scalar<'a> {
+    fn from(value: &'a Value) -> Self {
+        match value {
+            Value::Bool(value) => Self::Bool(*value),
+            Value::Number(Number::Integer(value)) => Self::Integer(*value),
+            Value::Number(Number::Float(value)) => Self::Float(*value),
+            Value::String(text) => Self::Text(text),
+            Value::Null | Value::Array(_) | Value::Object(_) => Self::Other,
+        }
+    }
+}
+
+impl Scalar<'_> {
+    /// The scalar as a value; `None` for [`Self::Other`].
+    pub fn to_value(self) -> Option<Value> {
+        Some(match self {
+            Self::Bool(value) => value.into(),
+            Self::Integer(value) => value.into(),
+            Self::Float(value) => value.into(),
+            Self::Text(text) => text.into(),
+            Self::Time(at) => Value::String(crate::time_text::rfc3339(at).into()),
+            Self::Other => return None,
+        })
+    }
 }
 
 /// The head row up to the tags.
@@ -105,17 +131,7 @@ impl<'a> StoredTwin<'a> {
 
     /// Value at a path of a section; `None`: there is none.
     pub fn scalar(&self, kind: SectionKind, at: &Path) -> Result<Option<Scalar<'a>>, ViewError> {
-        let section = self.section(kind)?;
-        let Some(mut reader) = section.node(at.keys())? else { return Ok(None) };
-        let EnteredNode::Leaf { .. } = section.enter(&mut reader)? else { return Ok(Some(Scalar::Other)) };
-        Ok(Some(match reader.next_item()? {
-            MsgpackToken::Bool(value) => Scalar::Bool(value),
-            MsgpackToken::Integer(value) => Scalar::Integer(value),
-            MsgpackToken::Float(value) if value.is_finite() => Scalar::Float(value),
-            MsgpackToken::Float(_) => return Err(ViewError::NotFinite),
-            MsgpackToken::Text(bytes) => Scalar::Text(text(bytes)?),
-            _ => Scalar::Other,
-        }))
+        scalar_at(&self.section(kind)?, at)
     }
 
     /// The value of any type at a path of a section, without versions and times.
@@ -246,6 +262,26 @@ impl<'a> StoredTwin<'a> {
             EnteredNode::Leaf { changed, .. } | EnteredNode::Object { changed, .. } => changed,
         }))
     }
+}
+
+fn scalar_at<'a>(section: &StoredSection<'a>, at: &Path) -> Result<Option<Scalar<'a>>, ViewError> {
+    let Some(mut reader) = section.node(at.keys())? else { return Ok(None) };
+    let EnteredNode::Leaf { .. } = section.enter(&mut reader)? else { return Ok(Some(Scalar::Other)) };
+    Ok(Some(match reader.next_item()? {
+        MsgpackToken::Bool(value) => Scalar::Bool(value),
+        MsgpackToken::Integer(value) => Scalar::Integer(value),
+        MsgpackToken::Float(value) if value.is_finite() => Scalar::Float(value),
+        MsgpackToken::Float(_) => return Err(ViewError::NotFinite),
+        MsgpackToken::Text(bytes) => Scalar::Text(text(bytes)?),
+        _ => Scalar::Other,
+    }))
+}
+
+/// The value at a path of a live twin's `reported`, which was checked when it was read.
+pub(crate) fn reported_scalar<'a>(reported: &'a PackedReported, at: &Path) -> Option<Scalar<'a>> {
+    let (kind, whole) = (StoredSectionKind::Reported, reported.root_bytes());
+    let (version, updated, root) = (reported.version(), reported.updated(), MsgpackReader::new(whole));
+    scalar_at(&StoredSection { kind, version, updated, root, whole }, at).ok().flatten()
 }
 
 /// Bytes of a view beside its sections, about.

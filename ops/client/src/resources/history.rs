@@ -32,6 +32,8 @@ pub struct Author {
     pub parent: Option<String>,
     /// The id of a change of many twins.
     pub change: Option<String>,
+    /// The name of a rule.
+    pub rule: Option<String>,
     /// The name of the policy, for Azure's service REST.
     pub policy: Option<String>,
     /// The id that a client of AWS's shadows chose.

@@ -1,24 +1,38 @@
 //! The typed calls, each beside the bodies that it takes and gives. Members that a later release adds to an answer are passed over.
 
+mod alarms;
 mod batch;
 mod change_plan;
 mod changes;
+mod definitions;
 mod history;
 mod methods;
 mod pages;
+mod reminders;
+mod series;
 mod sites;
 mod twins;
 
+pub use alarms::{Alarm, AlarmFilter, AlarmStamp};
 pub use batch::{Batch, Updated};
 pub use change_plan::{ChangeMethod, ChangePlan, Wave};
 pub use changes::{Change, ChangeState, Counts, LateDevice, ListFault, Listed, SiteCounts};
+pub use definitions::{Definition, DefinitionInCell, DefinitionKind, RuleTest, SinkQueue, SinkTest};
 pub use history::{Author, HistoryEntry, SectionDiff};
 pub use methods::MethodAnswer;
 pub use pages::{Pages, TwinFilter};
+pub use reminders::{NewReminder, Reminder};
+pub use series::{Series, SeriesPoint};
 pub use sites::{Enrolment, Site, SiteGateway, SiteSettings};
 pub use twins::{Convergence, ConvergenceState, Properties, Twin, Update, WaitFor, Written};
 
 use crate::error::Error;
+
+/// A list that comes whole.
+#[derive(serde::Deserialize)]
+struct Items<T> {
+    items: Vec<T>,
+}
 
 /// The result of a read, with `None` in place of the refusal of this code.
 fn found<T>(result: Result<T, Error>, missing: &str) -> Result<Option<T>, Error> {

@@ -1,6 +1,7 @@
 //! The metrics that `/metrics` serves: documented in docs/metrics.md, which a test compares with the real output.
 
 mod audit;
+mod automation;
 mod batches;
 mod cells;
 mod collected;

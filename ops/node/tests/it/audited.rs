@@ -1,29 +1,38 @@
 //! Every change that the description knows leaves its line in the audit log.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use serde_json::{Value, json};
+use twin_wires::receiver::Receiver;
 
+use crate::automation::allowing;
 use crate::looks::until;
 use crate::world::World;
 
 /// Operations that are no GET and change nothing. A code for the console does nothing before it is used, and that is in the log.
-const READS: [&str; 3] = ["batchGetTwins", "query", "inviteToConsole"];
+const READS: [&str; 4] = ["batchGetTwins", "testRule", "query", "inviteToConsole"];
 
 /// The body to send to an operation, for those that refuse an empty object and can easily be made to succeed.
-fn body_of(operation: &str) -> Value {
+fn body_of(operation: &str, receiver: SocketAddr) -> Value {
     match operation {
         "addGateway" => json!({"name": "x"}),
         "patchGateway" => json!({"title": "x"}),
         "addToken" => json!({"name": "x", "scope": "read"}),
         "import" | "batchUpdateTwins" => json!({"id": "x", "desired": {"n": 1}}),
+        "putRule" => json!({"silentFor": "PT1H", "alarm": {}}),
+        "putFilter" => json!({"desired": {"type": "object"}}),
+        "putSeries" => json!({"path": "properties.reported.n"}),
+        "putSink" => json!({"format": "chat", "url": format!("http://{receiver}/")}),
+        "putReminder" => json!({"in": "PT1H"}),
         _ => json!({}),
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_mutating_operation_of_the_description_is_in_the_audit_log_whatever_became_of_it() {
-    let world = World::start().await;
+    let receiver = Receiver::start().unwrap().addr;
+    let world = World::start_with(|options| allowing(receiver, options)).await;
     let client = world.client();
     let description = client.get("/openapi.json").expect(200).json();
     let mut asked = BTreeMap::new();
@@ -37,7 +46,7 @@ async fn every_mutating_operation_of_the_description_is_in_the_audit_log_whateve
             }
             let real = path.replace("{id}", "x").replace("{name}", "x").replace("{pointer}", "n");
             let kind = operation["requestBody"]["content"].as_object().and_then(|content| content.keys().next());
-            let body = format!("{}\n", body_of(id));
+            let body = format!("{}\n", body_of(id, receiver));
             let answer = match kind {
                 Some(kind) => {
                     client.send(&method.to_uppercase(), &real, &[("Content-Type", kind)], Some(body.as_bytes()))

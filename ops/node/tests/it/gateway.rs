@@ -22,7 +22,10 @@ pub struct Store {
 
 impl Store {
     pub async fn open() -> Self {
-        let world = World::start().await;
+        Self::open_in(World::start().await)
+    }
+
+    pub fn open_in(world: World) -> Self {
         let client = world.client();
         client.put("sites/store", json!({"enrolment": "open"})).expect(201);
         let made = client.post("sites/store/gateways", json!({"name": "g1"})).expect(201);

@@ -7,6 +7,7 @@ mod all_cells;
 mod answer_sizes;
 mod audit;
 mod audited;
+mod automation;
 mod backup_during_moves;
 mod backup_keys;
 mod backup_sent_on;

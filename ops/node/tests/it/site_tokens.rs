@@ -50,7 +50,18 @@ fn text(response: &Response) -> String {
 }
 
 /// Operations that take the token of a site, beside those of a twin's sections. A new one is refused until it is limited to the site.
-const LIMITED: [&str; 18] = [
+const LIMITED: [&str; 29] = [
+    "listAlarms",
+    "acknowledgeTwinAlarm",
+    "clearTwinAlarm",
+    "acknowledgeSiteAlarm",
+    "clearSiteAlarm",
+    "listReminders",
+    "getReminder",
+    "putReminder",
+    "deleteReminder",
+    "listTwinSeries",
+    "getTwinSeries",
     "listTwins",
     "query",
     "export",
@@ -82,6 +93,7 @@ async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothin
             let id = operation["operationId"].as_str().unwrap();
             let body = match id {
                 "query" => json!({ "query": "SELECT * FROM devices" }),
+                "putReminder" => json!({ "in": "PT1H" }),
                 _ => json!({}),
             };
             let body = operation.get("requestBody").map(|_| body.to_string());
@@ -103,10 +115,10 @@ async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothin
                     assert_eq!(theirs.problem(404), "twin-not-found", "{id}");
                     assert_eq!(text(&theirs).replace("theirs", "nobody"), text(&none), "{id}");
                 } else if path.contains("/sites/{id}") {
-                    ask(client, "kassel").expect(200);
+                    ask(client, "kassel").expect(if path.contains("/alarms/") { 404 } else { 200 });
                     assert_eq!(ask(client, "lyon").problem(403), "outside-site", "{id}");
                     assert_eq!(text(&ask(client, "lyon")), text(&ask(client, "nowhere")), "{id}");
-                } else if !["observe", "inviteToConsole"].contains(&id) {
+                } else if !["observe", "inviteToConsole", "listAlarms"].contains(&id) {
                     let shown = text(&ask(client, "").expect(200));
                     assert!(shown.contains("kassel") && !shown.contains("lyon"), "{id}: {shown}");
                 }

@@ -254,8 +254,14 @@ fn expected(operation: &str) -> &'static str {
         "reloadCertificates",
         "rotateDeviceKeys",
         "backup",
+        "listSinks",
+        "getSink",
+        "getSinkHosts",
+        "testSink",
+        "resumeSink",
     ];
-    if operate.contains(&operation) {
+    let edited = operation.strip_prefix("put").or_else(|| operation.strip_prefix("delete"));
+    if operate.contains(&operation) || matches!(edited, Some("Rule" | "Filter" | "Series" | "Sink")) {
         return "operate";
     }
     // A code for the console gives no more than the token that asks for it.
@@ -271,6 +277,7 @@ fn expected(operation: &str) -> &'static str {
         "query",
         "summarize",
         "inviteToConsole",
+        "testRule",
     ]
     .iter()
     .any(|p| operation.starts_with(p))

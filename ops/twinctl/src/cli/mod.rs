@@ -1,6 +1,7 @@
 //! The command line's definition: [`top`] is the whole, and each group of commands has a file of its own.
 
 mod audit;
+mod automation;
 mod aws;
 mod azure;
 mod backup;
@@ -13,6 +14,9 @@ mod top;
 mod twin;
 
 pub(crate) use audit::{AuditArgs, AuditKind};
+pub(crate) use automation::{
+    AlarmArgs, AlarmCommand, DefinitionCommand, ReminderCommand, RuleCommand, SeriesCommand, SinkCommand,
+};
 pub(crate) use aws::AwsCommand;
 pub(crate) use azure::AzureCommand;
 pub(crate) use backup::{BackupArgs, BackupFetchArgs};

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use super::audit::AuditArgs;
+use super::automation::{AlarmCommand, DefinitionCommand, ReminderCommand, RuleCommand, SeriesCommand, SinkCommand};
 use super::aws::AwsCommand;
 use super::azure::AzureCommand;
 use super::backup::{BackupArgs, BackupFetchArgs};
@@ -63,6 +64,24 @@ pub(crate) enum Command {
     /// Sites and who may have a twin in them.
     #[command(subcommand)]
     Site(SiteCommand),
+    /// Rules: set desired properties and open alarms while a condition holds.
+    #[command(subcommand)]
+    Rule(RuleCommand),
+    /// Alarms of devices and rules: list, acknowledge, clear.
+    #[command(subcommand)]
+    Alarm(AlarmCommand),
+    /// Reminders: durable timers of a twin.
+    #[command(subcommand)]
+    Reminder(ReminderCommand),
+    /// Filters: refuse invalid tags and desired properties from any writer.
+    #[command(subcommand)]
+    Filter(DefinitionCommand),
+    /// Series: the recent values of a reported number.
+    #[command(subcommand)]
+    Series(SeriesCommand),
+    /// Sinks: deliver alarms, events and readings to other systems.
+    #[command(subcommand)]
+    Sink(SinkCommand),
     /// Devices that use the SDKs of Azure IoT.
     #[command(subcommand)]
     Azure(AzureCommand),

@@ -82,6 +82,6 @@ fn author(by: &Map<String, Value>) -> String {
         Some(format!("{name} {}", if name == "certificate" { text.get(..12)? } else { text }))
     };
     let parts: Vec<String> =
-        ["change", "token", "parent", "policy", "client", "certificate"].into_iter().filter_map(part).collect();
+        ["rule", "change", "token", "parent", "policy", "client", "certificate"].into_iter().filter_map(part).collect();
     if parts.is_empty() { "-".to_owned() } else { parts.join(", ") }
 }

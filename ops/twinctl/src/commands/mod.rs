@@ -1,6 +1,7 @@
 //! The commands, with one file per noun of the command line.
 
 mod audit;
+mod automation;
 mod aws;
 mod azure;
 mod backup;
@@ -55,6 +56,12 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Gateway(command) => gateway::run(&client, output, command),
         Command::Twin(command) => twin::run(&client, output, command),
         Command::Site(command) => site::run(&client, output, command),
+        Command::Rule(command) => automation::rule(&client, output, command),
+        Command::Alarm(command) => automation::alarm(&client, output, command),
+        Command::Reminder(command) => automation::reminder(&client, output, command),
+        Command::Filter(command) => automation::filter(&client, output, command),
+        Command::Series(command) => automation::series(&client, output, command),
+        Command::Sink(command) => automation::sink(&client, output, command),
         Command::Azure(command) => azure::run(&client, output, command),
         Command::Aws(command) => aws::run(&client, output, command),
         Command::Node(command) => node::run(&client, output, command),

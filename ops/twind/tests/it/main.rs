@@ -1,6 +1,7 @@
 //! The real process.
 #![allow(missing_docs, unreachable_pub, clippy::disallowed_methods, reason = "tests")]
 
+mod automation;
 mod backup_tried_out;
 mod batch;
 mod begin_empty;

@@ -1,8 +1,9 @@
-//! How old the oldest message in the outbox is, from few notes: when which message was appended.
+//! The ages of the messages in the outbox, from a sample of their append times.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::limits::AGE_SENT_MIN;
 use crate::limits::{AGE_NOTE_EVERY, AGE_NOTES_MAX};
 
 /// A sample of messages by key, with the times they were appended: none closer than [`AGE_NOTE_EVERY`] to the one
@@ -31,6 +32,20 @@ impl MessageAges {
     /// Forgets all ages once no message is left.
     pub(crate) fn none_left(&mut self) {
         self.0.clear();
+    }
+
+    /// The age to send with a message, in milliseconds; zero if it is fresh. A message from before this run is as old as the run.
+    pub(crate) fn to_send(&self, key: u64, now: Duration) -> u32 {
+        let since = match self.0.back() {
+            Some((newest, at)) if *newest <= key => *at,
+            _ => self
+                .0
+                .partition_point(|(noted, _)| *noted <= key)
+                .checked_sub(1)
+                .map_or(Duration::ZERO, |at| self.0[at].1),
+        };
+        let age = now.saturating_sub(since);
+        if age < AGE_SENT_MIN { 0 } else { u32::try_from(age.as_millis()).unwrap_or(u32::MAX) }
     }
 
     /// The age of the message with this key, which is the oldest there is. One that was there before the first note was there when
@@ -74,9 +89,18 @@ mod tests {
     }
 
     #[test]
+    fn only_a_message_that_has_waited_is_sent_with_an_age() {
+        let mut ages = MessageAges::default();
+        for (key, at) in [(10, 100), (20, 160), (30, 299)] {
+            ages.appended(key, s(at));
+        }
+        assert_eq!([3, 10, 19, 25, 31].map(|key| ages.to_send(key, s(300))), [300_000, 200_000, 200_000, 140_000, 0]);
+    }
+
+    #[test]
     fn notes_have_a_bound_and_old_ages_stay_about_right() {
         let mut ages = MessageAges::default();
-        for key in 0..100_000 {
+        for key in (0..100_000).step_by(20) {
             ages.appended(key, s(key));
         }
         assert!(ages.0.len() <= AGE_NOTES_MAX, "{}", ages.0.len());

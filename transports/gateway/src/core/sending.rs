@@ -63,6 +63,8 @@ pub(crate) struct OutgoingMessage {
     pub(crate) slot: TwinIndex,
     /// How much of the dictionary of paths the body needs.
     pub(crate) paths: DictionaryLengthNeeded,
+    /// See [`MessageAges::to_send`](super::ages::MessageAges::to_send).
+    pub(crate) age_ms: u32,
     /// `None`: it is on disk only.
     pub(crate) body: Option<Bytes>,
 }
@@ -150,6 +152,7 @@ impl GatewayCore {
                     filed: (self.chunks.key(pending.chunk).unwrap_or(0), key),
                     slot: index,
                     paths: if pending.stand_in.is_some() { 0 } else { pending.paths },
+                    age_ms: self.ages.to_send(key, now),
                     body,
                 });
             }

@@ -157,6 +157,7 @@ fn push(
         first: message.first,
         last: message.last,
     };
+    batcher.set_age(message.age_ms);
     if message.paths == 0 {
         return batcher.push(&stamp, body, &[]);
     }

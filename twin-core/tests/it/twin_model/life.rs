@@ -82,6 +82,7 @@ pub(super) fn outcome(answer: &Result<CommandAnswer, Refusal>) -> Expected {
         Ok(CommandAnswer::Alarms(_)) => panic!("nobody reads them here"),
         Ok(
             CommandAnswer::CallOpened { .. }
+            | CommandAnswer::Hook(_)
             | CommandAnswer::CallKnown { .. }
             | CommandAnswer::Steered { .. }
             | CommandAnswer::Once(_),

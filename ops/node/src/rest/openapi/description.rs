@@ -21,6 +21,7 @@ use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::percent_decode;
 use crate::rest::resources::alarms;
 use crate::rest::resources::audit;
+use crate::rest::resources::automation::{self, AddAutomationPaths};
 use crate::rest::resources::aws_things;
 use crate::rest::resources::backup;
 use crate::rest::resources::batch;
@@ -68,10 +69,14 @@ use crate::rest::routing::routes;
         crate::rest::resources::round_trips::list,
         tokens::delete, tokens::list, tokens::post, tokens::shown, console_codes::invite, audit::list, certificates::reload, backup::post,
         changes::list, changes::post, changes::get, change_list::put, changes::pause, changes::resume, changes::cancel, changes::revert,
+        automation::alarms::list, automation::alarms::act, automation::definitions::list, automation::definitions::get,
+        automation::definitions::put, automation::definitions::delete, automation::rule_test::post, automation::sinks::test,
+        automation::sinks::resume, automation::sinks::hosts, automation::reminders::list, automation::reminders::get,
+        automation::reminders::put, automation::reminders::delete, automation::series::list, automation::series::get,
         gateways::patch, health::healthz, health::readyz, metrics::metrics, openapi_json,
     ),
     components(schemas(ProblemBody<'_>, events::EventBody<'_>, events::GatewayBody<'_>, document::ConvergenceBody, SectionInput, ValueInput)),
-    modifiers(&AddSectionPaths, &AddSharedParameters, &AddIdempotencyKeys, &AddWaitParameters, &AddProblemResponses, &AddBearerToken, &AddRequiredScopes),
+    modifiers(&AddSectionPaths, &AddAutomationPaths, &AddSharedParameters, &AddIdempotencyKeys, &AddWaitParameters, &AddProblemResponses, &AddBearerToken, &AddRequiredScopes),
 )]
 struct OpenApiDescription;
 
@@ -117,7 +122,7 @@ pub(crate) async fn docs(request: HttpRequest) -> Result<HttpResponse, HttpProbl
     }
 }
 
-fn operations(item: &mut PathItem) -> Vec<&mut Operation> {
+pub(crate) fn operations(item: &mut PathItem) -> Vec<&mut Operation> {
     [&mut item.get, &mut item.put, &mut item.post, &mut item.patch, &mut item.delete].into_iter().flatten().collect()
 }
 
@@ -163,12 +168,8 @@ struct AddSharedParameters;
 impl Modify for AddSharedParameters {
     fn modify(&self, openapi: &mut utoipa::openapi::OpenApi) {
         for (path, item) in &mut openapi.paths.paths {
-            let conditional = path.starts_with("/api/v1/twins/{id}")
-                && !path.contains("/methods/")
-                && !path.ends_with("/events")
-                && !path.ends_with("/delta")
-                && !path.ends_with("/history")
-                && !path.ends_with("/alarms");
+            let part = path.strip_prefix("/api/v1/twins/{id}").map(|rest| rest.split('/').nth(1));
+            let conditional = matches!(part, Some(None | Some("tags" | "desired" | "reported")));
             let (reads, mut writes) = (item.get.is_some(), operations(item));
             for (at, operation) in writes.iter_mut().enumerate() {
                 let is_read = reads && at == 0;

@@ -6,6 +6,8 @@ use std::time::Duration;
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpResponse, ResponseError};
 use serde::Serialize;
+use twin_automation::FILTER_CODE_PREFIX;
+use twin_cluster::FeatureError;
 use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
 use twin_core::refusal::Refusal;
 use utoipa::ToSchema;
@@ -25,6 +27,7 @@ struct HttpProblemFields {
     code: &'static str,
     detail: String,
     rule: Option<String>,
+    filter: Option<String>,
     pointer: Option<String>,
     limit: Option<u64>,
     retry_after: Option<Duration>,
@@ -52,6 +55,9 @@ pub(crate) struct ProblemBody<'a> {
     /// The document rule that was broken, if `code` is `document-rule`.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<&'a str>,
+    /// The filter that refused the write, if `code` is `filter`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    filter: Option<&'a str>,
     /// JSON pointer to what is wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     pointer: Option<&'a str>,
@@ -80,6 +86,9 @@ pub(crate) struct ItemProblem<'a> {
     /// The document rule that was broken, if `code` is `document-rule`.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<&'a str>,
+    /// The filter that refused the write, if `code` is `filter`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    filter: Option<&'a str>,
     /// JSON pointer to what is wrong in the item.
     #[serde(skip_serializing_if = "Option::is_none")]
     pointer: Option<&'a str>,
@@ -112,12 +121,13 @@ impl HttpProblem {
 
     /// As one item of a stream has it.
     pub(crate) fn of_item(&self) -> ItemProblem<'_> {
-        let HttpProblemFields { status, code, detail, rule, pointer, limit, retry_after, .. } = &*self.0;
+        let HttpProblemFields { status, code, detail, rule, filter, pointer, limit, retry_after, .. } = &*self.0;
         ItemProblem {
             status: status.as_u16(),
             code,
             detail,
             rule: rule.as_deref(),
+            filter: filter.as_deref(),
             pointer: pointer.as_deref(),
             limit: *limit,
             retry_after_ms: retry_after.map(|after| after.as_millis() as u64),
@@ -138,8 +148,19 @@ impl HttpProblem {
 
     pub(crate) fn new(status: StatusCode, code: &'static str, detail: impl Into<String>) -> Self {
         let detail = detail.into();
-        let (rule, pointer, limit, retry_after, allow, scope) = (None, None, None, None, None, None);
-        Self(Box::new(HttpProblemFields { status, code, detail, rule, pointer, limit, retry_after, allow, scope }))
+        let (rule, filter, pointer, limit, retry_after, allow, scope) = (None, None, None, None, None, None, None);
+        Self(Box::new(HttpProblemFields {
+            status,
+            code,
+            detail,
+            rule,
+            filter,
+            pointer,
+            limit,
+            retry_after,
+            allow,
+            scope,
+        }))
     }
 
     /// The token holds, but may not do this.
@@ -198,7 +219,8 @@ impl HttpProblem {
 
     /// The response that carries it.
     pub(crate) fn response(&self) -> HttpResponse {
-        let HttpProblemFields { status, code, detail, rule, pointer, limit, retry_after, allow, scope } = &*self.0;
+        let HttpProblemFields { status, code, detail, rule, filter, pointer, limit, retry_after, allow, scope } =
+            &*self.0;
         let mut response = HttpResponse::build(*status);
         response.content_type(PROBLEM_JSON);
         if let Some(after) = retry_after {
@@ -222,6 +244,7 @@ impl HttpProblem {
             detail,
             code,
             rule: rule.as_deref(),
+            filter: filter.as_deref(),
             pointer: pointer.as_deref(),
             limit: *limit,
             retry_after_ms: retry_after.map(|after| after.as_millis() as u64),
@@ -276,7 +299,10 @@ impl From<Refusal> for HttpProblem {
         problem.0.retry_after = refusal.retry_after();
         match refusal {
             Refusal::Rule(violation) => {
-                problem.0.rule = Some(violation.code);
+                match violation.code.strip_prefix(FILTER_CODE_PREFIX) {
+                    Some(filter) => (problem.0.code, problem.0.filter) = ("filter", Some(filter.to_owned())),
+                    None => problem.0.rule = Some(violation.code),
+                }
                 problem.0.limit = violation.limit;
                 problem.at(violation.pointer)
             }
@@ -284,6 +310,15 @@ impl From<Refusal> for HttpProblem {
             Refusal::PathNotFound { pointer } => problem.at(pointer),
             Refusal::KeysUsedUp { keys, .. } => problem.with_limit(keys),
             _ => problem,
+        }
+    }
+}
+
+impl From<FeatureError> for HttpProblem {
+    fn from(error: FeatureError) -> Self {
+        match error {
+            FeatureError::Refusal(refusal) => refusal.into(),
+            FeatureError::NodesTooOld { .. } => Self::new(StatusCode::CONFLICT, "nodes-too-old", error.to_string()),
         }
     }
 }

@@ -6,6 +6,7 @@
 use std::fmt::Write as _;
 
 use actix_web::HttpRequest;
+use twin_core::ids::DefinitionName;
 use twin_core::ids::{ChangeId, GatewayName, SiteId, TokenName, TwinId};
 use twin_core::limits::NAME_BYTES_MAX;
 use twin_core::path::Path;
@@ -129,6 +130,31 @@ pub(crate) fn node_name(request: &HttpRequest) -> Result<String, HttpProblem> {
 /// The `{name}` of `/api/v1/cells/{name}`.
 pub(crate) fn cell_name(request: &HttpRequest) -> Result<String, HttpProblem> {
     percent_decode(segment(request, NAME_AT))
+}
+
+/// The collection of `/api/v1/{collection}...`.
+pub(crate) fn collection(request: &HttpRequest) -> Result<String, HttpProblem> {
+    percent_decode(segment(request, NAME_AT - 1))
+}
+
+/// The `{name}` of `/api/v1/rules/{name}`, and likewise of filters, series and sinks.
+pub(crate) fn definition_name(request: &HttpRequest) -> Result<DefinitionName, HttpProblem> {
+    parse_definition(segment(request, NAME_AT))
+}
+
+/// The `{name}` of `/api/v1/twins/{id}/reminders/{name}` and `/api/v1/twins/{id}/series/{name}`.
+pub(crate) fn twin_item_name(request: &HttpRequest) -> Result<DefinitionName, HttpProblem> {
+    parse_definition(segment(request, NAME_AT + 2))
+}
+
+fn parse_definition(segment: &str) -> Result<DefinitionName, HttpProblem> {
+    DefinitionName::new(&percent_decode(segment)?)
+        .map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))
+}
+
+/// The `{name}` and the action of `/api/v1/twins/{id}/alarms/{name}/{action}`, and likewise of a site.
+pub(crate) fn alarm_action(request: &HttpRequest) -> Result<(String, String), HttpProblem> {
+    Ok((percent_decode(segment(request, NAME_AT + 2))?, percent_decode(segment(request, NAME_AT + 3))?))
 }
 
 /// A method's name.

@@ -44,7 +44,7 @@ pub(crate) struct BackupContext {
     post, path = "/api/v1/backup", tag = "nodes", operation_id = "backup", summary = "A backup of the node, while it works",
     description = "Everything that was acknowledged before the request is in it; each Raft group is as it was at one point in its order. \
                    Writes go on. The stream has a checksum and an end mark: without them it is no backup, and `twind restore` refuses it. \
-                   It holds the CA's private key, by which others can pass for the node, and the keys of MQTT devices and of Azure policies, \
+                   It holds the CA's private key, by which others can pass for the node, the keys of MQTT devices and of Azure policies, and the URLs and secrets of sinks, \
                    unless `keys` is `false`. Of a node with a state key the CA's key is sealed under it, and of one with `--encrypt-state` all \
                    of the backup.",
     params(("keys" = Option<bool>, Query, description = "With the CA's certificate and key, without which gateways do not trust a restored node, and with the keys of MQTT devices and policies, without which these need new ones; true unless given")),
@@ -207,6 +207,7 @@ fn run(
 /// Checks and filters rows on their way into a backup.
 pub(crate) struct BackupRowFilter {
     recovery: LineageRecovery,
+    features: twin_cluster::feature::Features,
     /// Secrets stay in.
     keys: bool,
 }
@@ -215,7 +216,11 @@ impl BackupRowFilter {
     /// Creates the filter for rows of a lineage.
     pub(crate) fn new(lineage: u64, keys: bool) -> Result<Self, HttpProblem> {
         let recovery = LineageRecovery::new(lineage, LineageRecovery::next_lineage(lineage), features());
-        Ok(Self { recovery: recovery.map_err(|error| HttpProblem::internal(error.to_string()))?, keys })
+        Ok(Self {
+            recovery: recovery.map_err(|error| HttpProblem::internal(error.to_string()))?,
+            features: features(),
+            keys,
+        })
     }
 
     /// Leaves secrets out where they are not wanted, and does with the rows what `twind restore` will do, so that a row which it would refuse
@@ -230,7 +235,7 @@ impl BackupRowFilter {
             };
             let mut value = row.value.clone();
             if let Some(whole) = value.take_if(|_| !self.keys) {
-                value = without_secrets(row.family, &row.key, whole).map_err(unfit)?;
+                value = without_secrets(&self.features, row.family, &row.key, whole).map_err(unfit)?;
                 if value.is_none() {
                     continue;
                 }

@@ -46,7 +46,7 @@ pub(crate) struct EntryBody<'a> {
     desired: Option<DiffBody<'a>>,
 }
 
-/// Author of a change: a token, a policy, or a client of AWS's device shadows.
+/// Author of a change: a token, a policy, a rule, or a client of AWS's device shadows.
 #[derive(Serialize, ToSchema)]
 #[schema(as = HistoryAuthor)]
 struct AuthorBody<'a> {
@@ -62,6 +62,9 @@ struct AuthorBody<'a> {
     /// Id of the change of many twins that the token or policy began.
     #[serde(skip_serializing_if = "Option::is_none")]
     change: Option<&'a str>,
+    /// Name of the rule that made the change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule: Option<&'a str>,
     /// MQTT client id of a client of AWS's device shadows, as the client chose it.
     #[serde(skip_serializing_if = "Option::is_none")]
     client: Option<&'a str>,
@@ -106,6 +109,7 @@ impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
             parent: by.parent.as_deref(),
             policy: by.policy.as_deref(),
             change: by.change.as_deref(),
+            rule: by.rule.as_deref(),
             client: by.client.as_deref(),
             certificate: by.certificate.as_deref().map(hex),
         };

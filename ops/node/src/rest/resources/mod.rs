@@ -2,6 +2,7 @@
 
 pub(crate) mod alarms;
 pub(crate) mod audit;
+pub(crate) mod automation;
 pub(crate) mod aws_things;
 pub(crate) mod backup;
 pub(crate) mod batch;

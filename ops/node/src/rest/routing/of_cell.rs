@@ -121,6 +121,10 @@ async fn find(rest: &Data<RestState>, place: &RoutedPath, request: &mut ServiceR
             Some(site) => SiteId::new(&site).map_or(Ok(FIRST_CELL), |site| of_site(&site)),
             None => Ok(named(rest, request)?.unwrap_or(FIRST_CELL)),
         },
+        // Without a site, the first cell asks the others.
+        "/alarms" => parameter(request, "site")?
+            .and_then(|site| SiteId::new(&site).ok())
+            .map_or(Ok(FIRST_CELL), |site| of_site(&site)),
         path if STREAMS.contains(&path) => Ok(named(rest, request)?.unwrap_or(FIRST_CELL)),
         path if path.starts_with("/twins/{id}") => {
             let Ok(twin) = twin_id(request.request()) else { return Ok(FIRST_CELL) };

@@ -9,6 +9,7 @@ use crate::rest::openapi::description;
 use crate::rest::request::stale::CONSISTENCY;
 use crate::rest::resources::alarms;
 use crate::rest::resources::audit;
+use crate::rest::resources::automation;
 use crate::rest::resources::aws_things;
 use crate::rest::resources::backup;
 use crate::rest::resources::batch;
@@ -77,13 +78,13 @@ impl ApiEndpoint {
     }
 
     /// A GET needs this scope, too.
-    fn read_by(mut self, scope: TokenScope) -> Self {
+    pub(crate) fn read_by(mut self, scope: TokenScope) -> Self {
         self.reads = scope;
         self
     }
 
     /// About the node that is asked.
-    fn of_this_node(mut self) -> Self {
+    pub(crate) fn of_this_node(mut self) -> Self {
         self.is_local = true;
         self
     }
@@ -150,7 +151,7 @@ pub(crate) fn api() -> Vec<ApiEndpoint> {
             .with_copy()
     };
     let read = |path| ApiEndpoint::at(path).on(Method::GET, web::to(sections::get)).with_copy();
-    vec![
+    let mut endpoints = vec![
         ApiEndpoint::at("/twins").on(Method::GET, web::to(twins::list)).with_copy(),
         ApiEndpoint::at("/query").on(Method::POST, web::to(questions::query)).changed_by(TokenScope::Read).with_copy(),
         ApiEndpoint::at("/twins:batchUpdate").on(Method::POST, web::to(batch::update)).changed_by(TokenScope::Steer),
@@ -241,7 +242,9 @@ pub(crate) fn api() -> Vec<ApiEndpoint> {
         ApiEndpoint::at("/tokens/{name}").on(Method::DELETE, web::to(tokens::delete)),
         ApiEndpoint::at("/audit").on(Method::GET, web::to(audit::list)).read_by(TokenScope::Operate).of_each_node(),
         ApiEndpoint::at("/backup").on(Method::POST, web::to(backup::post)),
-    ]
+    ];
+    endpoints.extend(automation::endpoints());
+    endpoints
 }
 
 /// The scope that an operation needs, by the path that the description has for it.

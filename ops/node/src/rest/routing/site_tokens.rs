@@ -50,11 +50,20 @@ fn limit(path: &str) -> Option<SiteRestriction> {
         | "/twins/{id}/reported/{pointer:.*}"
         | "/twins/{id}/delta"
         | "/twins/{id}/alarms"
+        | "/twins/{id}/alarms/{name}/acknowledge"
+        | "/twins/{id}/alarms/{name}/clear"
+        | "/twins/{id}/reminders"
+        | "/twins/{id}/reminders/{name}"
+        | "/twins/{id}/series"
+        | "/twins/{id}/series/{name}"
         | "/twins/{id}/history"
         | "/twins/{id}/methods/{name}"
         | "/twins/{id}/events" => SiteRestriction::Handle,
-        "/twins" | "/events" | "/exports" | "/sites:summary" => SiteRestriction::SiteParameter,
-        "/sites/{id}" | "/sites/{id}/devices" => SiteRestriction::SiteInPath,
+        "/twins" | "/events" | "/exports" | "/sites:summary" | "/alarms" => SiteRestriction::SiteParameter,
+        "/sites/{id}"
+        | "/sites/{id}/devices"
+        | "/sites/{id}/alarms/{name}/acknowledge"
+        | "/sites/{id}/alarms/{name}/clear" => SiteRestriction::SiteInPath,
         _ => return None,
     })
 }

@@ -127,7 +127,13 @@ async fn dashboards_and_alerts_use_metrics_and_labels_that_a_node_shows() {
         assert_eq!(Some(labels), known.get(sample), "docs/metrics.md says otherwise of {sample}");
     }
     // What has no sample before something goes wrong; its family is shown all the same, as another test checks.
-    let later: BTreeSet<&str> = ["twinmesh_sessions_refused_total"].into();
+    let later: BTreeSet<&str> = [
+        "twinmesh_sessions_refused_total",
+        "twinmesh_sink_queued_items",
+        "twinmesh_sink_queued_bytes",
+        "twinmesh_sink_failing_cells",
+    ]
+    .into();
     for sample in known.keys().filter(|sample| !later.contains(sample.as_str())) {
         assert!(shown.contains_key(sample), "{sample} is not shown by a node that was just used");
     }

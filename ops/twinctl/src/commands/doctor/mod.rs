@@ -11,6 +11,7 @@ mod keys;
 mod link;
 mod load;
 mod moment;
+mod sinks;
 mod survey;
 
 use serde::Deserialize;
@@ -82,6 +83,7 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
         gateways::look(&mut findings, &speaker, &metrics)?;
         keys::look(&mut findings, &speaker)?;
         cells::look(&mut findings, &speaker, &known)?;
+        sinks::look(&mut findings, &speaker, &known)?;
         survey::look_at_others(&mut findings, &speaker, given.bases(), known, &mut elections)?;
     } else {
         // One of the others may lead and commit nothing, which only that node can tell.

@@ -195,6 +195,12 @@ fn upgrade_node_by_node(release: Release) {
             |(_, problem): &(u16, Value)| problem["detail"].to_string().contains("node n3 has a release");
         assert_eq!(wait_for("the cell is refused", add, names_old_node).0, 400);
     }
+    let rule = json!({"when": "properties.reported.speed > 0", "alarm": {}});
+    let put_rule = || {
+        three.any().request("POST", "nodes/n1/prefer", None);
+        three.any().request("PUT", "rules/running", Some(rule.clone())).1
+    };
+    wait_for("the rule is refused", put_rule, |problem| problem["code"] == "nodes-too-old");
     restart_as(&mut three, 0, &released.join("twind"));
     goes_on(&three);
 
@@ -203,9 +209,16 @@ fn upgrade_node_by_node(release: Release) {
     }
     move_to_new_cell(&three);
     goes_on(&three);
+    wait_for(
+        "the rule is accepted",
+        || three.any().request("PUT", "rules/running", Some(rule.clone())).0,
+        |status| *status < 300,
+    );
     let leader = leader_of_berlin(&three);
     three.members[leader].kill();
     goes_on(&three);
+    let alarms = || three.any().request("GET", "alarms", None).1;
+    wait_for("the rule finds the pump", alarms, |alarms| alarms["items"][0]["deviceId"] == "pump");
 }
 
 fn find_cell_through_wrong_node(release: Release) {

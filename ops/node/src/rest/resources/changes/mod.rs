@@ -2,7 +2,6 @@
 //!
 //! [`plan`] reads what is to be done, [`list`] takes the twins where each has values of its own, [`view`] shows how far it is, and [`routes`] are the handlers.
 
-mod duration;
 pub(crate) mod list;
 mod method;
 mod plan;

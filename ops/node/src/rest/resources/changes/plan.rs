@@ -2,6 +2,7 @@
 
 use twin_changes::limits::CHANGE_SETTLE_DEFAULT;
 use twin_changes::{ChangePlan, ChangeTargets, RolloutWave, WaveAdvanceRule};
+use twin_core::duration_text;
 use twin_core::ids::{ChangeId, SiteId};
 use twin_core::path::Path;
 use twin_core::time_text::parse_time;
@@ -9,7 +10,6 @@ use twin_core::value::{Members, Number, Value};
 use twin_query::ParsedQuery;
 use utoipa::ToSchema;
 
-use super::duration;
 use super::method::{self, MethodBody};
 use crate::limits::{CHANGE_SETTLE_MAX, CHANGE_WAVE_SITES_MAX, CHANGE_WAVES_MAX, CHANGE_WHERE_CHARACTERS_MAX};
 use crate::rest::openapi::section_schema::SectionInput;
@@ -158,7 +158,7 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
         None => CHANGE_SETTLE_DEFAULT.as_millis() as u64,
         Some(settle) => {
             let most = CHANGE_SETTLE_MAX.as_millis() as u64;
-            duration::parse(&settle).filter(|settle| *settle <= most).ok_or_else(|| {
+            duration_text::parse(&settle).filter(|settle| *settle <= most).ok_or_else(|| {
                 let detail =
                     format!("{settle:?} is no length of time of at most 30 days, such as \"PT30M\" or \"P1D\"");
                 HttpProblem::rule("time", "/settle", detail)

@@ -5,12 +5,12 @@ use twin_changes::{
     ChangeCounts, ChangeSample, ChangeState, ChangeTargets, ChangeTwinCounts, ChangeView, PauseReason, RolloutWave,
     SiteChangeShare,
 };
+use twin_core::duration_text;
 use twin_core::ids::SiteId;
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
-use super::duration;
 use super::method::MethodBody;
 use crate::rest::request::document::time;
 
@@ -266,7 +266,7 @@ impl ChangeBody {
             ended_at: change.ended_at.map(rfc3339),
             wave: change.wave + 1,
             waves: change.plan.waves.into_iter().map(wave).collect(),
-            settle: duration::write(change.plan.rule.settle_ms),
+            settle: duration_text::write(change.plan.rule.settle_ms),
             twins: change.twins,
             counts: None,
             sites: None,

@@ -1,9 +1,9 @@
-//! Lengths of time as ISO 8601 writes them: `PT30M`, `P1DT12H`.
+//! Durations in ISO 8601: `PT30M`, `P1DT12H`.
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Reads days, hours, minutes and seconds, in milliseconds.
-pub(super) fn parse(text: &str) -> Option<u64> {
+/// Parses days, hours, minutes and seconds into milliseconds.
+pub fn parse(text: &str) -> Option<u64> {
     let rest = text.strip_prefix('P').filter(|_| text.len() <= 32)?;
     let (days, time) = match rest.split_once('T') {
         Some((_, "")) => return None,
@@ -33,8 +33,8 @@ fn sum(mut text: &str, units: &[(char, u64)]) -> Option<u64> {
     text.is_empty().then_some(total)
 }
 
-/// Writes whole seconds.
-pub(super) fn write(ms: u64) -> String {
+/// Formats milliseconds as whole seconds.
+pub fn write(ms: u64) -> String {
     let (days, seconds) = (ms / DAY_MS, ms % DAY_MS / 1000);
     let parts = [(seconds / 3600, 'H'), (seconds / 60 % 60, 'M'), (seconds % 60, 'S')];
     let parts: Vec<String> = parts.iter().filter(|(n, _)| *n > 0).map(|(n, unit)| format!("{n}{unit}")).collect();

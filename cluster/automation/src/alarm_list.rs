@@ -1,0 +1,239 @@
+//! Lists alarms, page by page, ordered by site, twin and number.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use twin_automation::{Alarm, open_device_alarms};
+use twin_consensus::refusals::owner_changed;
+use twin_core::alarm::{Alarms, Severity};
+use twin_core::grain::TurnHook as _;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::rows::{HomeRow, RowKind, decode};
+use twin_storage::GroupReader;
+use twin_storage::families::{Family, home, twin_alarms};
+
+use crate::feature::{Automation, Request, Response};
+use crate::jobs::Leader;
+use crate::keys::{self, broken};
+use crate::limits::{ALARM_PAGE_MAX, ALARM_ROWS_SEEN_MAX, PAGE, RETRY_PAUSE};
+
+/// Selects alarms. The default is the first page of all open ones.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct AlarmQuery {
+    /// Lists the recently cleared alarms instead of the open ones.
+    pub is_cleared: bool,
+    /// Only alarms of this site.
+    pub site: Option<SiteId>,
+    /// Only alarms of this twin.
+    pub twin: Option<TwinId>,
+    /// Only alarms of at least this severity.
+    pub severity: Option<Severity>,
+    /// Only alarms that are, or are not, acknowledged.
+    pub is_acknowledged: Option<bool>,
+    /// The page begins after this position.
+    pub after: Option<AlarmCursor>,
+    /// Most alarms of the page; `None`: [`ALARM_PAGE_MAX`].
+    pub limit: Option<usize>,
+}
+
+/// An alarm with its owner.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ListedAlarm {
+    /// The site.
+    pub site: SiteId,
+    /// The twin; `None` for an alarm of the site itself.
+    pub twin: Option<TwinId>,
+    /// The alarm.
+    pub alarm: Alarm,
+}
+
+/// A position in the list, written as `site/twin/number`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct AlarmCursor(SiteId, Option<TwinId>, u64);
+
+/// A page of alarms. It may be short although more follow.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct AlarmPage {
+    /// The alarms.
+    pub alarms: Vec<ListedAlarm>,
+    /// The position after which the next page begins; `None` on the last page.
+    pub next: Option<AlarmCursor>,
+}
+
+impl fmt::Display for AlarmCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}/{}", self.0, self.1.as_ref().map_or("", TwinId::as_str), self.2)
+    }
+}
+
+impl FromStr for AlarmCursor {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let [site, twin, number] = text.splitn(3, '/').collect::<Vec<_>>()[..] else { return Err(()) };
+        let twin = Some(twin).filter(|twin| !twin.is_empty()).map(str::parse).transpose().map_err(drop)?;
+        Ok(Self(site.parse().map_err(drop)?, twin, number.parse().map_err(drop)?))
+    }
+}
+
+impl ListedAlarm {
+    fn position(&self) -> AlarmCursor {
+        AlarmCursor(self.site.clone(), self.twin.clone(), self.alarm.number)
+    }
+}
+
+impl AlarmQuery {
+    fn limit(&self) -> usize {
+        self.limit.unwrap_or(ALARM_PAGE_MAX).clamp(1, ALARM_PAGE_MAX)
+    }
+
+    fn selects(&self, listed: &ListedAlarm) -> bool {
+        self.site.as_ref().is_none_or(|site| *site == listed.site)
+            && self.severity.is_none_or(|least| listed.alarm.severity >= least)
+            && self.is_acknowledged.is_none_or(|wanted| listed.alarm.acknowledged.is_some() == wanted)
+            && self.after.as_ref().is_none_or(|after| listed.position() > *after)
+    }
+}
+
+/// Keeps the first alarms of a page, in whatever order they come.
+struct PageBuilder {
+    limit: usize,
+    alarms: BTreeMap<AlarmCursor, ListedAlarm>,
+    /// The position up to which all alarms are known; `None`: to the end.
+    end: Option<AlarmCursor>,
+}
+
+impl PageBuilder {
+    fn new(query: &AlarmQuery) -> Self {
+        Self { limit: query.limit(), alarms: BTreeMap::new(), end: None }
+    }
+
+    fn add(&mut self, listed: ListedAlarm) {
+        self.alarms.insert(listed.position(), listed);
+        if self.alarms.len() > self.limit {
+            self.alarms.pop_last();
+            self.end_at(self.alarms.keys().next_back().cloned());
+        }
+    }
+
+    fn end_at(&mut self, end: Option<AlarmCursor>) {
+        self.end = self.end.take().into_iter().chain(end).min();
+    }
+
+    fn finish(self) -> AlarmPage {
+        let known = self.alarms.into_iter().take_while(|(at, _)| self.end.as_ref().is_none_or(|end| at <= end));
+        AlarmPage { alarms: known.map(|(_, listed)| listed).collect(), next: self.end }
+    }
+}
+
+impl Automation {
+    /// Lists a page of alarms. With a site, this must be the site's cell; otherwise all cells are asked.
+    pub async fn alarms(&self, query: AlarmQuery) -> Result<AlarmPage, Refusal> {
+        if query.site.is_some() || !self.cell.has_further_cells() {
+            return self.own_alarms(query).await;
+        }
+        let placement = self.cell.proven_placement().await?;
+        let ask =
+            async |cell| Ok::<_, Refusal>((cell, self.cell.ask::<Self>(cell, Request::Alarms(query.clone())).await?));
+        let mut page = PageBuilder::new(&query);
+        for (cell, response) in try_join_all(self.cell.cell_ids()?.into_iter().map(ask)).await? {
+            let Response::Alarms(AlarmPage { alarms, next }) = response else { return Err(owner_changed()) };
+            page.end_at(next);
+            for listed in alarms {
+                // The old cell of a moved site has its rows for a moment longer.
+                if self.cell.cell_of_site(&listed.site)? == Some(cell) {
+                    page.add(listed);
+                }
+            }
+        }
+        if placement.is_none() || self.cell.proven_placement().await? != placement {
+            let what = "the list of alarms, while a site changes its cell,".to_owned();
+            return Err(Refusal::Busy { what, retry_after_ms: RETRY_PAUSE.as_millis() as u64 });
+        }
+        Ok(page.finish())
+    }
+
+    pub(crate) async fn own_alarms(&self, query: AlarmQuery) -> Result<AlarmPage, Refusal> {
+        let leader = self.leader()?;
+        self.cell.confirm_committed().await?;
+        let site = query.site.clone();
+        let check_site = || site.as_ref().map_or(Ok(()), |site| self.cell.check_site(site));
+        check_site()?;
+        let page = if leader.runtime.is_active() {
+            leader.blocking(move |leader| read_stored(leader.cell.reader(), &query)).await?
+        } else {
+            let _permit = if query.twin.is_none() { Some(self.cell.scan_permit().await?) } else { None };
+            leader.blocking(move |leader| derive_from_latest(leader, &query)).await?
+        };
+        check_site().map(|()| page)
+    }
+}
+
+fn site_of_twin(reader: &GroupReader, twin: &TwinId) -> Result<Option<SiteId>, Refusal> {
+    let row = reader.get(Family::Home, &home::key(twin)).map_err(broken)?;
+    row.map(|row| Ok(decode::<HomeRow>(RowKind::Home, &row).map_err(broken)?.site)).transpose()
+}
+
+/// Blocks.
+fn read_stored(reader: &GroupReader, query: &AlarmQuery) -> Result<AlarmPage, Refusal> {
+    let row_type = keys::alarm_type(!query.is_cleared);
+    let prefix = match (&query.twin, &query.site) {
+        (Some(twin), _) => match site_of_twin(reader, twin)? {
+            Some(site) => keys::alarm_position(row_type, &site, Some(twin), None),
+            None => return Ok(AlarmPage::default()),
+        },
+        (None, Some(site)) => keys::of_site(row_type, site),
+        (None, None) => keys::single(row_type),
+    };
+    let mut after = query.after.as_ref().map(|at| keys::alarm_position(row_type, &at.0, at.1.as_ref(), Some(at.2)));
+    let (mut page, mut seen) = (PageBuilder::new(query), 0);
+    while page.end.is_none() {
+        let rows = keys::scan(reader, &prefix, after.as_deref(), PAGE)?;
+        seen += rows.rows.len();
+        let mut last = None;
+        for (key, value) in rows.rows {
+            let listed = ListedAlarm {
+                site: keys::site_of(&key)?,
+                twin: keys::twin_of_alarm(&key),
+                alarm: keys::parse(&value)?,
+            };
+            (after, last) = (Some(key), Some(listed.position()));
+            if query.selects(&listed) {
+                page.add(listed);
+            }
+        }
+        if !rows.more {
+            break;
+        }
+        page.end_at(last.filter(|_| seen >= ALARM_ROWS_SEEN_MAX));
+    }
+    Ok(page.finish())
+}
+
+/// Derives the open alarms of devices from their latest ones, in a cluster that does not use automation yet. Blocks.
+fn derive_from_latest(Leader { cell, .. }: &Leader, query: &AlarmQuery) -> Result<AlarmPage, Refusal> {
+    let mut page = PageBuilder::new(query);
+    if query.is_cleared {
+        return Ok(page.finish());
+    }
+    let prefix = query.twin.as_ref().map(twin_alarms::key).unwrap_or_default();
+    keys::each(cell.reader(), (Family::TwinAlarms, &prefix), |key, value| {
+        let twin = twin_alarms::decode(key).map_err(broken)?;
+        let site =
+            site_of_twin(cell.reader(), &twin)?.filter(|_| query.twin.as_ref().is_none_or(|wanted| *wanted == twin));
+        let Some(site) = site else { return Ok(()) };
+        let latest: Alarms = decode(RowKind::Alarms, value).map_err(broken)?;
+        let open = open_device_alarms(&latest).map(|alarm| ListedAlarm {
+            site: site.clone(),
+            twin: Some(twin.clone()),
+            alarm,
+        });
+        open.filter(|listed| query.selects(listed)).for_each(|listed| page.add(listed));
+        Ok(())
+    })?;
+    Ok(page.finish())
+}

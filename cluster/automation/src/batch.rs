@@ -1,0 +1,233 @@
+//! Writes automation's rows, in one order.
+//!
+//! **Invariant:** a [`Batch`] holds the ledger's lock until its rows are with the committer. So the sequence numbers of a queue rise in commit
+//! order, and a row that is read, changed and written is read as the latest batch left it, applied or not. An actor's batch writes only rows of
+//! sites that it has found open under that lock.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use foldhash::{HashMap, HashSet};
+use parking_lot::MutexGuard;
+use serde::de::DeserializeOwned;
+use twin_automation::limits::SERIES_POINTS_MAX;
+use twin_automation::{
+    Agenda, Alarm, Effects, Environment as _, ItemContent, OfflineGateway, Point, SeriesPoints, SiteTime,
+};
+use twin_cluster::rows::encode;
+use twin_consensus::CommitCallback;
+use twin_consensus::refusals::owner_changed;
+use twin_core::grain::CommitTicket;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
+use twin_storage::families::RowType;
+
+use crate::keys::{self, FAMILY};
+use crate::queues::{QueueRow, SinkQueues};
+use crate::runtime::Runtime;
+
+/// Upper bound of a small row with its key, such as a clock's or a queue's counters.
+const SMALL_ROW_BYTES: usize = 200;
+/// Upper bound of a twin's stored points: four series of up to 28 bytes a point.
+const SERIES_ROW_BYTES: usize = 4 * 28 * SERIES_POINTS_MAX;
+
+/// What the leader knows of automation's rows. All of it can be read from them again.
+#[derive(Default)]
+pub(crate) struct Ledger {
+    /// The latest values of rows that are changed by reading them, with their commits.
+    in_flight: HashMap<Bytes, (CommitTicket, Option<Bytes>)>,
+    order: VecDeque<(CommitTicket, Bytes)>,
+    /// The sites that may have wake-ups, with the earliest; `None` while the scheduler reads them.
+    pub(crate) deadlines: HashMap<SiteId, Option<SiteTime>>,
+    /// The queues that need their senders, by sink.
+    pub(crate) sinks: HashMap<u64, SinkQueues>,
+    /// The sites that may have an open alarm of their own.
+    pub(crate) alarmed_sites: HashSet<SiteId>,
+}
+
+impl Ledger {
+    /// Notes a deadline of a site. Returns whether it is the site's earliest.
+    pub(crate) fn note_deadline(&mut self, site: &SiteId, due: SiteTime) -> bool {
+        let earliest = self.deadlines.entry(site.clone()).or_default();
+        let is_earlier = earliest.is_none_or(|earliest| due < earliest);
+        if is_earlier {
+            *earliest = Some(due);
+        }
+        is_earlier
+    }
+}
+
+/// The effects of a turn, encoded as far as that needs no lock.
+pub(crate) struct TurnRows {
+    site: SiteId,
+    twin: TwinId,
+    rows: Vec<RowChange>,
+    wake_added: Option<SiteTime>,
+    points: Vec<(u64, Option<Point>)>,
+    /// Encoded items, whether each is an alarm, and its sinks.
+    items: Vec<(Bytes, bool, Vec<u64>)>,
+    offline_gateways: Vec<OfflineGateway>,
+}
+
+impl TurnRows {
+    pub(crate) fn new(site: SiteId, twin: &TwinId, agenda: &Agenda, effects: Effects) -> Self {
+        let Effects { is_agenda_changed, wakes_removed, wake_added, alarms, points, items, offline_gateways, .. } =
+            effects;
+        let mut rows = Vec::new();
+        if is_agenda_changed {
+            let value = (!agenda.is_empty()).then(|| encode(agenda));
+            rows.push(RowChange { family: FAMILY, key: RowType::AGENDA.twin_key(twin), value });
+        }
+        rows.extend(wakes_removed.into_iter().map(|due| RowChange::delete(FAMILY, keys::wake_up(&site, due, twin))));
+        rows.extend(wake_added.map(|due| RowChange::put(FAMILY, keys::wake_up(&site, due, twin), encode(&()))));
+        rows.extend(alarms.iter().map(|(alarm, is_kept)| alarm_row(&site, Some(twin), alarm, *is_kept)));
+        let items = items
+            .into_iter()
+            .map(|(item, sinks)| (encode(&item), matches!(item.content, ItemContent::Alarm(..)), sinks));
+        Self { site, twin: twin.clone(), rows, wake_added, points, items: items.collect(), offline_gateways }
+    }
+
+    /// Upper bound of the bytes that the turn adds to its entry.
+    pub(crate) fn bytes(&self) -> usize {
+        let rows: u64 = self.rows.iter().map(RowChange::size_bytes).sum();
+        let items: usize = self.items.iter().map(|(item, _, sinks)| sinks.len() * (item.len() + SMALL_ROW_BYTES)).sum();
+        let series = if self.points.is_empty() { 0 } else { SERIES_ROW_BYTES };
+        rows as usize + items + series + SMALL_ROW_BYTES * (1 + 16 * self.offline_gateways.len())
+    }
+}
+
+/// Writes or deletes the row by which an alarm is listed.
+pub(crate) fn alarm_row(site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm, is_kept: bool) -> RowChange {
+    RowChange { family: FAMILY, key: keys::alarm(site, twin, alarm), value: is_kept.then(|| encode(alarm)) }
+}
+
+/// Rows on their way into one entry.
+pub(crate) struct Batch<'a> {
+    pub(crate) runtime: &'a Runtime,
+    pub(crate) ledger: MutexGuard<'a, Ledger>,
+    /// Rows that no later batch needs to read before they are applied.
+    pub(crate) rows: Vec<RowChange>,
+    /// The other rows.
+    tracked: HashMap<Bytes, Option<Bytes>>,
+    /// The queues that the batch has changed; `None`: deleted.
+    pub(crate) queues: HashMap<(SiteId, u64), Option<QueueRow>>,
+    /// The sites whose clocks are stored with the batch.
+    pub(crate) clocks: BTreeSet<SiteId>,
+}
+
+impl<'a> Batch<'a> {
+    pub(crate) fn new(runtime: &'a Runtime) -> Self {
+        let (rows, tracked, queues, clocks) = Default::default();
+        Self { runtime, ledger: runtime.ledger.lock(), rows, tracked, queues, clocks }
+    }
+
+    /// Reads a row that is written by [`Self::set`]. An unreadable row is logged, and counts as absent.
+    pub(crate) fn get<T: DeserializeOwned>(&self, key: &Bytes) -> Option<T> {
+        // An applied value may be out of date: its site may have been in another cell since.
+        let in_flight = || self.ledger.in_flight.get(key).filter(|(ticket, _)| !self.runtime.lead.is_applied(*ticket));
+        match self.tracked.get(key).or_else(|| in_flight().map(|(_, value)| value)) {
+            Some(value) => keys::parse(value.as_ref()?).ok(),
+            None => keys::read(&self.runtime.context.reader, key).ok()?,
+        }
+    }
+
+    pub(crate) fn set(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.tracked.insert(key, value);
+    }
+
+    pub(crate) fn add_turn(
+        &mut self,
+        TurnRows { site, twin, rows, wake_added, points, items, offline_gateways }: TurnRows,
+    ) {
+        // With each change of an agenda, so that a new leader's clock is never behind by more than the failover.
+        if !rows.is_empty() && !self.clocks.contains(&site) {
+            self.clocks.insert(site.clone());
+        }
+        self.rows.extend(rows);
+        if wake_added.is_some_and(|due| self.ledger.note_deadline(&site, due)) {
+            self.runtime.signals.deadline.notify_one();
+        }
+        if !points.is_empty() {
+            self.change_points(&twin, points);
+        }
+        for (item, is_alarm, sinks) in items {
+            for sink in sinks {
+                self.enqueue(&site, sink, item.clone(), is_alarm);
+            }
+        }
+        for offline in offline_gateways {
+            self.note_offline_gateway(&site, offline);
+        }
+    }
+
+    fn change_points(&mut self, twin: &TwinId, changes: Vec<(u64, Option<Point>)>) {
+        let key = RowType::SERIES.twin_key(twin);
+        let mut points: SeriesPoints = self.get(&key).unwrap_or_default();
+        for (series, point) in changes {
+            match point {
+                Some(point) => points.add(series, point),
+                None => points.remove(series),
+            }
+        }
+        self.set(key, (!points.is_empty()).then(|| encode(&points)));
+    }
+
+    /// Passes all rows to `commit`, and releases the lock after it.
+    pub(crate) fn commit_with(mut self, commit: &mut dyn FnMut(Vec<RowChange>) -> CommitTicket) -> CommitTicket {
+        for site in std::mem::take(&mut self.clocks) {
+            let now = self.runtime.site_time(&site);
+            self.rows.push(RowChange::put(FAMILY, keys::of_site(&RowType::SITE_CLOCK, &site), encode(&now)));
+        }
+        self.store_queues();
+        let Self { runtime, mut ledger, mut rows, tracked, .. } = self;
+        rows.extend(tracked.iter().map(|(key, value)| RowChange {
+            family: FAMILY,
+            key: key.clone(),
+            value: value.clone(),
+        }));
+        let ticket = commit(rows);
+
+        let Ledger { in_flight, order, .. } = &mut *ledger;
+        while order.front().is_some_and(|(ticket, _)| runtime.lead.is_applied(*ticket))
+            && let Some((applied, key)) = order.pop_front()
+        {
+            if in_flight.get(&key).is_some_and(|(latest, _)| *latest == applied) {
+                in_flight.remove(&key);
+            }
+        }
+        for (key, value) in tracked {
+            order.push_back((ticket, key.clone()));
+            in_flight.insert(key, (ticket, value));
+        }
+        ticket
+    }
+
+    /// Commits an actor's batch. The future resolves when the rows are applied.
+    fn commit(self) -> impl Future<Output = Result<(), Refusal>> + use<> {
+        let (sender, applied) = tokio::sync::oneshot::channel();
+        if self.rows.is_empty() && self.tracked.is_empty() && self.queues.is_empty() && self.clocks.is_empty() {
+            drop(sender.send(Ok(())));
+        } else {
+            let (lead, mut done) =
+                (&self.runtime.lead, Some(CommitCallback::call(move |result| drop(sender.send(result)))));
+            self.commit_with(&mut |rows| {
+                let Some(done) = done.take() else { unreachable!("a batch commits once") };
+                lead.commit(rows, Vec::new(), done)
+            });
+        }
+        async { applied.await.unwrap_or_else(|_| Err(owner_changed())) }
+    }
+}
+
+impl Runtime {
+    /// Commits what `fill` puts into a batch, and waits until that is applied. Refused while the log waits for disk space.
+    pub(crate) async fn write<T>(&self, fill: impl FnOnce(&mut Batch<'_>) -> T) -> Result<T, Refusal> {
+        self.lead.settled()?;
+        let (result, applied) = {
+            let mut batch = Batch::new(self);
+            (fill(&mut batch), batch.commit())
+        };
+        applied.await.map(|()| result)
+    }
+}

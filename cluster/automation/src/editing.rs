@@ -1,0 +1,185 @@
+//! Reads and edits the definitions, on the first cell's leader.
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+use twin_automation::{
+    DefinitionKind, DefinitionSet, Item, ItemContent, SinkFormat, SinkTarget, StoredDefinition, invalid,
+};
+use twin_cluster::rows::encode;
+use twin_cluster::{FIRST_CELL, FeatureError};
+use twin_consensus::WriteGuard;
+use twin_core::grain::TurnHook as _;
+use twin_core::ids::{DefinitionName, SiteId};
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_sinks::limits::URL_BYTES_MAX;
+use twin_sinks::{Delivery, Endpoint, SendError, SinkClient, new_secret};
+use twin_storage::families::RowType;
+use twin_storage::{ClusterFeature, RowChange};
+
+use crate::feature::{Automation, Request};
+use crate::keys::{self, FAMILY};
+use crate::limits::CELL_TIMEOUT;
+use crate::runtime::Runtime;
+
+/// The result of putting a definition.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct PutOutcome {
+    /// The definition as it is stored.
+    pub definition: StoredDefinition,
+    /// Whether there was none of its name.
+    pub is_created: bool,
+    /// A webhook's signing secret, if this request has generated it. It is never shown again.
+    pub new_secret: Option<String>,
+}
+
+impl Automation {
+    /// Reads all definitions.
+    pub async fn definitions(&self) -> Result<DefinitionSet, Refusal> {
+        self.cell.confirm_committed().await?;
+        self.stored_definitions()
+    }
+
+    /// Creates or replaces a definition. All cells that can be reached use it when this returns.
+    ///
+    /// A sink without `url` keeps its stored one. Another `url` discards the stored token and signing secret.
+    pub async fn put(
+        &self,
+        kind: DefinitionKind,
+        name: &DefinitionName,
+        body: Value,
+    ) -> Result<PutOutcome, FeatureError> {
+        let runtime = self.leader()?.runtime;
+        let put = |set: &mut DefinitionSet| {
+            let (old, mut body) = (set.get(kind, name).cloned(), body.clone());
+            let old_target = old.as_ref().and_then(|old| old.target.as_ref());
+            let target =
+                (kind == DefinitionKind::Sink).then(|| take_target(&runtime, &mut body, old_target)).transpose()?;
+            let new_secret = target.as_ref().and_then(|target| target.secret.clone());
+            let new_secret =
+                new_secret.filter(|secret| old_target.is_none_or(|old| old.secret.as_ref() != Some(secret)));
+            set.put(kind, name.clone(), body, target)?;
+            let Some(definition) = set.get(kind, name).cloned() else { unreachable!("the definition was just put") };
+            Ok(PutOutcome { definition, is_created: old.is_none(), new_secret })
+        };
+        // Tried first: an invalid request must not close the way back to an earlier release.
+        put(&mut self.definitions().await?)?;
+        self.cell.require(ClusterFeature::AUTOMATION).await?;
+        Ok(self.edit(put).await?)
+    }
+
+    /// Removes a definition. Returns whether it existed.
+    pub async fn remove(&self, kind: DefinitionKind, name: &DefinitionName) -> Result<bool, Refusal> {
+        Ok(self.definitions().await?.get(kind, name).is_some() && self.edit(|set| Ok(set.remove(kind, name))).await?)
+    }
+
+    /// Resumes a paused sink. Returns whether it exists.
+    pub async fn resume_sink(&self, name: &DefinitionName) -> Result<bool, Refusal> {
+        match self.definitions().await?.get(DefinitionKind::Sink, name) {
+            None => Ok(false),
+            Some(sink) if sink.target.is_none() => {
+                Err(Refusal::Invalid { message: format!("sink {name} has no url; put it again with one") })
+            }
+            Some(_) => self.edit(|set| Ok(set.pause_sink(name, None))).await,
+        }
+    }
+
+    /// Sends a sample to a sink from this node, past its queues. Returns the HTTP status or the error; `None`: there is no such sink.
+    pub async fn test_sink(&self, name: &DefinitionName) -> Result<Option<Result<Option<u16>, SendError>>, Refusal> {
+        self.refresh().await?;
+        let runtime = self.leader()?.runtime;
+        let definitions = runtime.definitions();
+        let Some(sink) = definitions.sinks.iter().find(|sink| sink.name == *name) else { return Ok(None) };
+        let item = Item { twin: None, at: self.cell.clock().wall(), content: ItemContent::Test };
+        let sample = [Delivery { site: SiteId::default_site(), stream: runtime.nonce(), sequence: 0, item }];
+        let client =
+            SinkClient::new(sink, &runtime.settings.sink_hosts, runtime.nonce(), runtime.context.clock.clone());
+        Ok(Some(async { client?.send(&sample).await }.await))
+    }
+
+    /// Begins the use of automation in the cluster and in this cell, unless it has begun.
+    pub(crate) async fn activate(&self) -> Result<(), FeatureError> {
+        if !self.leader()?.runtime.is_active() {
+            self.cell.require(ClusterFeature::AUTOMATION).await?;
+            self.cell.ask::<Self>(FIRST_CELL, Request::Activate).await?;
+            self.refresh().await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn pause_sink(&self, name: &DefinitionName, revision: u64, reason: String) -> Result<(), Refusal> {
+        self.edit(|set| {
+            if set.get(DefinitionKind::Sink, name).is_some_and(|sink| sink.revision == revision) {
+                set.pause_sink(name, Some(reason));
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Has this cell use the registry's current definitions.
+    pub(crate) async fn refresh(&self) -> Result<(), Refusal> {
+        self.cell.confirm_registry().await?;
+        self.leader()?.runtime.refresh()
+    }
+
+    /// Changes the definitions, and tells all cells. The cluster feature must be in use.
+    pub(crate) async fn edit<T>(
+        &self,
+        change: impl FnOnce(&mut DefinitionSet) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let writing = WriteGuard::new(self.cell.lead()?, self.editing.lock().await)?;
+        writing.confirm().await?;
+        let stored = self.stored_definitions()?;
+        let mut set = if stored.revision == 0 { DefinitionSet::first() } else { stored.clone() };
+        let result = change(&mut set)?;
+        if set.revision != stored.revision {
+            let put = |row_type, value| RowChange::put(FAMILY, keys::single(row_type), value);
+            let rows = vec![
+                put(&RowType::DEFINITIONS, encode(&set)),
+                put(&RowType::DEFINITIONS_REVISION, encode(&set.revision)),
+            ];
+            writing.commit(rows).await?;
+        }
+        drop(writing);
+        // A cell that misses this finds the definitions by polling.
+        let tell = |cell| timeout(CELL_TIMEOUT, self.cell.ask::<Self>(cell, Request::Refresh));
+        join_all(self.cell.cell_ids()?.into_iter().map(tell)).await;
+        Ok(result)
+    }
+
+    fn stored_definitions(&self) -> Result<DefinitionSet, Refusal> {
+        Ok(keys::read(self.cell.reader(), RowType::DEFINITIONS.prefix)?.unwrap_or_default())
+    }
+}
+
+/// Takes the secret members out of a sink's body.
+fn take_target(runtime: &Runtime, body: &mut Value, old: Option<&SinkTarget>) -> Result<SinkTarget, Refusal> {
+    let format = SinkFormat::of(body)?;
+    let mut remove = |member: &str| if let Value::Object(members) = body { members.remove(member) } else { None };
+    let mut take = |member: &str| match remove(member) {
+        None => Ok(None),
+        Some(Value::String(text)) => Ok(Some(text.into_string())),
+        Some(_) => Err(invalid(format!("/{member}"), format!("{member} must be a string"))),
+    };
+    let (url, token) = (take("url")?, take("token")?);
+    let url = url.or_else(|| old.map(|old| old.url.clone())).ok_or_else(|| invalid("/url", "url is required"))?;
+    let endpoint = Endpoint::parse(&url, format).map_err(|why| invalid("/url", why))?;
+    endpoint.check_allowed(&runtime.settings.sink_hosts).map_err(|why| invalid("/url", why))?;
+    if let Some(token) = &token {
+        if format == SinkFormat::Mqtt {
+            return Err(invalid("/token", "an mqtt sink has no token; put the user name and password into its url"));
+        }
+        if token.is_empty() || token.len() > URL_BYTES_MAX || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(invalid("/token", format!("token must have 1 to {URL_BYTES_MAX} visible ASCII characters")));
+        }
+    }
+    let kept = old.filter(|old| old.url == url);
+    let generate =
+        || new_secret(&*runtime.context.random).ok_or_else(|| keys::broken("the system has no random numbers"));
+    let secret =
+        (format == SinkFormat::Webhook).then(|| kept.and_then(|old| old.secret.clone()).map_or_else(generate, Ok));
+    let token = token.or_else(|| kept.and_then(|old| old.token.clone()));
+    Ok(SinkTarget { endpoint: endpoint.to_string(), url, token, secret: secret.transpose()? })
+}

@@ -1,0 +1,135 @@
+//! The handle to automation, and its hooks into a cell.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use twin_automation::{Agenda, DefinitionSet, StoredDefinition};
+use twin_cluster::feature::{CellHook, Feature, FeatureContext, HookContext};
+use twin_cluster::rows::{RowError, decode, encode};
+use twin_consensus::LeaderHandle;
+use twin_core::ids::DefinitionName;
+use twin_core::recovery::CounterRaise;
+use twin_core::refusal::Refusal;
+use twin_storage::ClusterFeature;
+use twin_storage::families::RowType;
+
+use crate::alarm_list::{AlarmPage, AlarmQuery};
+use crate::jobs::{Leader, pause};
+use crate::limits::{DEFINITIONS_POLL, REQUEST_TIMEOUT};
+use crate::preview::RulePreview;
+use crate::queues::QueueRow;
+use crate::runtime::Runtime;
+use crate::status::CellStatus;
+
+/// Rules, filters, series, reminders, alarms and sinks in one cell. Cheap to clone.
+///
+/// Definitions are edited on the first cell's leader, and a twin or a site is reached on the leader of its own cell.
+#[derive(Clone)]
+pub struct Automation {
+    pub(crate) cell: FeatureContext,
+    /// Held while the definitions are read, edited and written.
+    pub(crate) editing: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// A request to a cell's leader.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// To the first cell: begins the use of automation.
+    Activate,
+    /// To the first cell: pauses a sink, unless it was edited after this revision.
+    PauseSink { name: DefinitionName, revision: u64, reason: String },
+    /// Takes the registry's current definitions.
+    Refresh,
+    /// Reports the cell's status.
+    Status,
+    /// Lists a page of the cell's alarms.
+    Alarms(AlarmQuery),
+    /// Tries a rule on the cell's twins.
+    Preview(Box<StoredDefinition>),
+}
+
+/// The response to a [`Request`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Response {
+    Done,
+    Status(CellStatus),
+    Alarms(AlarmPage),
+    Preview(RulePreview),
+}
+
+impl Automation {
+    /// The present leadership. Refused if this node does not lead the cell.
+    pub(crate) fn leader(&self) -> Result<Leader, Refusal> {
+        Ok(Leader { cell: self.cell.clone(), runtime: self.cell.hook()? })
+    }
+}
+
+impl Feature for Automation {
+    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::AUTOMATION;
+    const REQUEST_NAME: &'static str = "Automation";
+    const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;
+
+    type State = tokio::sync::Mutex<()>;
+    type Request = Request;
+    type Response = Response;
+
+    fn new(cell: FeatureContext, editing: Arc<Self::State>) -> Self {
+        Self { cell, editing }
+    }
+
+    fn hook(context: &HookContext, lead: &LeaderHandle) -> Result<Option<Arc<dyn CellHook>>, Refusal> {
+        Ok(Some(Arc::new(Runtime::new(context, lead)?)))
+    }
+
+    async fn lead(self, lead: LeaderHandle) {
+        // Another epoch means that this leadership has already ended.
+        let Some(leader) = self.leader().ok().filter(|leader| leader.runtime.lead.epoch == lead.epoch) else { return };
+        let poll = async {
+            loop {
+                pause(DEFINITIONS_POLL).await;
+                if let Err(refusal) = leader.runtime.refresh() {
+                    tracing::error!(%refusal, "failed to load new rules, filters, series and sinks");
+                }
+            }
+        };
+        tokio::join!(poll, self.cell.supervise(leader.clone(), &leader.runtime.signals.jobs));
+    }
+
+    async fn answer(self, request: Request) -> Result<Response, Refusal> {
+        match request {
+            Request::Activate => self.edit(|_| Ok(())).await?,
+            Request::PauseSink { name, revision, reason } => self.pause_sink(&name, revision, reason).await?,
+            Request::Refresh => self.refresh().await?,
+            Request::Status => return self.own_status().await.map(Response::Status),
+            Request::Alarms(query) => return self.own_alarms(query).await.map(Response::Alarms),
+            Request::Preview(rule) => return self.own_preview(*rule).await.map(Response::Preview),
+        }
+        Ok(Response::Done)
+    }
+
+    fn restore_row(row_type: &RowType, value: Bytes, raise: CounterRaise) -> Result<Bytes, RowError> {
+        let name = row_type.name;
+        Ok(if *row_type == RowType::DEFINITIONS {
+            encode(&decode::<DefinitionSet>(name, &value)?.restored(raise))
+        } else if *row_type == RowType::DEFINITIONS_REVISION {
+            encode(&raise.number(decode(name, &value)?))
+        } else if *row_type == RowType::AGENDA {
+            encode(&decode::<Agenda>(name, &value)?.restored(raise))
+        } else if *row_type == RowType::QUEUE {
+            // The old lineage has given these sequence numbers to other items.
+            let row: QueueRow = decode(name, &value)?;
+            encode(&QueueRow { stream: row.stream.wrapping_add(raise.get()), ..row })
+        } else {
+            value
+        })
+    }
+
+    fn remove_secrets(row_type: &RowType, value: Bytes) -> Result<Bytes, RowError> {
+        if *row_type != RowType::DEFINITIONS {
+            return Ok(value);
+        }
+        Ok(encode(&decode::<DefinitionSet>(row_type.name, &value)?.without_secrets()))
+    }
+}

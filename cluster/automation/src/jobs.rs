@@ -1,0 +1,103 @@
+//! The supervised actors of a leadership.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep_until};
+use twin_automation::TwinRequest;
+use twin_cluster::feature::{Driver, FeatureContext};
+use twin_consensus::refusals::owner_changed;
+use twin_core::command::CommandAnswer;
+use twin_core::grain::{ReplyHandle, TurnHook as _};
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_transports::server::SubmittedMessage;
+
+use crate::runtime::Runtime;
+use crate::{scheduler, sender, sweep};
+
+/// A cell and its present leadership, as an actor has them. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Leader {
+    pub(crate) cell: FeatureContext,
+    pub(crate) runtime: Arc<Runtime>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Job {
+    Scheduler,
+    Sweep,
+    /// Delivers a sink's items, or deletes those of a removed sink.
+    Sink(u64),
+}
+
+impl fmt::Display for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Scheduler => f.write_str("scheduler"),
+            Self::Sweep => f.write_str("sweep"),
+            Self::Sink(number) => write!(f, "sink {number}"),
+        }
+    }
+}
+
+impl Driver for Leader {
+    type Job = Job;
+
+    const KIND: &'static str = "automation";
+
+    async fn pending(&self) -> Result<Vec<Job>, Refusal> {
+        if !self.runtime.is_active() {
+            return Ok(Vec::new());
+        }
+        let mut jobs = vec![Job::Scheduler, Job::Sweep];
+        jobs.extend(self.runtime.definitions().sinks.iter().map(|sink| Job::Sink(sink.number)));
+        let ledger = self.runtime.ledger.lock();
+        jobs.extend(
+            ledger.sinks.iter().filter(|(_, queues)| !queues.sites.is_empty()).map(|(sink, _)| Job::Sink(*sink)),
+        );
+        Ok(jobs)
+    }
+
+    async fn drive(&self, job: &Job) {
+        match job {
+            Job::Scheduler => scheduler::run(self).await,
+            Job::Sweep => sweep::run(self).await,
+            Job::Sink(number) => sender::run(self, *number).await,
+        }
+    }
+}
+
+impl Leader {
+    /// May the site's rows be written? To rely on the answer, ask inside a batch.
+    pub(crate) fn is_open(&self, site: &SiteId) -> bool {
+        self.cell.check_site_is_open(site).is_ok()
+    }
+
+    /// Runs work that reads rows on a thread that may block.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let this = self.clone();
+        tokio::task::spawn_blocking(move || work(&this)).await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+
+    /// Sends requests to twins as one batch, and waits for all answers.
+    pub(crate) async fn ask_twins(&self, requests: Vec<(TwinId, TwinRequest)>) -> Vec<Result<CommandAnswer, Refusal>> {
+        let submission = |(twin, request): (TwinId, TwinRequest)| {
+            let (sender, answer) = tokio::sync::oneshot::channel();
+            let reply = ReplyHandle::once(move |answer| drop(sender.send(answer)));
+            (SubmittedMessage { twin, command: request.command(), bytes: 0, reply }, answer)
+        };
+        let (batch, answers): (Vec<_>, Vec<_>) = requests.into_iter().map(submission).unzip();
+        self.cell.submit_all(&self.runtime.lead, batch);
+        join_all(answers).await.into_iter().map(|answer| answer.unwrap_or_else(|_| Err(owner_changed()))).collect()
+    }
+}
+
+pub(crate) async fn pause(duration: Duration) {
+    sleep_until(Instant::now() + duration).await;
+}

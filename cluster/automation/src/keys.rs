@@ -1,0 +1,144 @@
+//! The keys of automation's rows, and reading them. Numbers are big-endian, so that keys sort by them.
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use twin_automation::{Alarm, SiteTime};
+use twin_cluster::rows::{decode, unreadable};
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_storage::families::{Family, RowType};
+use twin_storage::{GroupReader, ScanPage};
+
+pub(crate) const FAMILY: Family = Family::Automation;
+
+/// The key of a type's only row.
+pub(crate) const fn single(row_type: &RowType) -> Bytes {
+    Bytes::from_static(row_type.prefix)
+}
+
+/// The key of a site's only row of a type, or the prefix of its rows.
+pub(crate) fn of_site(row_type: &RowType, site: &SiteId) -> Bytes {
+    joined(row_type, site, &[])
+}
+
+/// Site, time, twin.
+pub(crate) fn wake_up(site: &SiteId, due: SiteTime, twin: &TwinId) -> Bytes {
+    joined(&RowType::WAKE_UP, site, &[&due.0.to_be_bytes(), twin.as_str().as_bytes()])
+}
+
+pub(crate) fn parse_wake_up(key: &[u8]) -> Result<(SiteTime, TwinId), Refusal> {
+    let parsed = after_site(key)
+        .split_first_chunk()
+        .and_then(|(due, twin)| Some((SiteTime(u64::from_be_bytes(*due)), twin_id(twin)?)));
+    parsed.ok_or_else(|| malformed(key))
+}
+
+/// Site, twin or nothing, NUL, number.
+pub(crate) fn alarm(site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm) -> Bytes {
+    alarm_position(alarm_type(alarm.is_open()), site, twin, Some(alarm.number))
+}
+
+pub(crate) const fn alarm_type(is_open: bool) -> &'static RowType {
+    if is_open { &RowType::OPEN_ALARM } else { &RowType::CLEARED_ALARM }
+}
+
+/// The key of an alarm, or without a number the prefix of a twin's alarms.
+pub(crate) fn alarm_position(row_type: &RowType, site: &SiteId, twin: Option<&TwinId>, number: Option<u64>) -> Bytes {
+    let (twin, number) = (twin.map_or("", TwinId::as_str), number.map(u64::to_be_bytes));
+    joined(row_type, site, &[twin.as_bytes(), &[0], number.as_ref().map_or(&[], |number| &number[..])])
+}
+
+/// The twin in an alarm's key; `None`: the alarm is the site's own.
+pub(crate) fn twin_of_alarm(key: &[u8]) -> Option<TwinId> {
+    twin_id(after_site(key).split(|byte| *byte == 0).next()?)
+}
+
+/// Site, sink.
+pub(crate) fn queue(site: &SiteId, sink: u64) -> Bytes {
+    joined(&RowType::QUEUE, site, &[&sink.to_be_bytes()])
+}
+
+pub(crate) fn sink_of_queue(key: &[u8]) -> Result<u64, Refusal> {
+    after_site(key).try_into().map(u64::from_be_bytes).map_err(|_| malformed(key))
+}
+
+/// The prefix of a queue's items: site, sink.
+pub(crate) fn items(site: &SiteId, sink: u64) -> Bytes {
+    joined(&RowType::QUEUE_ITEM, site, &[&sink.to_be_bytes()])
+}
+
+/// Site, sink, sequence number, and whether the item is an alarm. Without the last, the key that precedes the item.
+pub(crate) fn item(site: &SiteId, sink: u64, sequence: u64, is_alarm: Option<bool>) -> Bytes {
+    let flag = is_alarm.map(u8::from);
+    joined(&RowType::QUEUE_ITEM, site, &[&sink.to_be_bytes(), &sequence.to_be_bytes(), flag.as_slice()])
+}
+
+/// The sequence number in an item's key, and whether the item is an alarm.
+pub(crate) fn parse_item(key: &[u8]) -> Result<(u64, bool), Refusal> {
+    let [sequence @ .., flag] = key.last_chunk::<9>().ok_or_else(|| malformed(key))?;
+    Ok((u64::from_be_bytes(*sequence), *flag == 1))
+}
+
+/// The site in the key of any row that a site owns.
+pub(crate) fn site_of(key: &[u8]) -> Result<SiteId, Refusal> {
+    RowType::SITE_CLOCK.site_of(key).map_err(|_| malformed(key))
+}
+
+/// Reads and decodes a row. Blocks.
+pub(crate) fn read<T: DeserializeOwned>(reader: &GroupReader, key: &[u8]) -> Result<Option<T>, Refusal> {
+    reader.get(FAMILY, key).map_err(broken)?.map(|row| parse(&row)).transpose()
+}
+
+pub(crate) fn parse<T: DeserializeOwned>(row: &[u8]) -> Result<T, Refusal> {
+    decode("automation", row).map_err(broken)
+}
+
+/// Reads a page of rows. Blocks.
+pub(crate) fn scan(
+    reader: &GroupReader,
+    prefix: &[u8],
+    after: Option<&[u8]>,
+    limit: usize,
+) -> Result<ScanPage, Refusal> {
+    reader.scan(FAMILY, prefix, after, limit).map_err(broken)
+}
+
+/// Visits all rows of a family that have a prefix. Blocks.
+pub(crate) fn each(
+    reader: &GroupReader,
+    (family, prefix): (Family, &[u8]),
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let mut after = None;
+    loop {
+        let page = reader.scan(family, prefix, after.as_deref(), usize::MAX).map_err(broken)?;
+        page.rows.iter().try_for_each(|(key, value)| visit(key, value))?;
+        match page.rows.into_iter().last() {
+            Some((key, _)) if page.more => after = Some(key),
+            _ => return Ok(()),
+        }
+    }
+}
+
+pub(crate) fn broken(error: impl std::fmt::Display) -> Refusal {
+    unreadable("rules, alarms and sinks", error)
+}
+
+fn joined(row_type: &RowType, site: &SiteId, parts: &[&[u8]]) -> Bytes {
+    let head = [row_type.prefix, site.as_str().as_bytes(), &[0]];
+    let mut key = Vec::with_capacity(head.iter().chain(parts).map(|part| part.len()).sum());
+    head.iter().chain(parts).for_each(|part| key.extend_from_slice(part));
+    key.into()
+}
+
+fn after_site(key: &[u8]) -> &[u8] {
+    key.splitn(2, |byte| *byte == 0).nth(1).unwrap_or_default()
+}
+
+fn twin_id(bytes: &[u8]) -> Option<TwinId> {
+    std::str::from_utf8(bytes).ok()?.parse().ok()
+}
+
+fn malformed(key: &[u8]) -> Refusal {
+    broken(format_args!("malformed key {}", key.escape_ascii()))
+}

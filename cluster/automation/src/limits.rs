@@ -1,0 +1,53 @@
+//! Every bound of the engine, with its reason.
+
+use std::time::Duration;
+
+/// Interval at which the clocks of sites with deadlines are stored. A failover or a restore delays deadlines by up to this much, plus the outage.
+pub const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval at which a cell looks for new definitions, in case it missed their announcement.
+pub const DEFINITIONS_POLL: Duration = Duration::from_secs(1);
+/// Longest wait for a cell's status, or for it to take new definitions. A cell without a majority must not hold up the others.
+pub const CELL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longest wait for a cell's answer to any request, such as the scan of a rule test.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Pause before work is retried that was refused, such as that of a moving site.
+pub const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Least time between two rounds of the scheduler, which looks at all sites with deadlines.
+pub const SCHEDULER_GAP: Duration = Duration::from_millis(20);
+/// Twins of a site that are woken at once, and rows that are read or written at once.
+pub const PAGE: usize = 256;
+/// Sites whose twins are woken at the same time. Their commands fit the admission share of alarms.
+pub const WAKING_SITES_MAX: usize = 16;
+
+/// Largest queue of one site for one sink. Beyond it, the oldest items are dropped.
+pub const QUEUE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Largest total of a sink's queues in one cell. Beyond it, the largest queue loses first.
+pub const SINK_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// One part in this many of a queue is reserved for alarms. A full queue is also trimmed by such a part at a time.
+pub const QUEUE_PARTS: u64 = 16;
+/// Most items that are read, sent and deleted in one round. Their deletions fit an entry.
+pub const ROUND_ITEMS_MAX: usize = 4096;
+/// Most bytes of a round's items.
+pub const ROUND_BYTES_MAX: usize = 1024 * 1024;
+/// Most requests of one connection in a round, so that sites take turns and accepted items are deleted soon.
+pub const ROUND_REQUESTS_MAX: usize = 16;
+/// Connections to a webhook. Each site uses one at a time, which keeps its order.
+pub const WEBHOOK_CONNECTIONS: usize = 4;
+/// First pause after a failed delivery. It doubles with each further failure.
+pub const BACKOFF_MIN: Duration = Duration::from_secs(1);
+/// Longest pause after a failed delivery.
+pub const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
+/// Interval at which open alarms are sent to Alertmanager again. By default it resolves an alert after five minutes without.
+pub const ALERT_REPEAT: Duration = Duration::from_secs(60);
+
+/// Most alarms of a page.
+pub const ALARM_PAGE_MAX: usize = 1000;
+/// Most alarm rows that a cell looks at for one page. The page may be short then.
+pub const ALARM_ROWS_SEEN_MAX: usize = 64 * 1024;
+/// Offline gateways that the details of a site's alarm name.
+pub const GATEWAYS_NAMED_MAX: usize = 3;
+/// Offline gateways that keep a site's alarm open. With the most rules, their names take 84 KiB of the site's row.
+pub const GATEWAYS_WATCHED_MAX: usize = 10;
+
+/// Twins that a rule test names.
+pub const EXAMPLES_MAX: usize = 10;

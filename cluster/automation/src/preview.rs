@@ -1,0 +1,104 @@
+//! Shows what a rule would do now, without storing it.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use twin_automation::{DefinitionKind, DefinitionSet, Definitions, Rule, StoredDefinition, TwinFields};
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::DefinitionName;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_core::view::StoredTwin;
+use twin_storage::families::Family;
+
+use crate::feature::{Automation, Request, Response};
+use crate::jobs::Leader;
+use crate::keys::broken;
+use crate::limits::{EXAMPLES_MAX, PAGE};
+
+/// What a rule would do now.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RulePreview {
+    /// Twins that `where` selects.
+    pub matches: u64,
+    /// Those of them for which the condition holds, however briefly.
+    pub holds_now: u64,
+    /// Those for which the condition is unknown, as a value is missing or has another type.
+    pub unknown: u64,
+    /// Some twins for which the condition holds.
+    pub examples: Vec<String>,
+    /// Other rules that write one of the same properties of one of the same twins.
+    pub conflicts: BTreeSet<DefinitionName>,
+}
+
+impl Automation {
+    /// Tries a rule on the committed twins of all cells.
+    pub async fn preview_rule(&self, name: &DefinitionName, body: Value) -> Result<RulePreview, Refusal> {
+        let mut set = self.definitions().await?;
+        set.put(DefinitionKind::Rule, name.clone(), body, None)?;
+        let rule = Box::new(set.get(DefinitionKind::Rule, name).cloned().ok_or_else(owner_changed)?);
+        let ask = |cell| self.cell.ask::<Self>(cell, Request::Preview(rule.clone()));
+        let mut all = RulePreview::default();
+        for response in try_join_all(self.cell.cell_ids()?.into_iter().map(ask)).await? {
+            let Response::Preview(part) = response else { return Err(owner_changed()) };
+            (all.matches, all.holds_now, all.unknown) =
+                (all.matches + part.matches, all.holds_now + part.holds_now, all.unknown + part.unknown);
+            all.examples.extend(part.examples);
+            all.conflicts.extend(part.conflicts);
+        }
+        all.examples.sort_unstable();
+        all.examples.truncate(EXAMPLES_MAX);
+        Ok(all)
+    }
+
+    pub(crate) async fn own_preview(&self, rule: StoredDefinition) -> Result<RulePreview, Refusal> {
+        let rule = Definitions::compile(&DefinitionSet { all: vec![rule], ..DefinitionSet::default() })?.rules.pop();
+        let rule = rule.ok_or_else(owner_changed)?;
+        self.cell.confirm_committed().await?;
+        let _permit = self.cell.scan_permit().await?;
+        self.leader()?.blocking(move |leader| scan(leader, &rule)).await
+    }
+}
+
+/// Blocks.
+fn scan(Leader { cell, runtime }: &Leader, rule: &Rule) -> Result<RulePreview, Refusal> {
+    let (definitions, now) = (runtime.definitions(), cell.clock().wall());
+    let is_rival =
+        |other: &&Rule| other.name != rule.name && other.writes().any(|path| rule.writes().any(|own| own == path));
+    let rivals: Vec<&Rule> = definitions.rules.iter().filter(is_rival).collect();
+    let (mut preview, mut after) = (RulePreview::default(), None);
+    loop {
+        let page =
+            cell.reader().join(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &[], after.as_deref(), PAGE);
+        let page = page.map_err(broken)?;
+        for rows in &page.rows {
+            let (id, stored) = (
+                String::from_utf8_lossy(&rows.key),
+                StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) },
+            );
+            let twin = TwinFields::Stored(&id, stored);
+            if !rule.selects(twin) {
+                continue;
+            }
+            preview.matches += 1;
+            preview.conflicts.extend(rivals.iter().filter(|rival| rival.selects(twin)).map(|rival| rival.name.clone()));
+            let heard_at = || stored.heard_at().ok().flatten().unwrap_or_default();
+            match rule.holds(twin, || now.get().saturating_sub(heard_at().get()).max(0).cast_unsigned()) {
+                Some(true) => {
+                    preview.holds_now += 1;
+                    if preview.examples.len() < EXAMPLES_MAX {
+                        preview.examples.push(id.into_owned());
+                    }
+                }
+                Some(false) => {}
+                None => preview.unknown += 1,
+            }
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(preview);
+        }
+    }
+}

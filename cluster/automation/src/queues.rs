@@ -1,0 +1,270 @@
+//! The durable queues of sinks: one for each site and sink, bounded by dropping the oldest items.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+use twin_cluster::rows::encode;
+use twin_core::ids::SiteId;
+use twin_core::numbers::WallTime;
+use twin_core::record;
+use twin_core::refusal::Refusal;
+use twin_storage::{GroupReader, RowChange};
+
+use crate::batch::Batch;
+use crate::keys::{self, FAMILY};
+use crate::limits::{QUEUE_BYTES_MAX, QUEUE_PARTS, ROUND_ITEMS_MAX, SINK_BYTES_MAX};
+
+record! {
+    /// The counters of a queue.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub(crate) struct QueueRow {
+        /// Random, and part of the ids of deliveries.
+        pub(crate) stream: u64,
+        /// No item has a lower sequence number.
+        pub(crate) first: u64,
+        /// The sequence number of the next item.
+        pub(crate) next: u64,
+        /// Number of items.
+        pub(crate) items: u64,
+        /// Bytes of the items' keys and values.
+        pub(crate) bytes: u64,
+        /// The part of `bytes` that alarms take.
+        pub(crate) alarm_bytes: u64,
+        /// Items dropped so far.
+        pub(crate) dropped: u64,
+        /// The part of `dropped` that the receiver has been told of.
+        pub(crate) reported: u64,
+    }
+}
+
+/// A stored item.
+#[derive(Clone, Debug)]
+pub(crate) struct QueuedItem {
+    pub(crate) key: Bytes,
+    pub(crate) value: Bytes,
+    pub(crate) sequence: u64,
+    pub(crate) is_alarm: bool,
+}
+
+impl QueuedItem {
+    fn bytes(&self) -> u64 {
+        (self.key.len() + self.value.len()) as u64
+    }
+}
+
+/// Items to take out of a queue.
+#[derive(Debug)]
+pub(crate) struct Removal {
+    pub(crate) site: SiteId,
+    pub(crate) stream: u64,
+    /// The items, each with whether it is dropped rather than delivered.
+    pub(crate) items: Vec<(QueuedItem, bool)>,
+    /// No item below this sequence number remains.
+    pub(crate) first: u64,
+    /// The receiver has been told of so many dropped items.
+    pub(crate) reported: u64,
+}
+
+/// The queues of one sink that have work for its sender.
+#[derive(Default)]
+pub(crate) struct SinkQueues {
+    pub(crate) sites: BTreeMap<SiteId, QueueRow>,
+    pub(crate) bytes: u64,
+    /// The latest error, and since when deliveries have failed.
+    pub(crate) failure: Option<(String, WallTime)>,
+    /// Notified when a queue has work.
+    pub(crate) filled: Arc<Notify>,
+    /// Notified when a bound is exceeded.
+    pub(crate) overfull: Arc<Notify>,
+}
+
+impl SinkQueues {
+    /// The queue to trim, and the size to trim it to; `None`: all are within their bounds.
+    pub(crate) fn next_to_trim(&self, is_open: impl Fn(&SiteId) -> bool) -> Option<(SiteId, QueueRow, u64)> {
+        let is_over = |row: &QueueRow| self.bytes > SINK_BYTES_MAX || row.bytes > QUEUE_BYTES_MAX;
+        let mut over: Vec<_> = self.sites.iter().filter(|(_, row)| row.bytes > 0 && is_over(row)).collect();
+        over.sort_unstable_by_key(|(_, row)| std::cmp::Reverse(row.bytes));
+        let (site, row) = over.into_iter().find(|(site, _)| is_open(site))?;
+        let bound = row.bytes.min(QUEUE_BYTES_MAX);
+        Some((site.clone(), *row, bound - bound.div_ceil(QUEUE_PARTS)))
+    }
+}
+
+/// Reads up to `limit` of a queue's items from a sequence number on. Blocks.
+pub(crate) fn read_items(
+    reader: &GroupReader,
+    (site, sink): (&SiteId, u64),
+    from: u64,
+    limit: (usize, usize),
+) -> Result<Vec<QueuedItem>, Refusal> {
+    let page = reader.scan_within(FAMILY, &keys::items(site, sink), Some(&keys::item(site, sink, from, None)), limit);
+    let item = |(key, value): (Bytes, Bytes)| {
+        let (sequence, is_alarm) = keys::parse_item(&key)?;
+        Ok(QueuedItem { key, value, sequence, is_alarm })
+    };
+    page.map_err(keys::broken)?.rows.into_iter().map(item).collect()
+}
+
+/// Picks the oldest items whose removal brings a queue down to `target_bytes`. Alarms are spared while they fit their reserve.
+pub(crate) fn pick_oldest(
+    site: SiteId,
+    row: QueueRow,
+    target_bytes: u64,
+    oldest: impl IntoIterator<Item = QueuedItem>,
+) -> Removal {
+    let mut removal = Removal { site, stream: row.stream, items: Vec::new(), first: row.first, reported: 0 };
+    let (mut bytes, mut alarm_bytes, mut is_prefix) = (row.bytes, row.alarm_bytes, true);
+    for item in oldest {
+        if bytes <= target_bytes || removal.items.len() == ROUND_ITEMS_MAX {
+            break;
+        }
+        if item.is_alarm && alarm_bytes <= target_bytes / (QUEUE_PARTS - 1) {
+            is_prefix = false;
+            continue;
+        }
+        bytes = bytes.saturating_sub(item.bytes());
+        alarm_bytes = alarm_bytes.saturating_sub(if item.is_alarm { item.bytes() } else { 0 });
+        if is_prefix {
+            removal.first = item.sequence + 1;
+        }
+        removal.items.push((item, true));
+    }
+    removal
+}
+
+impl Batch<'_> {
+    /// Appends an encoded item, unless its sink has just been removed.
+    pub(crate) fn enqueue(&mut self, site: &SiteId, sink: u64, value: Bytes, is_alarm: bool) {
+        let id = (site.clone(), sink);
+        let mut row = match self.queues.get(&id) {
+            Some(Some(row)) => *row,
+            _ if self.runtime.definitions.borrow().sink(sink).is_none() => return,
+            _ => self.stored_queue(site, sink).unwrap_or_else(|| QueueRow {
+                stream: self.runtime.nonce(),
+                next: 1,
+                ..QueueRow::default()
+            }),
+        };
+        let key = keys::item(site, sink, row.next, Some(is_alarm));
+        let bytes = (key.len() + value.len()) as u64;
+        (row.next, row.items, row.bytes) = (row.next + 1, row.items + 1, row.bytes + bytes);
+        row.alarm_bytes += if is_alarm { bytes } else { 0 };
+        self.rows.push(RowChange::put(FAMILY, key, value));
+        self.queues.insert(id, Some(row));
+    }
+
+    /// Removes items that the caller has found to exist. A removed sink's empty queue is deleted. Returns the number of dropped items.
+    pub(crate) fn dequeue(&mut self, sink: u64, Removal { site, stream, items, first, reported }: Removal) -> u64 {
+        let Some(mut row) = self.stored_queue(&site, sink).filter(|row| row.stream == stream) else {
+            self.reload_queue(&site, sink);
+            return 0;
+        };
+        let dropped = items.iter().filter(|(_, is_dropped)| *is_dropped).count() as u64;
+        for (item, _) in items {
+            (row.items, row.bytes) = (row.items.saturating_sub(1), row.bytes.saturating_sub(item.bytes()));
+            row.alarm_bytes = row.alarm_bytes.saturating_sub(if item.is_alarm { item.bytes() } else { 0 });
+            self.rows.push(RowChange::delete(FAMILY, item.key));
+        }
+        (row.first, row.reported, row.dropped) =
+            (row.first.max(first), row.reported.max(reported), row.dropped + dropped);
+        let is_needed = row.items > 0 || self.runtime.definitions.borrow().sink(sink).is_some();
+        self.queues.insert((site, sink), is_needed.then_some(row));
+        dropped
+    }
+
+    pub(crate) fn has_queue(&self, site: &SiteId, sink: u64) -> bool {
+        self.stored_queue(site, sink).is_some()
+    }
+
+    /// Brings the ledger's view of a queue up to date from its row.
+    pub(crate) fn reload_queue(&mut self, site: &SiteId, sink: u64) {
+        self.publish_queue(site.clone(), sink, self.stored_queue(site, sink));
+    }
+
+    pub(super) fn store_queues(&mut self) {
+        for ((site, sink), row) in std::mem::take(&mut self.queues) {
+            self.set(keys::queue(&site, sink), row.as_ref().map(encode));
+            self.publish_queue(site, sink, row);
+        }
+    }
+
+    fn stored_queue(&self, site: &SiteId, sink: u64) -> Option<QueueRow> {
+        self.get(&keys::queue(site, sink))
+    }
+
+    fn publish_queue(&mut self, site: SiteId, sink: u64, row: Option<QueueRow>) {
+        let is_removed = || self.runtime.definitions.borrow().sink(sink).is_none();
+        let row = row.filter(|row| row.items > 0 || row.dropped > row.reported || is_removed());
+        let queues = self.ledger.sinks.entry(sink).or_default();
+        let before = match row {
+            Some(row) => queues.sites.insert(site, row),
+            None => queues.sites.remove(&site),
+        };
+        queues.bytes = queues.bytes - before.map_or(0, |row| row.bytes) + row.map_or(0, |row| row.bytes);
+        if let Some(row) = row {
+            queues.filled.notify_one();
+            if row.bytes > QUEUE_BYTES_MAX || queues.bytes > SINK_BYTES_MAX {
+                queues.overfull.notify_one();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A queue of items of 100 bytes; `alarms` says which are alarms.
+    fn queue(count: u64, is_alarm: impl Fn(u64) -> bool) -> (QueueRow, Vec<QueuedItem>) {
+        let item = |sequence| QueuedItem {
+            key: Bytes::new(),
+            value: vec![0; 100].into(),
+            sequence,
+            is_alarm: is_alarm(sequence),
+        };
+        let items: Vec<QueuedItem> = (1..=count).map(item).collect();
+        let alarm_bytes = 100 * items.iter().filter(|item| item.is_alarm).count() as u64;
+        (
+            QueueRow {
+                first: 1,
+                next: count + 1,
+                items: count,
+                bytes: 100 * count,
+                alarm_bytes,
+                ..QueueRow::default()
+            },
+            items,
+        )
+    }
+
+    fn dropped(count: u64, is_alarm: impl Fn(u64) -> bool, target_bytes: u64) -> (Vec<u64>, u64) {
+        let (row, items) = queue(count, is_alarm);
+        let removal = pick_oldest(SiteId::default_site(), row, target_bytes, items);
+        (removal.items.iter().map(|(item, _)| item.sequence).collect(), removal.first)
+    }
+
+    #[test]
+    fn readings_cannot_displace_alarms_within_their_reserve() {
+        assert_eq!(dropped(34, |sequence| sequence == 2 || sequence == 3, 3000), (vec![1, 4, 5, 6], 2));
+    }
+
+    #[test]
+    fn alarms_beyond_their_reserve_are_dropped_oldest_first() {
+        assert_eq!(dropped(33, |_| true, 3000), (vec![1, 2, 3], 4));
+        assert_eq!(dropped(3, |_| true, 0), (vec![1, 2, 3], 4));
+    }
+
+    #[test]
+    fn at_the_bound_of_a_cell_the_largest_open_queue_loses() {
+        let row = |bytes| QueueRow { bytes, ..QueueRow::default() };
+        let sites = [("small", 1600), ("large", 3200), ("moving", 6400)]
+            .map(|(site, bytes)| (site.parse().unwrap(), row(bytes)));
+        let mut queues = SinkQueues { sites: sites.into(), bytes: SINK_BYTES_MAX, ..SinkQueues::default() };
+        let is_open = |site: &SiteId| site.as_str() != "moving";
+        assert_eq!(queues.next_to_trim(is_open), None);
+        queues.bytes += 1;
+        assert_eq!(queues.next_to_trim(is_open), Some(("large".parse().unwrap(), row(3200), 3000)));
+    }
+}

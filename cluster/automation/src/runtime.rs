@@ -1,0 +1,229 @@
+//! The state of one leadership, and its part in the turns of twins.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use foldhash::HashMap;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{Notify, watch};
+use twin_automation::{DefinitionSet, Definitions, Environment, GatewayConnection, SiteTime, TwinAutomation};
+use twin_cluster::FIRST_CELL;
+use twin_cluster::feature::{CellHook, HookContext};
+use twin_cluster::rows::encode;
+use twin_consensus::refusals::owner_changed;
+use twin_consensus::{CommitCallback, LeaderHandle};
+use twin_core::command::{HookRequestClass, TwinCommand};
+use twin_core::grain::{CommitTicket, HookEffects, HookState, TurnHook};
+use twin_core::ids::{GatewayId, SiteId};
+use twin_core::refusal::Refusal;
+use twin_core::twin::HookedTurn;
+use twin_storage::RowChange;
+use twin_storage::families::RowType;
+
+use crate::batch::{Batch, Ledger, TurnRows};
+use crate::keys;
+use crate::settings::{AutomationSettings, count};
+
+/// Automation in a cell while this node leads it.
+pub(crate) struct Runtime {
+    pub(crate) context: HookContext,
+    pub(crate) lead: LeaderHandle,
+    pub(crate) settings: Arc<AutomationSettings>,
+    /// The revision of `definitions`; zero while the cluster does not use automation.
+    revision: AtomicU64,
+    pub(crate) definitions: watch::Sender<Arc<Definitions>>,
+    /// The node's monotonic time when the leadership began, in milliseconds.
+    begun_ms: u64,
+    /// For each site whose clock runs, its lead over the node's monotonic clock in milliseconds.
+    clocks: RwLock<HashMap<SiteId, u64>>,
+    pub(crate) ledger: Mutex<Ledger>,
+    pub(crate) signals: Signals,
+}
+
+/// Wakes the actors.
+#[derive(Default)]
+pub(crate) struct Signals {
+    /// Sinks were added or removed.
+    pub(crate) jobs: Notify,
+    /// A site has an earlier deadline.
+    pub(crate) deadline: Notify,
+    /// There are rows that the ledger does not know.
+    pub(crate) reload: Notify,
+    /// Sites may need a sweep.
+    pub(crate) sweep: Notify,
+}
+
+impl Runtime {
+    pub(crate) fn new(context: &HookContext, lead: &LeaderHandle) -> Result<Self, Refusal> {
+        let copy: Option<DefinitionSet> = keys::read(&context.reader, RowType::DEFINITIONS_COPY.prefix)?;
+        let definitions = Definitions::compile(&copy.unwrap_or_default())?;
+        let runtime = Self {
+            context: context.clone(),
+            lead: lead.clone(),
+            settings: context.features.settings(),
+            revision: definitions.revision.into(),
+            definitions: watch::Sender::new(Arc::new(definitions)),
+            begun_ms: context.clock.monotonic().as_millis() as u64,
+            clocks: RwLock::default(),
+            ledger: Mutex::default(),
+            signals: Signals::default(),
+        };
+        runtime.refresh()?;
+        Ok(runtime)
+    }
+
+    pub(crate) fn definitions(&self) -> Arc<Definitions> {
+        self.definitions.borrow().clone()
+    }
+
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Acquire)
+    }
+
+    /// Adopts the definitions in this node's copy of the registry, if they are newer.
+    ///
+    /// **Invariant:** a further cell's copy precedes, in its chain, every turn that uses it. So a new leader never has older definitions.
+    pub(crate) fn refresh(&self) -> Result<(), Refusal> {
+        let registry = &self.context.registry;
+        if keys::read::<u64>(registry, RowType::DEFINITIONS_REVISION.prefix)?.unwrap_or(0) <= self.revision() {
+            return Ok(());
+        }
+        let set: DefinitionSet = keys::read(registry, RowType::DEFINITIONS.prefix)?.unwrap_or_default();
+        let definitions = Arc::new(Definitions::compile(&set)?);
+        let _ledger = self.ledger.lock();
+        if set.revision <= self.revision() {
+            return Ok(());
+        }
+        if self.context.reader.cell() != FIRST_CELL {
+            let copy = RowChange::put(keys::FAMILY, keys::single(&RowType::DEFINITIONS_COPY), encode(&set));
+            self.lead.commit(vec![copy], Vec::new(), CommitCallback::call(|_| ()));
+        }
+        let before = self.definitions.send_replace(definitions.clone());
+        self.revision.store(set.revision, Ordering::Release);
+        if before.sinks.iter().any(|sink| definitions.sink(sink.number).is_none()) {
+            self.signals.reload.notify_one();
+        }
+        self.signals.jobs.notify_one();
+        self.signals.sweep.notify_one();
+        Ok(())
+    }
+
+    /// Reads a site's clock, which resumes from its stored time. `None`: the site has never had a deadline in this cell.
+    pub(crate) fn running_time(&self, site: &SiteId) -> Option<SiteTime> {
+        let ahead_ms = self.clocks.read().get(site).copied();
+        if let Some(ahead_ms) = ahead_ms {
+            return Some(SiteTime(self.monotonic_ms().wrapping_add(ahead_ms)));
+        }
+        let stored = keys::read(&self.context.reader, &keys::of_site(&RowType::SITE_CLOCK, site)).ok()??;
+        Some(self.start_clock(site, stored))
+    }
+
+    /// A random number, or the wall clock if the system has none.
+    pub(crate) fn nonce(&self) -> u64 {
+        let mut bytes = [0; 8];
+        self.context
+            .random
+            .fill(&mut bytes)
+            .map_or(self.context.clock.wall().get().cast_unsigned(), |()| u64::from_be_bytes(bytes))
+    }
+
+    fn start_clock(&self, site: &SiteId, at: SiteTime) -> SiteTime {
+        let now_ms = self.monotonic_ms();
+        SiteTime(now_ms.wrapping_add(*self.clocks.write().entry(site.clone()).or_insert(at.0.wrapping_sub(now_ms))))
+    }
+
+    fn monotonic_ms(&self) -> u64 {
+        self.context.clock.monotonic().as_millis() as u64
+    }
+
+    fn state_of<'a>(&self, turn: &mut HookedTurn<'_>, state: &'a mut HookState) -> &'a mut TwinAutomation {
+        let state = state.get_or_insert_with(|| {
+            // An unreadable agenda is logged, and begins anew: it must not keep the twin from taking reports.
+            let agenda = turn.take_hook_row().and_then(|row| keys::parse(&row).ok()).unwrap_or_default();
+            Box::new(TwinAutomation::new(self.definitions(), agenda))
+        });
+        let Some(state) = state.downcast_mut::<TwinAutomation>() else { unreachable!("a cell has one hook") };
+        if state.revision() != self.revision() {
+            state.set_definitions(self.definitions());
+        }
+        state
+    }
+}
+
+impl Environment for Runtime {
+    fn site_time(&self, site: &SiteId) -> SiteTime {
+        self.running_time(site).unwrap_or_else(|| self.start_clock(site, SiteTime::START))
+    }
+
+    fn gateway(&self, gateway: &GatewayId) -> GatewayConnection {
+        let (is_connected, since) = self.context.gateway_connection(gateway);
+        // A removed gateway will not come back, so its devices count as silent themselves.
+        let is_connected = is_connected || self.context.is_gateway_removed(gateway);
+        let since_ms = since.map_or(0, |since| since.as_millis() as u64).max(self.begun_ms);
+        GatewayConnection { is_connected, for_ms: self.monotonic_ms().saturating_sub(since_ms) }
+    }
+
+    fn filter_refused(&self) {
+        count(&self.settings.counters.filter_refusals, 1);
+    }
+}
+
+impl TurnHook for Runtime {
+    fn is_active(&self) -> bool {
+        self.revision() > 0
+    }
+
+    fn turn(&self, turn: &mut HookedTurn<'_>, command: TwinCommand, state: &mut HookState) -> Option<HookEffects> {
+        // Until all nodes are known to support automation, none of its rows may be written.
+        if matches!(&command, TwinCommand::Hook(request) if request.class != HookRequestClass::Read && !self.is_active())
+        {
+            turn.answer(Err(owner_changed()));
+            return None;
+        }
+        let state = self.state_of(turn, state);
+        let (site, effects) = state.take_turn(turn, command, self)?;
+        let counters = &self.settings.counters;
+        count(&counters.rule_transitions, effects.counts.transitions);
+        count(&counters.alarms_opened, effects.counts.alarms_opened);
+        count(&counters.reminders_fired, effects.counts.reminders_fired);
+        let rows = TurnRows::new(site, turn.twin().id(), state.agenda(), effects);
+        Some(HookEffects { bytes: rows.bytes(), changes: Box::new(rows) })
+    }
+}
+
+impl CellHook for Runtime {
+    fn commit(
+        &self,
+        effects: Vec<HookEffects>,
+        commit: &mut dyn FnMut(Vec<RowChange>) -> CommitTicket,
+    ) -> CommitTicket {
+        let mut batch = Batch::new(self);
+        for HookEffects { changes, .. } in effects {
+            let Ok(rows) = changes.downcast::<TurnRows>() else { unreachable!("a cell has one hook") };
+            batch.add_turn(*rows);
+        }
+        batch.commit_with(commit)
+    }
+
+    fn site_arriving(&self, site: &SiteId) -> Result<(), Refusal> {
+        // The site may have been here before. Its clock has paused since, and deadlines were set by it elsewhere.
+        self.clocks.write().remove(site);
+        self.refresh()
+    }
+
+    fn rows_installed(&self) {
+        self.signals.reload.notify_one();
+        self.signals.sweep.notify_one();
+    }
+
+    fn site_erased(&self, site: &SiteId) {
+        let mut batch = Batch::new(self);
+        for sink in batch.ledger.sinks.keys().copied().collect::<Vec<_>>() {
+            batch.reload_queue(site, sink);
+        }
+    }
+
+    fn settle(&self) {
+        drop(self.ledger.lock());
+    }
+}

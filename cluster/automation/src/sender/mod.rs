@@ -1,0 +1,12 @@
+//! Delivers the items of one sink: at least once, and in order for each site.
+//!
+//! **Invariants**
+//! - Only applied items are sent, and only after this node has proven that it leads.
+//! - An item leaves its queue after the receiver has accepted it, or it is counted in a `gap`.
+
+mod actor;
+mod alerts;
+mod outlet;
+mod round;
+
+pub(crate) use actor::run;

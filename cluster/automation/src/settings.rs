@@ -1,0 +1,39 @@
+//! What all cells of a node share: configuration and counters.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use twin_sinks::AllowedHost;
+
+/// A node's settings, for [`Features::with_settings`](twin_cluster::feature::Features::with_settings).
+#[derive(Debug, Default)]
+pub struct AutomationSettings {
+    /// The hosts that sinks may connect to.
+    pub sink_hosts: Vec<AllowedHost>,
+    /// What has happened on this node.
+    pub counters: AutomationCounters,
+}
+
+/// Counts since the node started. Effects of turns are counted when they are proposed.
+#[derive(Debug, Default)]
+pub struct AutomationCounters {
+    /// Rules that started or ended.
+    pub rule_transitions: AtomicU64,
+    /// Alarms that opened.
+    pub alarms_opened: AtomicU64,
+    /// Reminders that fired.
+    pub reminders_fired: AtomicU64,
+    /// Writes that a filter refused.
+    pub filter_refusals: AtomicU64,
+    /// Items that receivers accepted.
+    pub items_delivered: AtomicU64,
+    /// Items that were dropped from a full queue, or rejected by their receiver.
+    pub items_dropped: AtomicU64,
+    /// Deliveries that failed and are retried.
+    pub delivery_failures: AtomicU64,
+}
+
+pub(crate) fn count(counter: &AtomicU64, more: u64) {
+    if more > 0 {
+        counter.fetch_add(more, Ordering::Relaxed);
+    }
+}

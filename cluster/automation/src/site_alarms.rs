@@ -1,0 +1,165 @@
+//! The alarms of a site itself: one for each rule whose devices are silent because their gateways are offline.
+
+use twin_automation::limits::CLEARED_ALARMS_MAX;
+use twin_automation::{
+    Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Environment as _, Item, ItemContent, OfflineGateway,
+    Stamp, TwinFields,
+};
+use twin_cluster::rows::encode;
+use twin_core::ids::{DefinitionName, GatewayId, GatewayName, SiteId};
+use twin_core::record;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_storage::families::RowType;
+
+use crate::batch::{Batch, alarm_row};
+use crate::keys;
+use crate::limits::{GATEWAYS_NAMED_MAX, GATEWAYS_WATCHED_MAX};
+use crate::settings::count;
+
+record! {
+    #[derive(Debug, Default)]
+    struct SiteAlarms {
+        last_number: u64,
+        /// The open alarms and the latest cleared ones.
+        alarms: Vec<Alarm>,
+        /// The offline gateways behind the open alarms, by rule.
+        gateways: Vec<(DefinitionName, GatewayName)>,
+    }
+}
+
+impl SiteAlarms {
+    fn open_at(&self, rule: &DefinitionName) -> Option<usize> {
+        self.alarms.iter().position(|alarm| alarm.is_open() && alarm.name == rule.as_str())
+    }
+
+    fn details(&self, rule: &DefinitionName) -> Value {
+        let offline = self.gateways.iter().filter(|(own, _)| own == rule).map(|(_, gateway)| gateway.as_str().into());
+        Value::Object([("offlineGateways".into(), Value::Array(offline.take(GATEWAYS_NAMED_MAX).collect()))].into())
+    }
+}
+
+impl Batch<'_> {
+    /// Opens the site's alarm for a rule, or adds a gateway to it.
+    pub(crate) fn note_offline_gateway(
+        &mut self,
+        site: &SiteId,
+        OfflineGateway { rule, severity, gateway }: OfflineGateway,
+    ) {
+        let mut row = self.site_alarms(site);
+        let entry = (rule, gateway);
+        // A gateway that is left out opens a new alarm once the others are back.
+        if row.gateways.contains(&entry)
+            || row.gateways.iter().filter(|(rule, _)| *rule == entry.0).count() >= GATEWAYS_WATCHED_MAX
+        {
+            return;
+        }
+        let rule = entry.0.clone();
+        row.gateways.push(entry);
+        if row.open_at(&rule).is_none() {
+            row.last_number += 1;
+            let alarm = Alarm::new(
+                row.last_number,
+                AlarmSource::Rule,
+                rule.to_string(),
+                severity,
+                self.runtime.context.clock.wall(),
+            );
+            let alarm = alarm.with_details(row.details(&rule));
+            self.announce(site, AlarmChange::Opened, &alarm);
+            row.alarms.push(alarm);
+            count(&self.runtime.settings.counters.alarms_opened, 1);
+        }
+        self.store_site_alarms(site, row);
+    }
+
+    /// Clears the site's alarms whose gateways are all back or removed, or whose rule is removed.
+    pub(crate) fn review_site_alarms(&mut self, site: &SiteId) {
+        let (mut row, definitions) = (self.site_alarms(site), self.runtime.definitions());
+        let before = row.gateways.len();
+        row.gateways.retain(|(rule, name)| {
+            !self.runtime.gateway(&GatewayId { site: site.clone(), name: name.clone() }).is_connected
+                && definitions.rules.iter().any(|own| own.name == *rule)
+        });
+        if row.gateways.len() == before {
+            return self.watch_site_alarms(site);
+        }
+        let is_over = |row: &SiteAlarms, alarm: &Alarm| {
+            alarm.is_open() && row.gateways.iter().all(|(rule, _)| rule.as_str() != alarm.name)
+        };
+        while let Some(at) = row.alarms.iter().position(|alarm| is_over(&row, alarm)) {
+            self.clear_site_alarm(site, &mut row, at, None);
+        }
+        self.store_site_alarms(site, row);
+    }
+
+    /// Has the ledger watch a site exactly while it has open alarms.
+    pub(crate) fn watch_site_alarms(&mut self, site: &SiteId) {
+        if self.site_alarms(site).gateways.is_empty() {
+            self.ledger.alarmed_sites.remove(site);
+        } else {
+            self.ledger.alarmed_sites.insert(site.clone());
+        }
+    }
+
+    /// Acknowledges or clears an alarm of the site; `None`: no such alarm is open.
+    pub(crate) fn act_on_site_alarm(
+        &mut self,
+        site: &SiteId,
+        (action, selector): (AlarmAction, &AlarmSelector),
+        by: String,
+    ) -> Result<Option<Alarm>, Refusal> {
+        let mut row = self.site_alarms(site);
+        let Some(at) = selector.find(&row.alarms)? else { return Ok(None) };
+        let alarm = match action {
+            AlarmAction::Clear => self.clear_site_alarm(site, &mut row, at, Some(by)),
+            AlarmAction::Acknowledge => {
+                let alarm = &mut row.alarms[at];
+                if alarm.acknowledged.is_none() {
+                    alarm.acknowledged = Some(Stamp { at: self.runtime.context.clock.wall(), by: Some(by) });
+                    self.announce(site, AlarmChange::Acknowledged, alarm);
+                }
+                alarm.clone()
+            }
+        };
+        self.store_site_alarms(site, row);
+        Ok(Some(alarm))
+    }
+
+    fn clear_site_alarm(&mut self, site: &SiteId, row: &mut SiteAlarms, at: usize, by: Option<String>) -> Alarm {
+        let open = row.alarms.remove(at);
+        self.rows.push(alarm_row(site, None, &open, false));
+        row.gateways.retain(|(rule, _)| rule.as_str() != open.name);
+        let cleared = Alarm { cleared: Some(Stamp { at: self.runtime.context.clock.wall(), by }), ..open };
+        self.announce(site, AlarmChange::Cleared, &cleared);
+        row.alarms.push(cleared.clone());
+        if row.alarms.iter().filter(|alarm| !alarm.is_open()).count() > CLEARED_ALARMS_MAX
+            && let Some(oldest) = row.alarms.iter().position(|alarm| !alarm.is_open())
+        {
+            self.rows.push(alarm_row(site, None, &row.alarms.remove(oldest), false));
+        }
+        cleared
+    }
+
+    /// Writes the alarm's row, and queues it for the site's sinks.
+    fn announce(&mut self, site: &SiteId, change: AlarmChange, alarm: &Alarm) {
+        self.rows.push(alarm_row(site, None, alarm, true));
+        let content = ItemContent::Alarm(change, Box::new(alarm.clone()));
+        let item = encode(&Item { twin: None, at: self.runtime.context.clock.wall(), content });
+        let definitions = self.runtime.definitions();
+        for sink in
+            definitions.sinks.iter().filter(|sink| sink.sends_alarms() && sink.selects(TwinFields::Site(site.as_str())))
+        {
+            self.enqueue(site, sink.number, item.clone(), true);
+        }
+    }
+
+    fn site_alarms(&self, site: &SiteId) -> SiteAlarms {
+        self.get(&keys::of_site(&RowType::SITE_ALARMS, site)).unwrap_or_default()
+    }
+
+    fn store_site_alarms(&mut self, site: &SiteId, row: SiteAlarms) {
+        self.set(keys::of_site(&RowType::SITE_ALARMS, site), Some(encode(&row)));
+        self.watch_site_alarms(site);
+    }
+}

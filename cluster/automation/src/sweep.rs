@@ -1,0 +1,111 @@
+//! After a rule or a series was edited, wakes the twins that it affects. Progress is stored for each site.
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use twin_automation::{Definitions, TwinFields, TwinRequest};
+use twin_cluster::rows::encode;
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::view::StoredTwin;
+use twin_storage::RowChange;
+use twin_storage::families::{Family, RowType, site as site_family, site_twin};
+
+use crate::jobs::{Leader, pause};
+use crate::keys::{self, FAMILY, broken};
+use crate::limits::{PAGE, RETRY_PAUSE};
+
+/// Never returns.
+pub(crate) async fn run(leader: &Leader) {
+    loop {
+        if sweep_all(leader).await == Ok(true) {
+            leader.runtime.signals.sweep.notified().await;
+        } else {
+            pause(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// The cell's sites that have not seen the current rules and series, each with the revision that it has seen. Blocks.
+pub(crate) fn unswept_sites(Leader { cell, runtime }: &Leader) -> Result<Vec<(SiteId, u64)>, Refusal> {
+    let (revision, mut sites) = (runtime.definitions().sweep_revision, Vec::new());
+    keys::each(cell.reader(), (Family::Site, &[]), |key, _| {
+        let site = site_family::decode(key).map_err(broken)?;
+        let swept = keys::read(cell.reader(), &keys::of_site(&RowType::SITE_SWEEP, &site))?.unwrap_or(0);
+        if swept < revision && cell.is_site_placed_here(&site)? {
+            sites.push((site, swept));
+        }
+        Ok(())
+    })?;
+    Ok(sites)
+}
+
+/// Returns whether all sites are done. One that is moving is left for the next round.
+async fn sweep_all(leader: &Leader) -> Result<bool, Refusal> {
+    let mut is_done = true;
+    for (site, swept) in leader.blocking(unswept_sites).await? {
+        is_done &= sweep_site(leader, &site, swept == 0).await.is_ok();
+    }
+    Ok(is_done)
+}
+
+async fn sweep_site(leader: &Leader, site: &SiteId, is_first: bool) -> Result<(), Refusal> {
+    let (definitions, epoch) = (leader.runtime.definitions(), leader.cell.site_epoch(site)?);
+    // Twins that were created or changed under the former definitions can be read after this.
+    leader.runtime.lead.confirmed().await?;
+    let mut after = None;
+    loop {
+        let (begun, own, used) = (Instant::now(), site.clone(), definitions.clone());
+        let (twins, next) = leader.blocking(move |leader| affected_twins(leader, &used, &own, after, is_first)).await?;
+        if !twins.is_empty() {
+            for answer in leader.ask_twins(twins.into_iter().map(|twin| (twin, TwinRequest::Sweep)).collect()).await {
+                if let Err(refusal) = answer
+                    && !matches!(refusal, Refusal::NotFound { .. })
+                {
+                    return Err(refusal);
+                }
+            }
+        }
+        after = next;
+        if after.is_none() {
+            break;
+        }
+        // Half of the time is left to other work.
+        pause(begun.elapsed()).await;
+    }
+    let row = RowChange::put(FAMILY, keys::of_site(&RowType::SITE_SWEEP, site), encode(&definitions.sweep_revision));
+    let is_stored = leader.runtime.write(|batch| {
+        let has_stayed = leader.is_open(site) && leader.cell.site_epoch(site) == Ok(epoch);
+        batch.rows.extend(has_stayed.then_some(row));
+        has_stayed
+    });
+    if is_stored.await? { Ok(()) } else { Err(owner_changed()) }
+}
+
+/// Reads a page of a site's twins, and returns those to wake and the key after which the next page begins. Blocks.
+fn affected_twins(
+    Leader { cell, .. }: &Leader,
+    definitions: &Definitions,
+    site: &SiteId,
+    after: Option<Bytes>,
+    with_alarms: bool,
+) -> Result<(Vec<TwinId>, Option<Bytes>), Refusal> {
+    let page =
+        cell.reader().scan(Family::SiteTwin, &site_twin::prefix(site), after.as_deref(), PAGE).map_err(broken)?;
+    let mut twins = Vec::new();
+    for (key, _) in &page.rows {
+        let (_, twin) = site_twin::decode(key).map_err(broken)?;
+        let id = twin.as_str().as_bytes();
+        let read = |family, key: &[u8]| cell.reader().get(family, key).map_err(broken);
+        let head = read(Family::TwinHead, id)?;
+        if definitions.has_rule_for(TwinFields::Stored(
+            twin.as_str(),
+            StoredTwin { head: head.as_deref(), ..StoredTwin::default() },
+        )) || read(FAMILY, &RowType::AGENDA.twin_key(&twin))?.is_some()
+            || with_alarms && read(Family::TwinAlarms, id)?.is_some()
+        {
+            twins.push(twin);
+        }
+    }
+    Ok((twins, page.rows.into_iter().last().map(|(key, _)| key).filter(|_| page.more)))
+}

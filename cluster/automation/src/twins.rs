@@ -1,0 +1,131 @@
+//! The reminders, series and alarms of single twins and sites, on the leader of their cell.
+//!
+//! With a `limit`, twins of other sites do not exist.
+
+use twin_automation::{
+    AlarmAction, AlarmSelector, NewReminder, ReminderView, SeriesPoints, SeriesView, TwinRequest, TwinResponse,
+};
+use twin_cluster::FeatureError;
+use twin_consensus::refusals::owner_changed;
+use twin_core::grain::TurnHook as _;
+use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_storage::families::RowType;
+
+use crate::alarm_list::{AlarmQuery, ListedAlarm};
+use crate::batch::Batch;
+use crate::feature::Automation;
+use crate::keys;
+
+/// The weight of a request for admission: a reminder with its largest payload.
+const REQUEST_BYTES: usize = 1024;
+
+impl Automation {
+    /// Lists a twin's reminders.
+    pub async fn reminders(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<ReminderView>, Refusal> {
+        match self.ask_twin(twin, limit, TwinRequest::Reminders).await? {
+            TwinResponse::Reminders(reminders) => Ok(reminders),
+            _ => Err(owner_changed()),
+        }
+    }
+
+    /// Creates or replaces a reminder. Also returns whether it is new.
+    pub async fn put_reminder(
+        &self,
+        twin: &TwinId,
+        limit: Option<&SiteId>,
+        reminder: NewReminder,
+    ) -> Result<(ReminderView, bool), FeatureError> {
+        if !self.is_active()? {
+            self.reminders(twin, limit).await?;
+            self.activate().await?;
+        }
+        match self.ask_twin(twin, limit, TwinRequest::PutReminder(reminder)).await? {
+            TwinResponse::Reminder(reminder, is_created) => Ok((reminder, is_created)),
+            _ => Err(owner_changed().into()),
+        }
+    }
+
+    /// Deletes a reminder. Returns whether it existed.
+    pub async fn delete_reminder(
+        &self,
+        twin: &TwinId,
+        limit: Option<&SiteId>,
+        name: DefinitionName,
+    ) -> Result<bool, Refusal> {
+        let request = if self.is_active()? { TwinRequest::DeleteReminder(name) } else { TwinRequest::Reminders };
+        Ok(self.ask_twin(twin, limit, request).await? == TwinResponse::Done)
+    }
+
+    /// Reads all series of a twin, with their points.
+    pub async fn series(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<SeriesView>, Refusal> {
+        let TwinResponse::Series(mut all) = self.ask_twin(twin, limit, TwinRequest::Series).await? else {
+            return Err(owner_changed());
+        };
+        // Read after the current steps: a step that was completed in between is in both, and merges with itself.
+        let key = RowType::SERIES.twin_key(twin);
+        let stored =
+            self.leader()?.blocking(move |leader| keys::read::<SeriesPoints>(leader.cell.reader(), &key)).await?;
+        // The site may have left meanwhile, or the id may have passed to another site.
+        self.reminders(twin, limit).await?;
+        let mut points = stored.unwrap_or_default();
+        for series in &mut all {
+            series.points.iter().for_each(|current| points.add(series.number, *current));
+            series.points = points.of(series.number).to_vec();
+        }
+        Ok(all)
+    }
+
+    /// Acknowledges or clears a twin's alarm in the name of a token. `None`: no such alarm is open.
+    pub async fn act_on_alarm(
+        &self,
+        twin: &TwinId,
+        limit: Option<&SiteId>,
+        (action, selector): (AlarmAction, AlarmSelector),
+        by: String,
+    ) -> Result<Option<ListedAlarm>, FeatureError> {
+        if !self.is_active()? {
+            self.reminders(twin, limit).await?;
+            let open = self.own_alarms(AlarmQuery { twin: Some(twin.clone()), ..AlarmQuery::default() }).await?.alarms;
+            if open.iter().all(|open| open.alarm.name != selector.name) {
+                return Ok(None);
+            }
+            self.activate().await?;
+        }
+        Ok(match self.ask_twin(twin, limit, TwinRequest::Alarm(action, selector, by)).await? {
+            TwinResponse::Alarm(site, alarm) => Some(ListedAlarm { site, twin: Some(twin.clone()), alarm: *alarm }),
+            _ => None,
+        })
+    }
+
+    /// Acknowledges or clears an alarm of a site itself. `None`: no such alarm is open.
+    pub async fn act_on_site_alarm(
+        &self,
+        site: &SiteId,
+        (action, selector): (AlarmAction, AlarmSelector),
+        by: String,
+    ) -> Result<Option<ListedAlarm>, Refusal> {
+        let runtime = self.leader()?.runtime;
+        let act = |batch: &mut Batch<'_>| {
+            self.cell.check_site_is_open(site)?;
+            batch.act_on_site_alarm(site, (action, &selector), by)
+        };
+        let alarm = runtime.write(act).await?;
+        // A refusal or an absent alarm is a read.
+        runtime.lead.confirmed().await?;
+        Ok(alarm?.map(|alarm| ListedAlarm { site: site.clone(), twin: None, alarm }))
+    }
+
+    fn is_active(&self) -> Result<bool, Refusal> {
+        Ok(self.leader()?.runtime.is_active())
+    }
+
+    async fn ask_twin(
+        &self,
+        twin: &TwinId,
+        limit: Option<&SiteId>,
+        request: TwinRequest,
+    ) -> Result<TwinResponse, Refusal> {
+        TwinResponse::decode(&self.cell.call(twin, request.command(), REQUEST_BYTES, limit).await?)
+    }
+}

@@ -1,0 +1,76 @@
+//! The part of a feature that runs inside the turns of twins.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ring::rand::SecureRandom;
+use twin_consensus::LeaderHandle;
+use twin_core::clock::Clock;
+use twin_core::grain::{CommitTicket, HookEffects, TurnHook};
+use twin_core::ids::{GatewayId, GatewayName, SiteId};
+use twin_core::refusal::Refusal;
+use twin_storage::families::{Family, gateway};
+use twin_storage::{GroupReader, RowChange};
+
+use super::definition::Features;
+use crate::gateways::{GatewayRow, GatewaySessions};
+use crate::rows::decode;
+
+/// A [`TurnHook`] with rows of its own. Each leadership of a cell has a new one, which exists before the first turn.
+pub trait CellHook: TurnHook + Any {
+    /// Converts the effects of some turns to rows, and passes those to `commit`, which adds them to the twins' entry. A lock that is held
+    /// across that call orders the hook's rows.
+    fn commit(&self, effects: Vec<HookEffects>, commit: &mut dyn FnMut(Vec<RowChange>) -> CommitTicket)
+    -> CommitTicket;
+
+    /// Called before the rows of a site from another cell are installed, when this node's copy of the registry knows of the move.
+    fn site_arriving(&self, site: &SiteId) -> Result<(), Refusal>;
+
+    /// Called after a move or a recovery has installed rows that the hook did not write.
+    fn rows_installed(&self);
+
+    /// Called after the rows of a deleted site are gone.
+    fn site_erased(&self, site: &SiteId);
+
+    /// Returns once the hook has handed over the rows that it was writing. Called after a site was closed, and before its rows are
+    /// copied or deleted.
+    fn settle(&self);
+}
+
+/// What a [`CellHook`] is created from.
+#[derive(Clone)]
+pub struct HookContext {
+    /// The cell's rows.
+    pub reader: GroupReader,
+    /// This node's copy of the registry.
+    pub registry: GroupReader,
+    /// The node's clock.
+    pub clock: Arc<dyn Clock>,
+    /// The node's source of random numbers.
+    pub random: Arc<dyn SecureRandom + Send + Sync>,
+    /// The node's features, with their settings.
+    pub features: Features,
+    pub(crate) sessions: Arc<GatewaySessions>,
+    /// The gateway that the node itself is for MQTT devices.
+    pub(crate) mqtt_gateway: Option<GatewayName>,
+}
+
+impl HookContext {
+    /// Returns whether a gateway has a session, and since when that has been so by the node's monotonic clock. `None` for the node's own
+    /// MQTT gateway, and for a gateway that this node has not seen: nothing has changed since it began to lead.
+    pub fn gateway_connection(&self, gateway: &GatewayId) -> (bool, Option<Duration>) {
+        if self.mqtt_gateway.as_ref() == Some(&gateway.name) { (true, None) } else { self.sessions.connection(gateway) }
+    }
+
+    /// Returns whether a gateway's credentials have been removed. `false` if its row cannot be read.
+    pub fn is_gateway_removed(&self, gateway: &GatewayId) -> bool {
+        let Ok(row) = self.reader.get(Family::Gateway, &gateway::key(gateway)) else { return false };
+        row.is_none_or(|row| decode::<GatewayRow>("gateway", &row).is_ok_and(|row| row.removed))
+    }
+
+    /// Creates the hook of the first feature that has one.
+    pub(crate) fn hook(&self, lead: &LeaderHandle) -> Result<Option<Arc<dyn CellHook>>, Refusal> {
+        self.features.iter().find_map(|hooks| (hooks.hook)(self, lead).transpose()).transpose()
+    }
+}

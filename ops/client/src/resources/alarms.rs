@@ -1,0 +1,102 @@
+//! Open and cleared alarms.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{Pages, twins};
+use crate::{ApiPath, Client, Error, Method, Request};
+
+/// One occurrence of an alarm, from its opening to its clearing.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Alarm {
+    /// The site.
+    pub site: String,
+    /// The twin; `None` for an alarm of the site itself.
+    pub device_id: Option<String>,
+    /// The name of the rule, or the name that the device gave.
+    pub name: String,
+    /// `device`, `rule` or `system`.
+    pub source: String,
+    /// Identifies the occurrence within its twin or site.
+    pub number: u64,
+    /// `warning`, `major` or `critical`.
+    pub severity: String,
+    /// When the alarm opened, in RFC 3339.
+    pub opened_at: String,
+    /// The alarm was found in a backlog of reports.
+    pub late: bool,
+    /// How often the alarm was raised.
+    pub count: u64,
+    /// The device's payload, or the values that the rule read.
+    pub details: Value,
+    /// The acknowledgement.
+    pub acknowledged: Option<AlarmStamp>,
+    /// The clearing; `None`: the alarm is open.
+    pub cleared: Option<AlarmStamp>,
+}
+
+/// When an alarm was acknowledged or cleared, and by whom.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct AlarmStamp {
+    /// The time, in RFC 3339.
+    pub at: String,
+    /// The operator's token; `None`: the alarm's source.
+    pub by: Option<String>,
+}
+
+/// Selects alarms. The default is all open ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AlarmFilter {
+    /// Lists the recently cleared alarms instead of the open ones.
+    pub cleared: bool,
+    /// Only those of this site.
+    pub site: Option<String>,
+    /// Only those of this twin.
+    pub twin: Option<String>,
+    /// Only those of at least this severity.
+    pub severity: Option<String>,
+    /// Only those that are, or are not, acknowledged.
+    pub acknowledged: Option<bool>,
+}
+
+impl AlarmFilter {
+    /// The path of the first page.
+    pub fn path(&self) -> ApiPath {
+        ApiPath::new("alarms?limit=1000")
+            .query_if("state", self.cleared.then_some("cleared"))
+            .query_if("site", self.site.as_deref())
+            .query_if("twin", self.twin.as_deref())
+            .query_if("severity", self.severity.as_deref())
+            .query_if("acknowledged", self.acknowledged.map(|flag| flag.to_string()).as_deref())
+    }
+}
+
+impl Alarm {
+    /// The request for an action on this occurrence, and on no later one.
+    fn request(&self, action: &str) -> Result<Request, Error> {
+        let owner = self.device_id.as_deref().map_or_else(|| ApiPath::new("sites").segment(&self.site), twins::path)?;
+        let path = owner.segment("alarms")?.segment(&self.name)?.segment(action)?;
+        Ok(Request::new(Method::POST, path.query("source", &self.source).query("number", &self.number.to_string())))
+    }
+}
+
+impl Client {
+    /// Lists alarms, ordered by site, twin and number.
+    pub fn alarms(&self, filter: &AlarmFilter) -> Pages<Alarm> {
+        let path = filter.path();
+        Pages::new(self, "items", move |cursor| Request::get(path.clone().query_if("cursor", cursor)))
+    }
+
+    /// Acknowledges an alarm, which stays open. Refused with `alarm-not-found` if it has cleared.
+    pub fn acknowledge_alarm(&self, alarm: &Alarm) -> Result<Alarm, Error> {
+        self.send(&alarm.request("acknowledge")?.repeatable())?.json()
+    }
+
+    /// Clears an alarm. Refused with `alarm-not-found` if it has cleared.
+    pub fn clear_alarm(&self, alarm: &Alarm) -> Result<Alarm, Error> {
+        self.send(&alarm.request("clear")?)?.json()
+    }
+}

@@ -1,0 +1,161 @@
+//! Rules, filters, series and sinks.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::{Items, found};
+use crate::limits::QUESTION_TIMEOUT;
+use crate::{ApiPath, Client, Error, Method, Request};
+
+const NOT_FOUND: &str = "definition-not-found";
+
+/// The kinds of definitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DefinitionKind {
+    /// Sets `desired` and opens an alarm while a condition holds.
+    Rule,
+    /// Refuses invalid `tags` and `desired`.
+    Filter,
+    /// Keeps a reported number for a chart.
+    Series,
+    /// Delivers alarms, events, reminders and readings.
+    Sink,
+}
+
+impl DefinitionKind {
+    /// The path of the kind's collection.
+    pub fn path(self) -> ApiPath {
+        ApiPath::new(match self {
+            Self::Rule => "rules",
+            Self::Filter => "filters",
+            Self::Series => "series",
+            Self::Sink => "sinks",
+        })
+    }
+}
+
+/// A rule, filter, series or sink.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[non_exhaustive]
+pub struct Definition {
+    /// The name.
+    pub name: String,
+    /// The revision of its last edit.
+    pub revision: u64,
+    /// The scheme, host and port of a sink's URL.
+    pub endpoint: Option<String>,
+    /// Why a sink is paused.
+    pub paused: Option<String>,
+    /// The key that signs a webhook's requests. Only the put that generated it returns it.
+    pub secret: Option<String>,
+    /// The state in each cell; `None` for a cell that did not answer.
+    pub cells: BTreeMap<String, Option<DefinitionInCell>>,
+    /// The members that it was put with, except `url` and `token`.
+    #[serde(flatten)]
+    pub body: Map<String, Value>,
+}
+
+/// The state of a definition in one cell.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct DefinitionInCell {
+    /// The revision of the definitions that the cell uses.
+    pub revision: u64,
+    /// Sites whose twins have not all been evaluated since a rule or a series was edited.
+    pub sites_to_sweep: u64,
+    /// A sink's queue.
+    pub queue: Option<SinkQueue>,
+}
+
+/// A sink's queue in one cell.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct SinkQueue {
+    /// Items that wait for delivery.
+    pub items: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+    /// Dropped items that no `gap` has reported yet.
+    pub dropped: u64,
+    /// The latest error, while deliveries are failing.
+    pub error: Option<String>,
+    /// Since when they have been failing, in RFC 3339.
+    pub failing_since: Option<String>,
+}
+
+/// What a rule would do now.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RuleTest {
+    /// Twins that `where` selects.
+    pub matches: u64,
+    /// Those for which the condition holds now.
+    pub holds_now: u64,
+    /// Those for which a value is missing or has another type.
+    pub unknown: u64,
+    /// Some twins for which the condition holds.
+    pub examples: Vec<String>,
+    /// Other rules that write one of the same properties of one of the same twins.
+    pub conflicts: Vec<String>,
+}
+
+/// The outcome of sending a sample to a sink.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct SinkTest {
+    /// Whether the receiver accepted the sample.
+    pub delivered: bool,
+    /// The receiver's HTTP status.
+    pub status: Option<u16>,
+    /// Why the sample was not delivered.
+    pub error: Option<String>,
+}
+
+impl Client {
+    /// Lists the definitions of a kind.
+    pub fn definitions(&self, kind: DefinitionKind) -> Result<Vec<Definition>, Error> {
+        Ok(self.send(&Request::get(kind.path()))?.json::<Items<_>>()?.items)
+    }
+
+    /// Reads a definition; `None`: there is none.
+    pub fn definition(&self, kind: DefinitionKind, name: &str) -> Result<Option<Definition>, Error> {
+        found(self.send(&Request::get(kind.path().segment(name)?)), NOT_FOUND)?
+            .map(|response| response.json())
+            .transpose()
+    }
+
+    /// Creates or replaces a definition. A sink is not put again after a lost response, as that would hide the loss of its secret.
+    pub fn put_definition(&self, kind: DefinitionKind, name: &str, body: &Value) -> Result<Definition, Error> {
+        let request = Request::new(Method::PUT, kind.path().segment(name)?).json(body);
+        self.send(&if kind == DefinitionKind::Sink { request } else { request.repeatable() })?.json()
+    }
+
+    /// Deletes a definition, if it exists.
+    pub fn delete_definition(&self, kind: DefinitionKind, name: &str) -> Result<(), Error> {
+        found(self.send(&Request::new(Method::DELETE, kind.path().segment(name)?).repeatable()), NOT_FOUND).map(drop)
+    }
+
+    /// Shows what a rule would do now, without storing it.
+    pub fn test_rule(&self, name: &str, body: &Value) -> Result<RuleTest, Error> {
+        let path = DefinitionKind::Rule.path().segment(name)?.segment("test")?;
+        self.send(&Request::new(Method::POST, path).json(body).only_reads().wait_longer(QUESTION_TIMEOUT))?.json()
+    }
+
+    /// Sends a sample to a sink.
+    pub fn test_sink(&self, name: &str) -> Result<SinkTest, Error> {
+        let path = DefinitionKind::Sink.path().segment(name)?.segment("test")?;
+        self.send(&Request::new(Method::POST, path).wait_longer(QUESTION_TIMEOUT))?.json()
+    }
+
+    /// Resumes a paused sink.
+    pub fn resume_sink(&self, name: &str) -> Result<(), Error> {
+        let path = DefinitionKind::Sink.path().segment(name)?.segment("resume")?;
+        self.send(&Request::new(Method::POST, path).repeatable()).map(drop)
+    }
+}

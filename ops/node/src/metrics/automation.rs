@@ -1,0 +1,48 @@
+//! Numbers of rules, filters, reminders and sinks.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::Ordering;
+
+use prometheus_client::encoding::EncodeMetric as _;
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+use twin_automation_engine::{Automation, AutomationSettings, SinkStatus};
+use twin_cluster::CellHandle;
+
+use super::collected::MetricWriter;
+
+/// Writes the node's counters, and the state of the sinks in the cells that it leads.
+pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Result {
+    let counters = &cluster.feature_context().settings::<AutomationSettings>().counters;
+    for (name, help, counter) in [
+        ("twinmesh_rule_transitions", "Rules that started or ended for a twin", &counters.rule_transitions),
+        ("twinmesh_alarms_opened", "Alarms that opened", &counters.alarms_opened),
+        ("twinmesh_reminders_fired", "Reminders that fired", &counters.reminders_fired),
+        ("twinmesh_filter_refusals", "Writes that a filter refused", &counters.filter_refusals),
+        ("twinmesh_sink_items_delivered", "Items that receivers accepted", &counters.items_delivered),
+        (
+            "twinmesh_sink_items_dropped",
+            "Items dropped from a full queue, or rejected by their receiver",
+            &counters.items_dropped,
+        ),
+        ("twinmesh_sink_failures", "Deliveries that failed and are retried", &counters.delivery_failures),
+    ] {
+        out.counter(name, help, counter.load(Ordering::Relaxed))?;
+    }
+    let cells = cluster.node().replicas();
+    let sinks: Vec<SinkStatus> =
+        cells.iter().flat_map(|(_, cell)| cell.feature::<Automation>().sink_status()).collect();
+    let mut gauge = |name, help, value: fn(&SinkStatus) -> u64| {
+        let mut sums = BTreeMap::<&str, i64>::new();
+        for sink in &sinks {
+            *sums.entry(sink.name.as_str()).or_default() += value(sink).cast_signed();
+        }
+        let mut family = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        sums.into_iter()
+            .try_for_each(|(sink, sum)| ConstGauge::new(sum).encode(family.encode_family(&[("sink", sink)])?))
+    };
+    gauge("twinmesh_sink_queued_items", "Items that wait for delivery", |sink| sink.queued_items)?;
+    gauge("twinmesh_sink_queued_bytes", "Bytes of those items", |sink| sink.queued_bytes)?;
+    gauge("twinmesh_sink_failing_cells", "Cells whose latest delivery failed", |sink| sink.failure.is_some().into())
+}

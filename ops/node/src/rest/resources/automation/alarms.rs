@@ -1,0 +1,187 @@
+//! `/api/v1/alarms`, and the actions on an open alarm.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_automation::{AlarmAction, AlarmSelector, AlarmSource, Stamp};
+use twin_automation_engine::limits::ALARM_PAGE_MAX;
+use twin_automation_engine::{AlarmQuery, ListedAlarm};
+use twin_core::alarm::Severity;
+use twin_core::ids::TwinId;
+use twin_core::time_text::rfc3339;
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use crate::rest::RestState;
+use crate::rest::request::body::bodiless;
+use crate::rest::request::document::json;
+use crate::rest::request::once::keyless;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
+use crate::rest::request::segments::{alarm_action, collection, parse_site, site_id, twin_id};
+use crate::rest::resources::history::author;
+
+const PAGE_DEFAULT: u64 = 100;
+
+/// One occurrence of an alarm, from its opening to its clearing.
+#[derive(Serialize, ToSchema)]
+#[schema(as = AlarmOccurrence)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AlarmBody<'a> {
+    /// The site.
+    site: &'a str,
+    /// The twin; null for an alarm of the site itself, such as an offline gateway.
+    device_id: Option<&'a str>,
+    /// The name of the rule, or the name that the device gave.
+    name: &'a str,
+    /// `device`, `rule` or `system`.
+    source: &'static str,
+    /// Identifies the occurrence within its twin or site.
+    number: u64,
+    /// `warning`, `major` or `critical`.
+    severity: &'static str,
+    /// `open` or `cleared`.
+    state: &'static str,
+    /// When the alarm opened.
+    opened_at: String,
+    /// The alarm was found in a backlog of reports, so it was raised after `openedAt`.
+    late: bool,
+    /// How often the alarm was raised.
+    count: u64,
+    /// The device's payload, or the values that the rule read.
+    #[schema(value_type = serde_json::Value)]
+    details: &'a Value,
+    /// The details had more than 256 bytes, and are null.
+    details_cut: bool,
+    acknowledged: Option<StampBody<'a>>,
+    cleared: Option<StampBody<'a>>,
+}
+
+/// When an alarm was acknowledged or cleared, and by whom.
+#[derive(Serialize, ToSchema)]
+#[schema(as = AlarmStamp)]
+struct StampBody<'a> {
+    /// The time.
+    at: String,
+    /// The operator's token; null if the alarm's source cleared it.
+    by: Option<&'a str>,
+}
+
+/// A page of alarms.
+#[derive(Serialize, ToSchema)]
+#[schema(as = AlarmPage)]
+pub(crate) struct AlarmPageBody<'a> {
+    /// Ordered by site, twin and number. A page may be short or empty although more follow.
+    items: Vec<AlarmBody<'a>>,
+    /// The `cursor` of the next page; null on the last.
+    next: Option<String>,
+}
+
+impl<'a> From<&'a ListedAlarm> for AlarmBody<'a> {
+    fn from(ListedAlarm { site, twin, alarm }: &'a ListedAlarm) -> Self {
+        let stamp = |stamp: &'a Stamp| StampBody { at: rfc3339(stamp.at), by: stamp.by.as_deref() };
+        Self {
+            site: site.as_str(),
+            device_id: twin.as_ref().map(TwinId::as_str),
+            name: &alarm.name,
+            source: alarm.source.name(),
+            number: alarm.number,
+            severity: alarm.severity.name(),
+            state: if alarm.is_open() { "open" } else { "cleared" },
+            opened_at: rfc3339(alarm.opened_at),
+            late: alarm.is_late,
+            count: alarm.count,
+            details: &alarm.details,
+            details_cut: alarm.is_cut,
+            acknowledged: alarm.acknowledged.as_ref().map(stamp),
+            cleared: alarm.cleared.as_ref().map(stamp),
+        }
+    }
+}
+
+/// Reads a query parameter that names one of `choices`.
+fn choice<T: Copy>(query: &QueryParameters, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, HttpProblem> {
+    let Some(text) = query.get(name) else { return Ok(None) };
+    choices.iter().find(|(word, _)| *word == text).map(|(_, value)| Some(*value)).ok_or_else(|| {
+        let words = choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(", ");
+        HttpProblem::bad_request(
+            "bad-parameter",
+            format!("query parameter {name:?} takes one of {words}, not {text:?}"),
+        )
+    })
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/alarms", tag = "automation", operation_id = "listAlarms", summary = "Lists open or recently cleared alarms",
+    params(
+        ("state" = Option<String>, Query, description = "`open` (the default), or `cleared`: the last eight of each twin and site", pattern = "^(open|cleared)?$"),
+        ("site" = Option<String>, Query, description = "Only those of this site"),
+        ("twin" = Option<String>, Query, description = "Only those of this twin"),
+        ("severity" = Option<String>, Query, description = "Only those of at least this severity", pattern = "^(info|warning|major|critical)?$"),
+        ("acknowledged" = Option<String>, Query, description = "Only those that are, or are not, acknowledged", pattern = "^(true|false)?$"),
+        ("limit" = Option<String>, Query, description = "Most alarms of the page, 1 to 1000; 100 by default", pattern = "^[0-9]*$"),
+        ("cursor" = Option<String>, Query, description = "`next` of the previous page"),
+    ),
+    responses((status = 200, description = "A page", body = AlarmPageBody<'_>), (status = 404, description = "There is no such site")),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query =
+        QueryParameters::read(&request, &["state", "site", "twin", "severity", "acknowledged", "limit", "cursor"])?;
+    let twin = query.get("twin").map(TwinId::new).transpose();
+    let after = query.get("cursor").map(str::parse).transpose();
+    let query = AlarmQuery {
+        is_cleared: choice(&query, "state", &[("open", false), ("cleared", true)])?.unwrap_or(false),
+        site: query.get("site").map(parse_site).transpose()?,
+        twin: twin.map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))?,
+        severity: choice(&query, "severity", &Severity::ALL.map(|severity| (severity.name(), severity)))?,
+        is_acknowledged: query.flag("acknowledged")?,
+        after: after
+            .map_err(|()| HttpProblem::bad_request("bad-cursor", "cursor must be the `next` of a page of alarms"))?,
+        limit: Some(query.number("limit", 1..=ALARM_PAGE_MAX as u64)?.unwrap_or(PAGE_DEFAULT) as usize),
+    };
+    let page = rest.cluster.automation().alarms(query).await?;
+    let (items, next) =
+        (page.alarms.iter().map(AlarmBody::from).collect(), page.next.as_ref().map(ToString::to_string));
+    json(StatusCode::OK, &AlarmPageBody { items, next })
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/{owner}s/{id}/alarms/{name}/{action}", tag = "automation", operation_id = "{action}{Owner}Alarm",
+    summary = "{Action}s an open alarm of a {owner}",
+    description = "An acknowledged alarm stays open. A rule that is still active opens a cleared alarm again after its `for`.",
+    params(
+        ("name" = String, Path, description = "The alarm's name, percent-encoded", min_length = 1, pattern = r"^(?!\.{1,2}$)"),
+        ("source" = Option<String>, Query, description = "Needed if several sources have an open alarm of this name", pattern = "^(device|rule|system)?$"),
+        ("number" = Option<String>, Query, description = "Only this occurrence, so that a late request cannot affect the next one", pattern = "^[0-9]*$"),
+    ),
+    responses(
+        (status = 200, description = "The alarm afterwards", body = AlarmBody<'_>),
+        (status = 404, description = "There is no such {owner} or open alarm"),
+        (status = 409, description = "A node runs a release without automation"),
+    ),
+)]
+pub(crate) async fn act(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["source", "number"])?;
+    keyless(&request, "acknowledging or clearing an alarm (which takes `number`)")?;
+    bodiless(payload, "acknowledging or clearing an alarm").await?;
+    let (name, action) = alarm_action(&request)?;
+    let missing = HttpProblem::new(StatusCode::NOT_FOUND, "alarm-not-found", format!("no such alarm {name:?} is open"));
+    let source = choice(&query, "source", &AlarmSource::ALL.map(|source| (source.name(), source)))?;
+    let selector = AlarmSelector { name, source, number: query.number("number", 0..=u64::MAX)? };
+    let action = (if action == "clear" { AlarmAction::Clear } else { AlarmAction::Acknowledge }, selector);
+    let author = author(&request, &rest);
+    let (automation, by) = (
+        rest.cluster.automation(),
+        author.parent.as_deref().or(author.token.as_deref()).unwrap_or_default().to_owned(),
+    );
+    let alarm = match collection(&request)?.as_str() {
+        "sites" => automation.act_on_site_alarm(&site_id(&request)?, action, by).await?,
+        _ => automation.act_on_alarm(&twin_id(&request)?, action, by).await?,
+    };
+    json(StatusCode::OK, &AlarmBody::from(&alarm.ok_or(missing)?))
+}

@@ -1,0 +1,184 @@
+//! Automation in the OpenAPI description: the request bodies, and the paths that share a handler.
+
+#![allow(dead_code, reason = "the types document bodies that `twin-automation` parses")]
+
+use utoipa::openapi::path::{ParameterIn, PathItem};
+use utoipa::openapi::{OpenApi, RefOr};
+use utoipa::{Modify, PartialSchema as _, ToSchema};
+
+use crate::rest::openapi::description::{operations, text_parameter};
+
+/// Sets `desired` and opens an alarm while a condition holds. It needs `when` or `silentFor`, and `desired` or `alarm`.
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct RuleInput {
+    /// Selects the twins by their id, site and tags; all by default.
+    #[schema(nullable = false, example = "tags.kind = 'fridge'")]
+    r#where: Option<String>,
+    /// The condition that starts the rule.
+    #[schema(nullable = false, example = "properties.reported.temperature > 8")]
+    when: Option<String>,
+    /// How long `when` must hold.
+    #[schema(
+        nullable = false,
+        example = "PT5M",
+        max_length = 32,
+        pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$"
+    )]
+    r#for: Option<String>,
+    /// The condition that ends the rule. Without it, the rule ends when `when` has been false for `for`.
+    #[schema(nullable = false)]
+    until: Option<String>,
+    /// Instead of `when`: starts the rule when the device has sent nothing for this long.
+    #[schema(nullable = false, max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    silent_for: Option<String>,
+    /// Merge patch of `desired`, applied when the rule starts.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    desired: Option<()>,
+    /// Values of the same properties when the rule ends. Without them, the values stay.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    otherwise: Option<()>,
+    #[schema(nullable = false, inline)]
+    alarm: Option<RuleAlarm>,
+}
+
+/// The alarm that is open while the rule is active.
+#[derive(ToSchema)]
+struct RuleAlarm {
+    #[schema(nullable = false, pattern = "^(warning|major|critical)$")]
+    severity: Option<String>,
+}
+
+/// Refuses invalid `tags` and `desired` from any writer. It needs `desired`, `tags` or `require`.
+#[derive(ToSchema)]
+struct FilterInput {
+    /// Selects the twins by their id, site and tags; all by default.
+    #[schema(nullable = false)]
+    r#where: Option<String>,
+    /// JSON Schema with `type`, `enum`, `minimum`, `maximum`, `maxLength`, `required`, `properties` and `additionalProperties`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    desired: Option<()>,
+    /// Likewise for `tags`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    tags: Option<()>,
+    /// A condition on `tags` and `desired` that must be true after a write.
+    #[schema(nullable = false, example = "properties.desired.price >= tags.lowestPrice")]
+    require: Option<String>,
+}
+
+/// Keeps the minimum and maximum of a reported number for 288 steps.
+#[derive(ToSchema)]
+struct SeriesInput {
+    /// Selects the twins by their id, site and tags; all by default.
+    #[schema(nullable = false)]
+    r#where: Option<String>,
+    /// The reported property.
+    #[schema(example = "properties.reported.temperature")]
+    path: String,
+    /// The length of a step, from 10 seconds to a day; `PT5M` by default.
+    #[schema(nullable = false, max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    step: Option<String>,
+}
+
+/// Delivers alarms, events, reminders and readings to another system.
+#[derive(ToSchema)]
+struct SinkInput {
+    /// The protocol.
+    #[schema(pattern = "^(webhook|chat|alertmanager|influx|mqtt)$")]
+    format: String,
+    /// The receiver, on a host of `--sink-hosts`. Never shown again. Without it, an existing sink keeps its URL.
+    #[schema(nullable = false, max_length = 2048)]
+    url: Option<String>,
+    /// Sent in the `Authorization` header. Never shown again.
+    #[schema(nullable = false, max_length = 2048)]
+    token: Option<String>,
+    /// Selects the twins by their id, site and tags; all by default.
+    #[schema(nullable = false)]
+    r#where: Option<String>,
+    /// Any of `alarm`, `event` and `reminder`. A sink without `readings` sends alarms by default.
+    #[schema(nullable = false)]
+    send: Option<Vec<String>>,
+    /// Reported properties to send whenever they are reported.
+    #[schema(nullable = false, max_items = 16)]
+    readings: Option<Vec<String>>,
+    /// The reported property that holds the time of a reading.
+    #[schema(nullable = false)]
+    time: Option<String>,
+    /// The topic of an MQTT sink; `twinmesh/{site}/{twin}/{type}` by default.
+    #[schema(nullable = false)]
+    topic: Option<String>,
+}
+
+/// A reminder. It needs `in`, `every` or both.
+#[derive(ToSchema)]
+struct ReminderInput {
+    /// The time until the first firing; `every` by default.
+    #[schema(
+        nullable = false,
+        example = "PT15M",
+        max_length = 32,
+        pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$"
+    )]
+    r#in: Option<String>,
+    /// The period, at least 10 seconds.
+    #[schema(
+        nullable = false,
+        example = "PT6H",
+        max_length = 32,
+        pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$"
+    )]
+    every: Option<String>,
+    /// Any JSON of up to 512 bytes.
+    payload: Option<serde_json::Value>,
+}
+
+/// Adds the request bodies, and expands the paths that are described as templates.
+pub(crate) struct AddAutomationPaths;
+
+impl Modify for AddAutomationPaths {
+    fn modify(&self, openapi: &mut OpenApi) {
+        let inputs = [
+            (RuleInput::name(), RuleInput::schema()),
+            (FilterInput::name(), FilterInput::schema()),
+            (SeriesInput::name(), SeriesInput::schema()),
+            (SinkInput::name(), SinkInput::schema()),
+            (ReminderInput::name(), ReminderInput::schema()),
+        ];
+        let schemas = &mut openapi.components.get_or_insert_default().schemas;
+        schemas.extend(inputs.map(|(name, schema)| (name.into_owned(), schema)));
+
+        let kinds = [("rule", "rules"), ("filter", "filters"), ("series", "series"), ("sink", "sinks")];
+        let kinds = kinds.map(|(one, many)| [("kind", one), ("kinds", many)]);
+        expand(openapi, "/api/v1/{kinds}", &kinds);
+        expand(openapi, "/api/v1/{kinds}/{name}", &kinds);
+        let actions =
+            ["twin", "site"].map(|owner| ["acknowledge", "clear"].map(|action| [("owner", owner), ("action", action)]));
+        expand(openapi, "/api/v1/{owner}s/{id}/alarms/{name}/{action}", actions.as_flattened());
+
+        let named =
+            openapi.paths.paths.iter_mut().filter(|(path, _)| path.contains("{name}") && !path.contains("/alarms/"));
+        for operation in named.flat_map(|(_, item)| operations(item)) {
+            if operation.tags.iter().flatten().any(|tag| tag == "automation") {
+                let name =
+                    text_parameter("name", ParameterIn::Path, "The name", (1, 64, r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$"));
+                operation.parameters.get_or_insert_default().push(RefOr::T(name));
+            }
+        }
+    }
+}
+
+/// Replaces a path by one copy for each variant. `{word}` stands for a variant's value, and `{Word}` for the same capitalised.
+fn expand(openapi: &mut OpenApi, path: &str, variants: &[[(&str, &str); 2]]) {
+    let Some(template) = openapi.paths.paths.remove(path) else { return };
+    let capitalised = |word: &str| word[..1].to_uppercase() + &word[1..];
+    for variant in variants {
+        let fill = |text: &str| {
+            variant.iter().fold(text.to_owned(), |text, (word, value)| {
+                text.replace(&format!("{{{word}}}"), value)
+                    .replace(&format!("{{{}}}", capitalised(word)), &capitalised(value))
+            })
+        };
+        let filled = serde_json::to_string(&template).and_then(|text| serde_json::from_str::<PathItem>(&fill(&text)));
+        openapi.paths.paths.extend(filled.map(|item| (fill(path), item)));
+    }
+}

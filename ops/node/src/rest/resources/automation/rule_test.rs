@@ -1,0 +1,56 @@
+//! `/api/v1/rules/{name}/test`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_core::ids::DefinitionName;
+use utoipa::ToSchema;
+
+use super::definitions::read_definition;
+use crate::rest::RestState;
+use crate::rest::request::document::json;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
+use crate::rest::request::segments::definition_name;
+
+/// What a rule would do now.
+#[derive(Serialize, ToSchema)]
+#[schema(as = RuleTest)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RuleTestBody<'a> {
+    /// Twins that `where` selects.
+    matches: u64,
+    /// Those for which the condition holds now. `for` is not taken into account.
+    holds_now: u64,
+    /// Those for which the condition is unknown, because a value is missing or has another type.
+    unknown: u64,
+    /// Up to ten twins for which the condition holds.
+    examples: &'a [String],
+    /// Other rules that write one of the same properties of one of the same twins.
+    conflicts: Vec<&'a str>,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/rules/{name}/test", tag = "automation", operation_id = "testRule",
+    summary = "Shows what a rule would do now, without storing it",
+    request_body(content = ref("#/components/schemas/RuleInput"), content_type = "application/json"),
+    responses((status = 200, description = "The counts", body = RuleTestBody<'_>)),
+)]
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let (name, rule) = (definition_name(&request)?, read_definition(&request, payload).await?);
+    let preview = rest.cluster.automation().of_all_sites()?.preview_rule(&name, rule).await?;
+    let body = RuleTestBody {
+        matches: preview.matches,
+        holds_now: preview.holds_now,
+        unknown: preview.unknown,
+        examples: &preview.examples,
+        conflicts: preview.conflicts.iter().map(DefinitionName::as_str).collect(),
+    };
+    json(StatusCode::OK, &body)
+}

@@ -1,0 +1,91 @@
+//! What only sinks have: a test, a way to resume, and the hosts that they may connect to.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_automation::DefinitionKind;
+use twin_core::ids::DefinitionName;
+use utoipa::ToSchema;
+
+use super::definitions::not_found;
+use crate::rest::RestState;
+use crate::rest::request::body::bodiless;
+use crate::rest::request::document::json;
+use crate::rest::request::once::keyless;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
+use crate::rest::request::segments::definition_name;
+
+/// The outcome of sending a sample.
+#[derive(Serialize, ToSchema)]
+#[schema(as = SinkTest)]
+pub(crate) struct SinkTestBody {
+    /// Whether the receiver accepted the sample.
+    delivered: bool,
+    /// The receiver's HTTP status; null without a response, and for MQTT.
+    status: Option<u16>,
+    /// Why the sample was not delivered.
+    error: Option<String>,
+}
+
+/// A node's `--sink-hosts`.
+#[derive(Serialize, ToSchema)]
+#[schema(as = SinkHosts)]
+pub(crate) struct SinkHostsBody {
+    /// Each as `HOST` or `HOST:PORT`, sorted.
+    hosts: Vec<String>,
+}
+
+async fn sink_of_action(request: &HttpRequest, payload: Payload) -> Result<DefinitionName, HttpProblem> {
+    QueryParameters::read(request, &[])?;
+    keyless(request, "testing or resuming a sink")?;
+    bodiless(payload, "testing or resuming a sink").await?;
+    definition_name(request)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/sinks/{name}/test", tag = "automation", operation_id = "testSink", summary = "Sends a sample to a sink",
+    description = "The active node sends one item of type `test` at once, past the queue, even if the sink is paused.",
+    responses((status = 200, description = "The outcome", body = SinkTestBody), (status = 404, description = "There is no such sink")),
+)]
+pub(crate) async fn test(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let name = sink_of_action(&request, payload).await?;
+    let outcome = rest.cluster.automation().of_all_sites()?.test_sink(&name).await?;
+    let body = match outcome.ok_or_else(|| not_found(DefinitionKind::Sink, &name))? {
+        Ok(status) => SinkTestBody { delivered: true, status, error: None },
+        Err(error) => SinkTestBody { delivered: false, status: error.status(), error: Some(error.to_string()) },
+    };
+    json(StatusCode::OK, &body)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/sinks/{name}/resume", tag = "automation", operation_id = "resumeSink", summary = "Resumes a paused sink",
+    responses((status = 204, description = "The sink is not paused"), (status = 404, description = "There is no such sink")),
+)]
+pub(crate) async fn resume(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let name = sink_of_action(&request, payload).await?;
+    let exists = rest.cluster.automation().of_all_sites()?.resume_sink(&name).await?;
+    if exists { Ok(HttpResponse::NoContent().finish()) } else { Err(not_found(DefinitionKind::Sink, &name)) }
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/sink-hosts", tag = "automation", operation_id = "getSinkHosts",
+    summary = "The hosts that sinks may connect to from the node that is asked",
+    responses((status = 200, description = "The hosts", body = SinkHostsBody)),
+)]
+pub(crate) async fn hosts(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let mut hosts: Vec<String> =
+        rest.cluster.automation().settings()?.sink_hosts.iter().map(ToString::to_string).collect();
+    hosts.sort_unstable();
+    json(StatusCode::OK, &SinkHostsBody { hosts })
+}

@@ -1,0 +1,159 @@
+//! `twinctl rule`, `filter`, `series`, `sink`, `alarm` and `reminder`.
+
+use clap::{ArgGroup, Args, Subcommand};
+
+use super::time::seconds;
+
+/// The commands that rules, filters, series and sinks share.
+#[derive(Debug, Subcommand)]
+pub(crate) enum DefinitionCommand {
+    /// List the definitions.
+    #[command(visible_alias = "ls")]
+    List,
+    /// Show a definition as JSON, which `put` accepts.
+    Get {
+        /// Its name.
+        name: String,
+    },
+    /// Create or replace a definition.
+    Put {
+        /// Its name.
+        name: String,
+        /// JSON, @FILE, or - for standard input.
+        body: String,
+    },
+    /// Delete a definition.
+    Delete {
+        /// Its name.
+        name: String,
+    },
+}
+
+/// `twinctl rule ...`
+#[derive(Debug, Subcommand)]
+pub(crate) enum RuleCommand {
+    #[command(flatten)]
+    Definition(DefinitionCommand),
+    /// Show what a rule would do now. Changes nothing.
+    Test {
+        /// Its name.
+        name: String,
+        /// JSON, @FILE, or - for standard input; the stored rule by default.
+        body: Option<String>,
+    },
+}
+
+/// `twinctl series ...`
+#[derive(Debug, Subcommand)]
+pub(crate) enum SeriesCommand {
+    #[command(flatten)]
+    Definition(DefinitionCommand),
+    /// Show the points of a twin's series.
+    Show {
+        /// The twin's id.
+        twin: String,
+    },
+}
+
+/// `twinctl sink ...`
+#[derive(Debug, Subcommand)]
+pub(crate) enum SinkCommand {
+    #[command(flatten)]
+    Definition(DefinitionCommand),
+    /// Send a sample now. Exits with 1 unless the receiver accepts it.
+    Test {
+        /// The sink's name.
+        name: String,
+    },
+    /// Resume a sink that was paused by a restore or by status 410.
+    Resume {
+        /// The sink's name.
+        name: String,
+    },
+}
+
+/// `twinctl alarm ...`
+#[derive(Debug, Subcommand)]
+pub(crate) enum AlarmCommand {
+    /// List the open alarms.
+    #[command(visible_alias = "ls")]
+    List {
+        /// List the recently cleared alarms instead.
+        #[arg(long)]
+        cleared: bool,
+        /// Only those of this site.
+        #[arg(long)]
+        site: Option<String>,
+        /// Only those of this twin.
+        #[arg(long, value_name = "ID")]
+        twin: Option<String>,
+        /// Only those of at least this severity.
+        #[arg(long, value_parser = ["warning", "major", "critical"])]
+        severity: Option<String>,
+        /// Only those that nobody has acknowledged.
+        #[arg(long)]
+        unacknowledged: bool,
+    },
+    /// Mark an alarm as seen. It stays open.
+    #[command(visible_alias = "ack")]
+    Acknowledge(AlarmArgs),
+    /// Clear an alarm. A rule that is still active opens it again.
+    Clear(AlarmArgs),
+}
+
+/// Names an open alarm.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("owner").required(true))]
+pub(crate) struct AlarmArgs {
+    /// The alarm's name.
+    pub(crate) name: String,
+    /// The twin that has the alarm.
+    #[arg(long, value_name = "ID", group = "owner")]
+    pub(crate) twin: Option<String>,
+    /// The site that has the alarm, for an offline gateway.
+    #[arg(long, group = "owner")]
+    pub(crate) site: Option<String>,
+    /// Needed if several sources have an open alarm of this name.
+    #[arg(long, value_parser = ["device", "rule", "system"])]
+    pub(crate) source: Option<String>,
+}
+
+/// `twinctl reminder ...`
+#[derive(Debug, Subcommand)]
+pub(crate) enum ReminderCommand {
+    /// List a twin's reminders.
+    #[command(visible_alias = "ls")]
+    List {
+        /// The twin's id.
+        twin: String,
+    },
+    /// Create or replace a reminder.
+    Put {
+        /// The twin's id.
+        twin: String,
+        /// The reminder's name.
+        name: String,
+        /// Time until it first fires: 90s, 15m, 6h, 7d.
+        #[arg(long = "in", value_name = "TIME", value_parser = seconds, required_unless_present = "every")]
+        first: Option<u64>,
+        /// Fire again at this interval, at least 10s.
+        #[arg(long, value_name = "TIME", value_parser = period)]
+        every: Option<u64>,
+        /// JSON, @FILE, or - for standard input.
+        #[arg(long, value_name = "JSON")]
+        payload: Option<String>,
+    },
+    /// Delete a reminder.
+    Delete {
+        /// The twin's id.
+        twin: String,
+        /// The reminder's name.
+        name: String,
+    },
+}
+
+/// Checked here, as the node's message would be in ISO 8601.
+fn period(text: &str) -> Result<u64, String> {
+    seconds(text)
+        .and_then(|seconds| if seconds < 10 { Err("the shortest period is 10s".to_owned()) } else { Ok(seconds) })
+}

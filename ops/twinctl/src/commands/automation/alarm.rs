@@ -1,0 +1,42 @@
+//! `twinctl alarm`.
+
+use twin_client::{Alarm, AlarmFilter, ApiPath, Method, Request};
+
+use super::{list, report};
+use crate::cli::{AlarmArgs, AlarmCommand};
+use crate::client::Client;
+use crate::failure::CommandError;
+use crate::output::ResultPrinter;
+use crate::table::TextTable;
+
+/// Carries out `twinctl alarm ...`.
+pub(in crate::commands) fn run(
+    client: &Client,
+    output: ResultPrinter,
+    command: AlarmCommand,
+) -> Result<(), CommandError> {
+    let (AlarmArgs { name, twin, site, source }, action, done) = match command {
+        AlarmCommand::List { cleared, site, twin, severity, unacknowledged } => {
+            let filter = AlarmFilter { cleared, site, twin, severity, acknowledged: unacknowledged.then_some(false) };
+            let heading = ["SITE", "TWIN", "ALARM", "SEVERITY", "OPENED", "STATE", "DETAILS"];
+            return list(client, output, &filter.path(), &heading, add_row);
+        }
+        AlarmCommand::Acknowledge(alarm) => (alarm, "acknowledge", "acknowledged"),
+        AlarmCommand::Clear(alarm) => (alarm, "clear", "cleared"),
+    };
+    let (collection, owner) = twin.map_or_else(|| ("sites", site.unwrap_or_default()), |twin| ("twins", twin));
+    let path = ApiPath::new(collection).segment(&owner)?.segment("alarms")?.segment(&name)?.segment(action)?;
+    let response = client.ask(Request::new(Method::POST, path.query_if("source", source.as_deref())))?;
+    report(output, &response.body, &format!("alarm {name} of {owner}: {done}"))
+}
+
+fn add_row(table: &mut TextTable, alarm: Alarm) {
+    let state = match (alarm.cleared, alarm.acknowledged) {
+        (Some(cleared), _) => format!("cleared {}", cleared.at),
+        (None, Some(acknowledged)) => format!("acknowledged by {}", acknowledged.by.unwrap_or_default()),
+        (None, None) => "open".to_owned(),
+    };
+    let details = if alarm.details.is_null() { String::new() } else { alarm.details.to_string() };
+    let twin = alarm.device_id.unwrap_or_else(|| "-".to_owned());
+    table.row([alarm.site, twin, alarm.name, alarm.severity, alarm.opened_at, state, details]);
+}

@@ -1,0 +1,179 @@
+//! `twinctl rule`, `filter`, `series` and `sink`.
+
+use serde_json::Value;
+use twin_client::limits::QUESTION_TIMEOUT;
+use twin_client::{ApiPath, Definition, DefinitionKind, Method, Request, RuleTest, Series, SinkTest};
+
+use super::{list, report};
+use crate::cli::{DefinitionCommand, RuleCommand, SeriesCommand, SinkCommand};
+use crate::client::{Client, SuccessResponse};
+use crate::commands::body;
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
+use crate::table::{TextTable, printable};
+
+/// A kind of definition, as the command line shows it.
+struct Kind {
+    kind: DefinitionKind,
+    noun: &'static str,
+    /// What a deletion does besides.
+    on_delete: &'static str,
+}
+
+const RULE: Kind = Kind {
+    kind: DefinitionKind::Rule,
+    noun: "rule",
+    on_delete: "; it ends wherever it is active, and its alarms clear",
+};
+const FILTER: Kind = Kind { kind: DefinitionKind::Filter, noun: "filter", on_delete: "" };
+const SERIES: Kind = Kind { kind: DefinitionKind::Series, noun: "series", on_delete: ", with its points" };
+const SINK: Kind = Kind { kind: DefinitionKind::Sink, noun: "sink", on_delete: ", with its undelivered items" };
+
+/// Carries out `twinctl rule ...`.
+pub(in crate::commands) fn rule(
+    client: &Client,
+    output: ResultPrinter,
+    command: RuleCommand,
+) -> Result<(), CommandError> {
+    let (name, body) = match command {
+        RuleCommand::Definition(command) => return RULE.run(client, output, command),
+        RuleCommand::Test { name, body } => (name, body),
+    };
+    let body = body.map_or_else(|| Ok(client.get(RULE.path(&name)?)?.body), |body| body::read(&body))?;
+    let response = test_rule(client, &name, &body)?;
+    if output.json {
+        return output.document(&response.body);
+    }
+    let test: RuleTest = response.read()?;
+    let mut table = TextTable::new(&["twins selected", &test.matches.to_string()]);
+    table.row(["condition holds now".to_owned(), test.holds_now.to_string(), test.examples.join(", ")]);
+    table.row(["value missing or of another type".to_owned(), test.unknown.to_string()]);
+    if !test.conflicts.is_empty() {
+        table.row([
+            "rules that write the same".to_owned(),
+            test.conflicts.len().to_string(),
+            test.conflicts.join(", "),
+        ]);
+    }
+    output::text(&table.render())
+}
+
+fn test_rule(client: &Client, name: &str, body: &str) -> Result<SuccessResponse, CommandError> {
+    let request = Request::new(Method::POST, RULE.path(name)?.segment("test")?).json(body).only_reads();
+    client.ask(request.wait_longer(QUESTION_TIMEOUT))
+}
+
+/// Points out a rule that can do nothing at present, as that may be a typo.
+fn rule_warning(client: &Client, name: &str, body: &str) -> Option<&'static str> {
+    let test: RuleTest = test_rule(client, name, body).ok()?.read().ok()?;
+    match test.matches {
+        0 => Some("; it selects no twin yet"),
+        all if test.unknown == all => Some("; no selected twin has the values that `when` reads yet"),
+        _ => None,
+    }
+}
+
+/// Carries out `twinctl filter ...`.
+pub(in crate::commands) fn filter(
+    client: &Client,
+    output: ResultPrinter,
+    command: DefinitionCommand,
+) -> Result<(), CommandError> {
+    FILTER.run(client, output, command)
+}
+
+/// Carries out `twinctl series ...`.
+pub(in crate::commands) fn series(
+    client: &Client,
+    output: ResultPrinter,
+    command: SeriesCommand,
+) -> Result<(), CommandError> {
+    let path = match command {
+        SeriesCommand::Definition(command) => return SERIES.run(client, output, command),
+        SeriesCommand::Show { twin } => ApiPath::new("twins").segment(&twin)?.segment("series")?,
+    };
+    list(client, output, &path, &["SERIES", "TIME", "MIN", "MAX"], |table, series: Series| {
+        for point in series.points {
+            table.row([series.name.clone(), point.start, point.min.to_string(), point.max.to_string()]);
+        }
+    })
+}
+
+/// Carries out `twinctl sink ...`.
+pub(in crate::commands) fn sink(
+    client: &Client,
+    output: ResultPrinter,
+    command: SinkCommand,
+) -> Result<(), CommandError> {
+    let post = |name: &str, action| {
+        client.ask(Request::new(Method::POST, SINK.path(name)?.segment(action)?).wait_longer(QUESTION_TIMEOUT))
+    };
+    match command {
+        SinkCommand::Definition(command) => SINK.run(client, output, command),
+        SinkCommand::Resume { name } => report(output, &post(&name, "resume")?.body, &format!("sink {name}: resumed")),
+        SinkCommand::Test { name } => {
+            let response = post(&name, "test")?;
+            let test: SinkTest = response.read()?;
+            if test.delivered || output.json {
+                report(output, &response.body, &format!("sink {name}: the receiver accepted the sample"))?;
+            }
+            test.error.map_or(Ok(()), |why| Err(CommandError::Undelivered { sink: name, why: printable(&why) }))
+        }
+    }
+}
+
+impl Kind {
+    fn path(&self, name: &str) -> Result<ApiPath, twin_client::Error> {
+        self.kind.path().segment(name)
+    }
+
+    fn run(&self, client: &Client, output: ResultPrinter, command: DefinitionCommand) -> Result<(), CommandError> {
+        let noun = self.noun;
+        match command {
+            DefinitionCommand::List if self.kind == DefinitionKind::Sink => {
+                list(client, output, &self.kind.path(), &["SINK", "FORMAT", "ENDPOINT", "QUEUED", "STATE"], add_sink)
+            }
+            DefinitionCommand::List => list(
+                client,
+                output,
+                &self.kind.path(),
+                &[&noun.to_uppercase(), "DEFINITION"],
+                |table, definition: Definition| {
+                    table.row([definition.name, Value::Object(definition.body).to_string()]);
+                },
+            ),
+            DefinitionCommand::Get { name } => output.document(&client.get(self.path(&name)?)?.body),
+            DefinitionCommand::Put { name, body } => {
+                let response = client.ask(Request::new(Method::PUT, self.path(&name)?).json(body::read(&body)?))?;
+                let definition: Definition = response.read()?;
+                let mut message =
+                    format!("{noun} {name}: {}", if response.status == 201 { "created" } else { "replaced" });
+                if self.kind == DefinitionKind::Rule && !output.json {
+                    message.extend(rule_warning(client, &name, &response.body));
+                }
+                message.extend(definition.paused.map(|why| format!("; paused, because {why}")));
+                message
+                    .extend(definition.secret.map(|secret| format!("; its signing secret, shown only once: {secret}")));
+                report(output, &response.body, &message)
+            }
+            DefinitionCommand::Delete { name } => {
+                client.ask(Request::new(Method::DELETE, self.path(&name)?))?;
+                report(output, "", &format!("{noun} {name}: deleted{}", self.on_delete))
+            }
+        }
+    }
+}
+
+fn add_sink(table: &mut TextTable, sink: Definition) {
+    let queues = || sink.cells.values().filter_map(|cell| cell.as_ref()?.queue.as_ref());
+    let silent_cell = sink.cells.iter().find(|(_, cell)| cell.is_none());
+    let state = match (&sink.paused, queues().find_map(|queue| queue.error.as_ref()), silent_cell) {
+        (Some(why), ..) => format!("paused: {why}"),
+        (_, Some(error), _) => format!("failing: {error}"),
+        (.., Some((cell, _))) => format!("unknown: cell {cell} does not answer"),
+        _ => "ok".to_owned(),
+    };
+    let format = sink.body.get("format").and_then(Value::as_str).unwrap_or_default().to_owned();
+    let queued = queues().map(|queue| queue.items).sum::<u64>().to_string();
+    table.row([sink.name, format, sink.endpoint.unwrap_or_else(|| "-".to_owned()), queued, state]);
+}

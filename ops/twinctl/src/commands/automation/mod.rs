@@ -1,0 +1,64 @@
+//! `twinctl rule`, `filter`, `series`, `sink`, `alarm` and `reminder`.
+
+mod alarm;
+mod definition;
+mod reminder;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use twin_client::ApiPath;
+
+use crate::client::Client;
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
+use crate::table::{TextTable, printable};
+
+pub(super) use alarm::run as alarm;
+pub(super) use definition::{filter, rule, series, sink};
+pub(super) use reminder::run as reminder;
+
+/// A page of a list, with each item as it was sent.
+#[derive(Deserialize)]
+struct Page {
+    items: Vec<Box<RawValue>>,
+    next: Option<String>,
+}
+
+/// Prints all pages of a list: a line of JSON for each item, or a table to which `add` adds each.
+fn list<T: DeserializeOwned>(
+    client: &Client,
+    output: ResultPrinter,
+    path: &ApiPath,
+    heading: &[&str],
+    add: impl Fn(&mut TextTable, T),
+) -> Result<(), CommandError> {
+    let (mut table, mut cursor) = (TextTable::new(heading), None);
+    loop {
+        let response = client.get(path.clone().query_if("cursor", cursor.as_deref()))?;
+        let page: Page = response.read()?;
+        for item in &page.items {
+            if output.json {
+                output::line(item.get())?;
+            } else {
+                add(
+                    &mut table,
+                    serde_json::from_str(item.get()).map_err(|error| response.not_understood(error.to_string()))?,
+                );
+            }
+        }
+        if page.next.is_none() || page.next == cursor {
+            return if output.json { Ok(()) } else { output::text(&table.render()) };
+        }
+        cursor = page.next;
+    }
+}
+
+/// Prints the outcome of a request: its response for scripts, if it has a body, and otherwise `message`.
+fn report(output: ResultPrinter, response: &str, message: &str) -> Result<(), CommandError> {
+    match output.json {
+        true if response.is_empty() => Ok(()),
+        true => output.document(response),
+        false => output::line(&printable(message)),
+    }
+}

@@ -1,0 +1,65 @@
+//! Sinks that do not deliver, or would not after a failover.
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use twin_client::{ApiPath, Definition, DefinitionKind};
+
+use super::finding::{DoctorFindings, FindingSeverity};
+use super::survey::NodeRestAddress;
+use crate::client::Client;
+use crate::failure::CommandError;
+
+#[derive(Deserialize)]
+struct SinkList {
+    items: Vec<Definition>,
+}
+
+#[derive(Deserialize)]
+struct SinkHosts {
+    hosts: Vec<String>,
+}
+
+/// Checks each sink, and that all nodes allow the same hosts. Says nothing without sinks, or if the token may not read them.
+pub(super) fn look(
+    findings: &mut DoctorFindings,
+    client: &Client,
+    nodes: &[NodeRestAddress],
+) -> Result<(), CommandError> {
+    let Some(SinkList { items: sinks }) = read(client, DefinitionKind::Sink.path()) else { return Ok(()) };
+    for sink in &sinks {
+        let name = &sink.name;
+        let failure = sink.cells.values().find_map(|cell| {
+            let queue = cell.as_ref()?.queue.as_ref()?;
+            Some(format!("{name} has been failing since {}: {}", queue.failing_since.as_ref()?, queue.error.as_ref()?))
+        });
+        if let Some(why) = &sink.paused {
+            let remedy = format!("its queue is filling: `twinctl sink resume {name}`, or delete the sink");
+            findings.add(FindingSeverity::Warning, "sinks", &format!("{name} is paused: {why}"), &remedy)?;
+        } else if let Some(found) = failure {
+            let remedy =
+                format!("check the receiver, then try `twinctl sink test {name}`; a full queue drops its oldest items");
+            findings.add(FindingSeverity::Wrong, "sinks", &found, &remedy)?;
+        } else {
+            findings.fine("sinks", &format!("{name} has no failed delivery"))?;
+        }
+    }
+    if sinks.is_empty() {
+        return Ok(());
+    }
+    let hosts_of = |node: &NodeRestAddress| read::<SinkHosts>(&client.at(&node.http).ok()?, ApiPath::new("sink-hosts"));
+    let lists: Vec<_> = nodes.iter().filter_map(|node| Some((&node.name, hosts_of(node)?.hosts))).collect();
+    if let Some([(a, of_a), (b, of_b)]) = lists.windows(2).find(|pair| pair[0].1 != pair[1].1) {
+        let found = format!("--sink-hosts is {:?} on {a}, but {:?} on {b}", of_a.join(","), of_b.join(","));
+        findings.add(
+            FindingSeverity::Warning,
+            "sinks",
+            &found,
+            "give every node the same list: whichever leads a cell delivers",
+        )?;
+    }
+    Ok(())
+}
+
+fn read<T: DeserializeOwned>(client: &Client, path: ApiPath) -> Option<T> {
+    serde_json::from_str(&client.look(path).ok().filter(|response| response.status.is_success())?.body).ok()
+}

@@ -1,0 +1,125 @@
+//! Rules, alarms, reminders, series and sinks through `twinctl` and `twin-client`.
+
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::json;
+use tempfile::TempDir;
+use twin_client::{AlarmFilter, DefinitionKind, NewReminder};
+use twin_core::ids::TwinId;
+use twin_gateway::{Credentials, Gateway, Options};
+use twin_testkit::blocking::wait_for;
+use twin_wires::receiver::Receiver;
+
+use crate::process::Twind;
+use crate::simulator::built;
+
+/// A node with the series `temperature`, and a fridge that has reported 4 and then 9 degrees.
+pub struct WarmFridge {
+    pub node: Twind,
+    pub receiver: Receiver,
+    dir: TempDir,
+}
+
+impl WarmFridge {
+    pub fn start() -> Self {
+        let (dir, receiver) = (tempfile::tempdir().unwrap(), Receiver::start().unwrap());
+        let node = Twind::start_with(&dir.path().join("data"), &["--sink-hosts", &receiver.addr.to_string()]);
+        assert_eq!(node.request("PUT", "sites/kassel", Some(json!({"enrolment": "open"}))).0, 201);
+        let client = node.client();
+        client
+            .put_definition(DefinitionKind::Series, "temperature", &json!({"path": "properties.reported.temperature"}))
+            .unwrap();
+        let credentials = Credentials::from_json(&client.add_gateway("kassel", "g1").unwrap()).unwrap();
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            let gateway = Gateway::open(Options::new(
+                node.ready["quic"].as_str().unwrap(),
+                credentials,
+                dir.path().join("outbox"),
+            ))
+            .unwrap();
+            for temperature in [4, 9] {
+                let receipt = gateway
+                    .report(&TwinId::new("fridge-3").unwrap(), &json!({ "temperature": temperature }))
+                    .await
+                    .unwrap();
+                receipt.acked().await.unwrap();
+            }
+            gateway.shutdown().await;
+        });
+        Self { node, receiver, dir }
+    }
+
+    /// Runs `twinctl`, and returns its exit code and all its output. The words are split at spaces, apart from the body.
+    fn twinctl(&self, words: &str, body: Option<&str>) -> (i32, String) {
+        let mut command = Command::new(built("twinctl"));
+        command
+            .args(["--url", self.node.ready["http"].as_str().unwrap(), "--token-file"])
+            .arg(self.dir.path().join("data/admin.token"));
+        let output = command.args(words.split(' ').chain(body)).output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    }
+
+    #[track_caller]
+    fn says(&self, words: &str, body: Option<&str>, code: i32, text: &str) {
+        let output = self.twinctl(words, body);
+        assert!(output.0 == code && output.1.contains(text), "{words}: {output:?}");
+    }
+}
+
+const WARM: &str = r#"{"when": "properties.reported.temperature > 8", "alarm": {"severity": "critical"}}"#;
+
+#[test]
+fn twinctl_defines_lists_and_tests_and_doctor_names_a_failing_sink() {
+    let fridge = WarmFridge::start();
+    let sink = json!({"format": "webhook", "url": format!("http://{}/", fridge.receiver.addr)}).to_string();
+    fridge.says("sink put ops", Some(&sink), 0, "shown only once: whsec_");
+    fridge.says("sink test ops", None, 0, "accepted");
+    fridge.receiver.answer_with(503);
+    fridge.says("sink test ops", None, 1, "status 503");
+    fridge.says("rule test warm", Some(WARM), 0, "fridge-3");
+    fridge.says("rule put warm", Some(&WARM.replace("when", "wehn")), 1, "/wehn");
+    fridge.says(
+        "rule put warm",
+        Some(&WARM.replace("temperature", "temprature")),
+        0,
+        "created; no selected twin has the values",
+    );
+    fridge.says("rule put warm", Some(WARM), 0, "rule warm: replaced\n");
+    fridge.says("rule test warm", None, 0, "fridge-3");
+    wait_for("the sink fails", || fridge.twinctl("sink list", None).1, |list| list.contains("failing: "));
+    fridge.says("doctor", None, 1, "ops has been failing since");
+    fridge.says("alarm ack warm --twin fridge-3", None, 0, "acknowledged");
+    fridge.says("alarm list --site kassel", None, 0, "acknowledged by admin");
+    fridge.says("series show fridge-3", None, 0, " 9\n");
+    fridge.says("reminder put fridge-3 defrost --every 6h", None, 0, "due 2");
+    fridge.says("reminder list fridge-3", None, 0, "PT6H");
+    fridge.says("filter delete nothing", None, 1, "there is no filter nothing");
+}
+
+#[test]
+fn the_client_reads_what_it_puts() {
+    let fridge = WarmFridge::start();
+    let (client, rule) = (fridge.node.client(), serde_json::from_str(WARM).unwrap());
+    assert_eq!(client.test_rule("warm", &rule).unwrap().holds_now, 1);
+    client.put_definition(DefinitionKind::Rule, "warm", &rule).unwrap();
+    assert_eq!(json!(client.definitions(DefinitionKind::Rule).unwrap()[0].body), rule);
+    let open = || client.alarms(&AlarmFilter::default()).collect::<Result<Vec<_>, _>>().unwrap();
+    let alarm = wait_for("the alarm", open, |open| !open.is_empty()).remove(0);
+    assert!(client.acknowledge_alarm(&alarm).unwrap().acknowledged.is_some());
+    assert!(client.clear_alarm(&alarm).unwrap().cleared.is_some());
+    assert!(client.clear_alarm(&alarm).unwrap_err().is("alarm-not-found"), "the next occurrence is another one");
+    client.delete_definition(DefinitionKind::Rule, "warm").unwrap();
+    assert_eq!(client.definition(DefinitionKind::Rule, "warm").unwrap(), None);
+
+    assert!(client.series("fridge-3").unwrap()[0].points.iter().any(|point| point.max > 8.0));
+    let reminder = NewReminder {
+        first: Some(Duration::from_secs(900)),
+        payload: json!({"minutes": 20}),
+        ..NewReminder::default()
+    };
+    client.put_reminder("fridge-3", "defrost", &reminder).unwrap();
+    assert_eq!(client.reminders("fridge-3").unwrap()[0].payload, reminder.payload);
+    client.delete_reminder("fridge-3", "defrost").unwrap();
+    assert_eq!(client.reminders("fridge-3").unwrap(), []);
+}

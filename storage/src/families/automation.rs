@@ -1,0 +1,8 @@
+//! The rows of rules, filters, series, reminders, alarms and sinks.
+//!
+//! Key: one byte for the [row type](super::RowType), then the owner's id and what `twin-automation-engine` adds. Key format version 1.
+
+use super::Family;
+
+/// The key family that this module describes.
+pub const FAMILY: Family = Family::Automation;

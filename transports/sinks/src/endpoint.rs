@@ -1,0 +1,181 @@
+//! A sink's URL, and the hosts that a node may connect to.
+
+use std::fmt;
+use std::str::FromStr;
+
+use percent_encoding::percent_decode_str;
+use twin_automation::SinkFormat;
+use url::{Host, Url};
+
+use crate::limits::URL_BYTES_MAX;
+
+/// An entry of `--sink-hosts`: `HOST` for the default port of a URL's scheme, or `HOST:PORT`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AllowedHost {
+    host: Host,
+    port: Option<u16>,
+}
+
+impl FromStr for AllowedHost {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let invalid = || format!("{text:?} is not HOST or HOST:PORT, such as ops.example or [::1]:9093");
+        let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+            Some((host, port)) => (host, Some(port.parse().map_err(|_| invalid())?)),
+            None => (text, None),
+        };
+        let host = Host::parse(host).ok().filter(|_| !host.contains('*')).ok_or_else(invalid)?;
+        Ok(Self { host, port })
+    }
+}
+
+impl fmt::Display for AllowedHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.host)?;
+        self.port.map_or(Ok(()), |port| write!(f, ":{port}"))
+    }
+}
+
+/// A sink's URL. It displays as scheme, host and port only, as the rest may be secret.
+#[derive(Clone)]
+pub struct Endpoint {
+    url: Url,
+    host: Host,
+    default_port: u16,
+}
+
+impl Endpoint {
+    /// Parses the URL of a sink.
+    ///
+    /// # Errors
+    /// The reason, which does not repeat the URL.
+    pub fn parse(text: &str, format: SinkFormat) -> Result<Self, String> {
+        if text.len() > URL_BYTES_MAX {
+            return Err(format!("url has more than {URL_BYTES_MAX} bytes"));
+        }
+        let url = Url::parse(text)
+            .map_err(|error| format!("url is invalid ({error}); it looks like https://ops.example/hook"))?;
+        let default_port = match (format == SinkFormat::Mqtt, url.scheme()) {
+            (false, "http") => 80,
+            (false, "https") => 443,
+            (false, _) => return Err("url must begin with http:// or https://".to_owned()),
+            (true, "mqtt") => 1883,
+            (true, "mqtts") => 8883,
+            (true, _) => return Err("the url of an mqtt sink must begin with mqtt:// or mqtts://".to_owned()),
+        };
+        if format == SinkFormat::Mqtt && (!matches!(url.path(), "" | "/") || url.query().is_some()) {
+            return Err("the url of an mqtt sink has no path; set topic instead".to_owned());
+        }
+        // Parsed again, as the host of a URL with an unknown scheme is not normalised.
+        let host = url.host_str().and_then(|host| Host::parse(host).ok()).ok_or("url has no valid host")?;
+        Ok(Self { url, host, default_port })
+    }
+
+    /// Checks that a node may connect to the endpoint.
+    ///
+    /// # Errors
+    /// A message that names the entry to add.
+    pub fn check_allowed(&self, allowed: &[AllowedHost]) -> Result<(), String> {
+        if allowed.iter().any(|entry| entry.host == self.host && entry.port.unwrap_or(self.default_port) == self.port())
+        {
+            return Ok(());
+        }
+        let entry = self.authority();
+        Err(format!("host {entry} is not allowed; add it to --sink-hosts on every node"))
+    }
+
+    /// The host without brackets, for name resolution and TLS.
+    pub(crate) fn host(&self) -> String {
+        self.host.to_string().trim_matches(['[', ']']).to_owned()
+    }
+
+    pub(crate) fn port(&self) -> u16 {
+        self.url.port().unwrap_or(self.default_port)
+    }
+
+    /// The host, and the port unless it is the default.
+    pub(crate) fn authority(&self) -> String {
+        let port = Some(self.port()).filter(|port| *port != self.default_port);
+        AllowedHost { host: self.host.clone(), port }.to_string()
+    }
+
+    pub(crate) fn is_tls(&self) -> bool {
+        matches!(self.url.scheme(), "https" | "mqtts")
+    }
+
+    /// The user name and password in the URL.
+    pub(crate) fn credentials(&self) -> Option<(String, String)> {
+        let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let (user, password) = (self.url.username(), self.url.password());
+        (!user.is_empty() || password.is_some()).then(|| (decoded(user), decoded(password.unwrap_or_default())))
+    }
+
+    /// The path and query of a request.
+    pub(crate) fn request_target(&self, format: SinkFormat) -> String {
+        const ALERTS: &str = "/api/v2/alerts";
+        let mut path = self.url.path().to_owned();
+        if format == SinkFormat::Alertmanager && !path.ends_with(ALERTS) {
+            path = format!("{}{ALERTS}", path.trim_end_matches('/'));
+        }
+        // Timestamps are nanoseconds, which is InfluxDB's default.
+        let is_kept = |pair: &&str| format != SinkFormat::Influx || !pair.starts_with("precision=");
+        let query: Vec<&str> =
+            self.url.query().into_iter().flat_map(|query| query.split('&')).filter(is_kept).collect();
+        if query.is_empty() { path } else { format!("{path}?{}", query.join("&")) }
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", self.url.scheme(), self.authority())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_allowed(url: &str, format: SinkFormat, entry: &str) -> bool {
+        Endpoint::parse(url, format).unwrap().check_allowed(&[entry.parse().unwrap()]).is_ok()
+    }
+
+    #[test]
+    fn an_entry_allows_one_host_and_one_port() {
+        for (url, entry, expected) in [
+            ("https://OPS.example/hook", "ops.example", true),
+            ("https://ops.example:443/hook", "ops.example", true),
+            ("http://ops.example:9093", "ops.example:9093", true),
+            ("http://[::1]:81/", "[::1]:81", true),
+            ("https://ops.example:8443/hook", "ops.example", false),
+            ("http://ops.example/", "ops.example:443", false),
+            ("https://ops.example.other.example/", "ops.example", false),
+            ("https://ops.example@other.example/", "ops.example", false),
+            ("https://other.example/#@ops.example", "ops.example", false),
+        ] {
+            assert_eq!(is_allowed(url, SinkFormat::Webhook, entry), expected, "{url} by {entry}");
+        }
+        assert!(is_allowed("mqtts://Bus.example", SinkFormat::Mqtt, "bus.example:8883"));
+        assert!(is_allowed("mqtt://127.0.0.1", SinkFormat::Mqtt, "127.0.0.1"));
+        for entry in ["", "*.example", "https://ops.example", "ops.example:x", "ops.example/hook"] {
+            assert!(entry.parse::<AllowedHost>().is_err(), "{entry}");
+        }
+    }
+
+    #[test]
+    fn only_scheme_host_and_port_are_shown() {
+        let endpoint =
+            Endpoint::parse("https://me:p%40ss@chat.example:8065/hooks/secret?key=1", SinkFormat::Chat).unwrap();
+        assert_eq!(endpoint.to_string(), "https://chat.example:8065");
+        assert_eq!(endpoint.credentials(), Some(("me".to_owned(), "p@ss".to_owned())));
+        assert_eq!(endpoint.request_target(SinkFormat::Chat), "/hooks/secret?key=1");
+    }
+
+    #[test]
+    fn the_request_target_suits_the_format() {
+        let target = |url, format| Endpoint::parse(url, format).unwrap().request_target(format);
+        assert_eq!(target("http://a.example/prefix/", SinkFormat::Alertmanager), "/prefix/api/v2/alerts");
+        assert_eq!(target("http://a.example/api/v2/alerts", SinkFormat::Alertmanager), "/api/v2/alerts");
+        assert_eq!(target("http://a.example/write?precision=s&db=x", SinkFormat::Influx), "/write?db=x");
+    }
+}

@@ -1,0 +1,65 @@
+//! The JSON message of webhooks and MQTT, and MQTT topics.
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::json;
+use twin_automation::{Alarm, AlarmChange, ItemContent, Stamp};
+use twin_core::time_text::rfc3339;
+
+use crate::client::Delivery;
+
+/// Twin ids may contain MQTT's wildcards, and `*`, which is one for NATS.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+pub(crate) fn json(delivery: &Delivery) -> String {
+    let Delivery { site, sequence, item, .. } = delivery;
+    let data = match &item.content {
+        ItemContent::Alarm(change, alarm) => alarm_data(*change, alarm).to_string(),
+        // The payload stays the text that the device wrote.
+        ItemContent::Event { name, payload: Some(payload) } => {
+            format!(r#"{{"name":{},"payload":{payload}}}"#, json!(name))
+        }
+        ItemContent::Event { name, payload: None } => {
+            json!({"name": name, "payload": null, "payloadCut": true}).to_string()
+        }
+        ItemContent::Reminder { name, payload, missed } => {
+            json!({"name": name, "payload": payload, "missed": missed}).to_string()
+        }
+        ItemContent::Reading(values) => {
+            serde_json::Value::Object(values.iter().map(|(name, value)| (name.clone(), json!(value))).collect())
+                .to_string()
+        }
+        ItemContent::Gap { dropped, total } => json!({"dropped": dropped, "totalDropped": total}).to_string(),
+        ItemContent::Test => "{}".to_owned(),
+    };
+    let (id, kind, at, twin) = (delivery.id(), item.content.type_name(), rfc3339(item.at), json!(item.twin));
+    let sequence = json!(Some(sequence).filter(|_| !matches!(item.content, ItemContent::Gap { .. })));
+    format!(
+        r#"{{"id":"{id}","type":"{kind}","timestamp":"{at}","site":"{site}","deviceId":{twin},"sequence":{sequence},"data":{data}}}"#
+    )
+}
+
+fn alarm_data(change: AlarmChange, alarm: &Alarm) -> serde_json::Value {
+    let stamp = |stamp: &Stamp| json!({"at": rfc3339(stamp.at), "by": stamp.by});
+    json!({
+        "change": change.name(),
+        "name": alarm.name,
+        "source": alarm.source.name(),
+        "number": alarm.number,
+        "severity": alarm.severity.name(),
+        "state": if alarm.is_open() { "open" } else { "cleared" },
+        "openedAt": rfc3339(alarm.opened_at),
+        "late": alarm.is_late,
+        "count": alarm.count,
+        "details": alarm.details,
+        "detailsCut": alarm.is_cut,
+        "acknowledged": alarm.acknowledged.as_ref().map(stamp),
+        "cleared": alarm.cleared.as_ref().map(stamp),
+    })
+}
+
+/// Fills in a topic template. An item of the site itself has `~` for its twin, which is no valid id.
+pub(crate) fn topic(template: &str, Delivery { site, item, .. }: &Delivery) -> String {
+    let twin =
+        item.twin.as_ref().map_or("~".to_owned(), |twin| utf8_percent_encode(twin.as_str(), ENCODED).to_string());
+    template.replace("{site}", site.as_str()).replace("{type}", item.content.type_name()).replace("{twin}", &twin)
+}

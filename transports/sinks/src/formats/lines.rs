@@ -1,0 +1,67 @@
+//! InfluxDB's line protocol.
+
+use std::fmt::Write as _;
+
+use twin_automation::ItemContent;
+use twin_core::value::{Number, Value};
+
+use crate::client::Delivery;
+
+const NANOSECONDS_PER_MS: u64 = 1_000_000;
+
+pub(crate) fn lines(batch: &[Delivery]) -> Option<String> {
+    let mut out = String::new();
+    for Delivery { site, sequence, item, .. } in batch {
+        // Writing to a string cannot fail.
+        let _ = match (&item.content, &item.twin) {
+            (ItemContent::Reading(values), Some(twin)) => {
+                out.push_str("readings,device=");
+                write_name(&mut out, twin.as_str());
+                let _ = write!(out, ",site={site}");
+                for (at, (name, value)) in values.iter().enumerate() {
+                    out.push(if at == 0 { ' ' } else { ',' });
+                    write_field(&mut out, name, value);
+                }
+                Ok(())
+            }
+            (ItemContent::Gap { dropped, total }, _) => {
+                write!(out, "twinmesh_gaps,site={site} dropped={dropped},total={total}")
+            }
+            (ItemContent::Test, _) => write!(out, "twinmesh_test ok=true"),
+            _ => continue,
+        };
+        // The sequence number keeps the readings of one millisecond apart, and a repeated line overwrites only itself.
+        let _ = writeln!(out, " {}{:06}", item.at.get().max(1), sequence % NANOSECONDS_PER_MS);
+    }
+    Some(out).filter(|out| !out.is_empty())
+}
+
+/// Writes a tag value or a field key. A backslash has no escape of its own there, and could swallow a separator.
+fn write_name(out: &mut String, name: &str) {
+    for character in name.chars() {
+        match character {
+            ',' | '=' | ' ' => out.extend(['\\', character]),
+            '\\' | '\n' => out.push('_'),
+            other => out.push(other),
+        }
+    }
+}
+
+/// Writes all numbers as floats: InfluxDB refuses 9.1 for a field that began with the integer 9.
+fn write_field(out: &mut String, name: &str, value: &Value) {
+    write_name(out, name);
+    let _ = match value {
+        Value::Number(Number::Integer(integer)) => write!(out, "={integer}"),
+        Value::Number(Number::Float(float)) => write!(out, "={float:?}"),
+        Value::Bool(value) => write!(out, "={value}"),
+        other => {
+            let text = other
+                .as_str()
+                .unwrap_or_default()
+                .replace('\\', "\\\\")
+                .replace('"', "\\\"")
+                .replace(['\n', '\r'], " ");
+            write!(out, "=\"{text}\"")
+        }
+    };
+}

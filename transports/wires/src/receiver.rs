@@ -1,0 +1,91 @@
+//! An HTTP server on loopback that records the requests it accepts.
+
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::thread;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+/// A request that was accepted.
+#[derive(Clone, Debug)]
+pub struct Received {
+    /// The request line and the headers.
+    pub head: Vec<String>,
+    /// The body.
+    pub body: String,
+    /// When its head had arrived.
+    pub at: Instant,
+}
+
+impl Received {
+    /// The value of a header, whose name is in lower case.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.head.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+    }
+}
+
+/// The server. It runs until the process ends.
+#[derive(Clone, Debug)]
+pub struct Receiver {
+    /// The address.
+    pub addr: SocketAddr,
+    status: Arc<AtomicU16>,
+    received: Arc<Mutex<Vec<Received>>>,
+}
+
+impl Receiver {
+    /// Starts a server that answers with status 200.
+    pub fn start() -> io::Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let receiver =
+            Self { addr: listener.local_addr()?, status: Arc::new(AtomicU16::new(200)), received: Arc::default() };
+        let server = receiver.clone();
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let server = server.clone();
+                thread::spawn(move || server.serve(&stream));
+            }
+        });
+        Ok(receiver)
+    }
+
+    /// Answers with this status from now on. Only with 200 are requests recorded.
+    pub fn answer_with(&self, status: u16) {
+        self.status.store(status, Ordering::SeqCst);
+    }
+
+    /// The requests so far, in order of arrival.
+    pub fn received(&self) -> Vec<Received> {
+        self.received.lock().clone()
+    }
+
+    /// Like [`Self::received`], and forgets them.
+    pub fn take(&self) -> Vec<Received> {
+        std::mem::take(&mut self.received.lock())
+    }
+
+    fn serve(&self, mut stream: &TcpStream) -> io::Result<()> {
+        let mut reader = BufReader::new(stream);
+        loop {
+            let head = reader.by_ref().lines().take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
+            let mut request =
+                Received { head: head.collect::<io::Result<_>>()?, body: String::new(), at: Instant::now() };
+            let Some(length) = request.header("content-length").and_then(|length| length.parse().ok()) else {
+                return Ok(());
+            };
+            if reader.by_ref().take(length).read_to_string(&mut request.body)? as u64 != length {
+                return Ok(());
+            }
+            let status = self.status.load(Ordering::SeqCst);
+            if status == 200 {
+                self.received.lock().push(request);
+            }
+            stream.write_all(
+                format!("HTTP/1.1 {status} Status\r\nlocation: /elsewhere\r\ncontent-length: 0\r\n\r\n").as_bytes(),
+            )?;
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! A twin's agenda: all that automation remembers of it. A twin that nothing affects has none.
+
+use twin_core::ids::DefinitionName;
+use twin_core::numbers::Version;
+use twin_core::path::Path;
+use twin_core::record;
+use twin_core::recovery::CounterRaise;
+use twin_core::value::Value;
+
+use crate::alarm::Alarm;
+use crate::phase::RulePhase;
+use crate::points::Point;
+use crate::time::SiteTime;
+
+record! {
+    /// A twin's reminders, rule states, alarms and current steps of series.
+    #[derive(Clone, Debug, Default, PartialEq)]
+    pub struct Agenda {
+        /// The time of the twin's wake-up row: no later than its earliest deadline.
+        pub(crate) wake_at: Option<SiteTime>,
+        /// Ordered by name.
+        pub(crate) reminders: Vec<Reminder>,
+        /// The rules that are not idle, ordered by name.
+        pub(crate) rules: Vec<RuleState>,
+        /// Open alarms and the latest cleared ones, in the order of their last opening or clearing.
+        pub(crate) alarms: Vec<Alarm>,
+        /// The current step of each series, by its number.
+        pub(crate) steps: Vec<(u64, Point)>,
+        /// The device was not heard after this time. Kept while a rule watches for silence.
+        pub(crate) heard_until: Option<SiteTime>,
+        /// Set while a backlog of reports arrives: the time at which it counts as over.
+        pub(crate) backlog_until: Option<SiteTime>,
+    }
+}
+
+record! {
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct Reminder {
+        pub(crate) name: DefinitionName,
+        pub(crate) due: SiteTime,
+        pub(crate) every_ms: Option<u64>,
+        pub(crate) payload: Value,
+    }
+}
+
+record! {
+    /// The state of one rule for one twin.
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct RuleState {
+        pub(crate) name: DefinitionName,
+        /// The revision of the rule that was last evaluated.
+        pub(crate) revision: u64,
+        pub(crate) phase: RulePhase,
+        /// Set after an operator has cleared the active rule's alarm: the wait until it opens again.
+        pub(crate) rearm: Option<RulePhase>,
+        /// The properties that the rule holds; `None`: it has not written since it last ended.
+        pub(crate) held: Option<Vec<HeldProperty>>,
+        /// The write of the active rule was refused.
+        pub(crate) has_failed: bool,
+    }
+}
+
+record! {
+    /// A desired property that an active rule has written.
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct HeldProperty {
+        pub(crate) path: Path,
+        /// The property's version after the write; `None`: the rule removed it. Another version means that somebody else has changed it.
+        pub(crate) version: Option<Version>,
+        /// The value to write when the rule ends, which is needed even if the rule is removed. In a tuple, so that null differs from none.
+        pub(crate) otherwise: Option<(Value,)>,
+    }
+}
+
+impl Agenda {
+    /// Is there nothing to store?
+    pub fn is_empty(&self) -> bool {
+        let has_lists =
+            !(self.reminders.is_empty() && self.rules.is_empty() && self.alarms.is_empty() && self.steps.is_empty());
+        !has_lists && self.wake_at.is_none() && self.heard_until.is_none() && self.backlog_until.is_none()
+    }
+
+    /// Converts the agenda for a restored cluster, in which the versions of `desired` are raised.
+    pub fn restored(mut self, raise: CounterRaise) -> Self {
+        for held in self.rules.iter_mut().flat_map(|rule| rule.held.iter_mut().flatten()) {
+            held.version = held.version.map(|version| Version::new(raise.number(version.get())));
+        }
+        self
+    }
+}

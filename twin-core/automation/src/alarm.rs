@@ -1,0 +1,198 @@
+//! Alarms with a lifecycle: open, acknowledged, cleared.
+
+use serde::{Deserialize, Serialize};
+use twin_core::alarm::{Alarms, RecordedAlarm, Severity};
+use twin_core::json::compact_len;
+use twin_core::numbers::WallTime;
+use twin_core::record;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+
+use crate::limits::ALARM_DETAILS_BYTES_MAX;
+
+/// The gateway name under which the cluster's own alarms appear in a twin's latest alarms and in event streams.
+pub(crate) const CLUSTER_GATEWAY: &str = "cluster";
+
+/// Who opened an alarm. Apart from an operator, only the source can clear it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AlarmSource {
+    /// The device or its gateway.
+    Device,
+    /// The rule of the alarm's name.
+    Rule,
+    /// The cluster: `rule-flapping` and `rule-failed`.
+    System,
+}
+
+impl AlarmSource {
+    /// All sources.
+    pub const ALL: [Self; 3] = [Self::Device, Self::Rule, Self::System];
+
+    /// The source's name in JSON.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Device => "device",
+            Self::Rule => "rule",
+            Self::System => "system",
+        }
+    }
+}
+
+/// What happened to an alarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AlarmChange {
+    /// The alarm opened.
+    Opened,
+    /// The device raised an open alarm again.
+    Repeated,
+    /// An operator acknowledged the alarm.
+    Acknowledged,
+    /// The alarm cleared.
+    Cleared,
+    /// The device sent severity `info` for an alarm that was not open.
+    Notice,
+}
+
+impl AlarmChange {
+    /// The change's name in JSON.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Opened => "opened",
+            Self::Repeated => "repeated",
+            Self::Acknowledged => "acknowledged",
+            Self::Cleared => "cleared",
+            Self::Notice => "notice",
+        }
+    }
+}
+
+/// What an operator does with an open alarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AlarmAction {
+    /// Marks the alarm as seen. It stays open.
+    Acknowledge,
+    /// Clears the alarm. A rule that is still active opens it again after its `for`.
+    Clear,
+}
+
+record! {
+    /// When something was done, and by whom.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Stamp {
+        /// The time, by the node's wall clock.
+        pub at: WallTime,
+        /// The name of the operator's token; `None`: the alarm's source.
+        pub by: Option<String>,
+    }
+}
+
+record! {
+    /// One occurrence of an alarm, from its opening to its clearing.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Alarm {
+        /// Identifies the occurrence within its twin or site.
+        pub number: u64,
+        /// Who opened the alarm.
+        pub source: AlarmSource,
+        /// The name. A twin has at most one open alarm per source and name.
+        pub name: String,
+        /// The severity.
+        pub severity: Severity,
+        /// When the alarm opened, by the node's wall clock.
+        pub opened_at: WallTime,
+        /// The alarm was found in a backlog of reports, so it was raised after `opened_at`.
+        pub is_late: bool,
+        /// The device's payload, or the values that the rule read.
+        pub details: Value,
+        /// The details were too large, and are null.
+        pub is_cut: bool,
+        /// How often the alarm was raised.
+        pub count: u64,
+        /// The acknowledgement.
+        pub acknowledged: Option<Stamp>,
+        /// The clearing; `None`: the alarm is open.
+        pub cleared: Option<Stamp>,
+    }
+}
+
+impl Alarm {
+    /// Creates an open alarm.
+    pub fn new(number: u64, source: AlarmSource, name: String, severity: Severity, opened_at: WallTime) -> Self {
+        let (details, acknowledged, cleared) = (Value::Null, None, None);
+        Self {
+            number,
+            source,
+            name,
+            severity,
+            opened_at,
+            is_late: false,
+            details,
+            is_cut: false,
+            count: 1,
+            acknowledged,
+            cleared,
+        }
+    }
+
+    /// Sets the details, or marks them as cut if they are too large to keep.
+    pub fn with_details(self, details: Value) -> Self {
+        let is_cut = compact_len(&details) > ALARM_DETAILS_BYTES_MAX;
+        Self { details: if is_cut { Value::Null } else { details }, is_cut, ..self }
+    }
+
+    /// Is the alarm open?
+    pub const fn is_open(&self) -> bool {
+        self.cleared.is_none()
+    }
+
+    pub(crate) fn of_device(recorded: &RecordedAlarm) -> Self {
+        let RecordedAlarm { number, taken_at, alarm, .. } = recorded;
+        Self::new(number.get(), AlarmSource::Device, alarm.name.clone(), alarm.severity, *taken_at)
+            .with_details(alarm.payload.clone())
+    }
+}
+
+/// Names an open alarm in an operator's request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AlarmSelector {
+    /// The alarm's name.
+    pub name: String,
+    /// The source; needed only if several sources have an open alarm of that name.
+    pub source: Option<AlarmSource>,
+    /// The occurrence; with it, a repeated request cannot affect a later one.
+    pub number: Option<u64>,
+}
+
+impl AlarmSelector {
+    /// Finds the index of the selected open alarm.
+    ///
+    /// # Errors
+    /// [`Refusal::Invalid`] if several match.
+    pub fn find(&self, alarms: &[Alarm]) -> Result<Option<usize>, Refusal> {
+        let mut found = (0..alarms.len()).filter(|at| {
+            let alarm = &alarms[*at];
+            alarm.is_open()
+                && alarm.name == self.name
+                && self.source.is_none_or(|source| source == alarm.source)
+                && self.number.is_none_or(|number| number == alarm.number)
+        });
+        match (found.next(), found.next()) {
+            (first, None) => Ok(first),
+            _ => Err(Refusal::Invalid {
+                message: format!("several sources have an open alarm {:?}; add the parameter source", self.name),
+            }),
+        }
+    }
+}
+
+/// Derives a device's open alarms from its latest ones. Used for those raised before the cluster stored open alarms.
+pub fn open_device_alarms(latest: &Alarms) -> impl Iterator<Item = Alarm> {
+    let is_open = move |recorded: &&RecordedAlarm| {
+        let is_later =
+            |other: &RecordedAlarm| other.number > recorded.number && other.alarm.name == recorded.alarm.name;
+        recorded.alarm.severity > Severity::Info
+            && recorded.gateway.name.as_str() != CLUSTER_GATEWAY
+            && !latest.kept().any(is_later)
+    };
+    latest.kept().filter(is_open).map(Alarm::of_device)
+}

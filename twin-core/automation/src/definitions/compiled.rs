@@ -1,0 +1,106 @@
+//! All definitions, parsed for use in turns.
+
+use twin_core::refusal::Refusal;
+use twin_core::section::SectionKind;
+use twin_core::twin::Twin;
+
+use super::filter::Filter;
+use super::series::Series;
+use super::{DefinitionKind, DefinitionSet, Rule, Sink};
+use crate::body::invalid;
+use crate::fields::{TwinFields, dotted};
+use crate::limits::TWIN_SERIES_MAX;
+
+/// A [`DefinitionSet`], parsed. Each kind is ordered by name.
+#[derive(Debug, Default)]
+pub struct Definitions {
+    /// See [`DefinitionSet::revision`].
+    pub revision: u64,
+    /// See [`DefinitionSet::sweep_revision`].
+    pub sweep_revision: u64,
+    /// The rules.
+    pub rules: Vec<Rule>,
+    /// The sinks.
+    pub sinks: Vec<Sink>,
+    pub(crate) filters: Vec<Filter>,
+    pub(crate) series: Vec<Series>,
+}
+
+/// The indexes of the definitions whose `where` selects a twin.
+#[derive(Debug, Default)]
+pub(crate) struct Selection {
+    pub(crate) rules: Vec<usize>,
+    pub(crate) series: Vec<usize>,
+    pub(crate) sinks: Vec<usize>,
+}
+
+impl Definitions {
+    /// Parses all definitions of a set.
+    ///
+    /// # Errors
+    /// A definition is invalid, or a rule reads a property that a rule writes.
+    pub fn compile(set: &DefinitionSet) -> Result<Self, Refusal> {
+        let mut all = Self { revision: set.revision, sweep_revision: set.sweep_revision, ..Self::default() };
+        for stored in &set.all {
+            match stored.kind {
+                DefinitionKind::Rule => all.rules.push(Rule::parse(stored)?),
+                DefinitionKind::Filter => all.filters.push(Filter::parse(stored)?),
+                DefinitionKind::Series => all.series.push(Series::parse(stored)?),
+                DefinitionKind::Sink => all.sinks.push(Sink::parse(stored)?),
+            }
+        }
+        all.check_for_loops()?;
+        Ok(all)
+    }
+
+    /// Does any rule select the twin?
+    pub fn has_rule_for(&self, twin: TwinFields<'_>) -> bool {
+        self.rules.iter().any(|rule| rule.selects(twin))
+    }
+
+    /// The numbers of all series.
+    pub fn series_numbers(&self) -> impl Iterator<Item = u64> {
+        self.series.iter().map(|series| series.number)
+    }
+
+    /// Finds a sink by its number.
+    pub fn sink(&self, number: u64) -> Option<&Sink> {
+        self.sinks.iter().find(|sink| sink.number == number)
+    }
+
+    /// Checks a change of `tags` or `desired` against all filters. `is_site_limited`: the writer holds the token of one site.
+    ///
+    /// # Errors
+    /// A violation whose code is [`FILTER_CODE_PREFIX`](super::FILTER_CODE_PREFIX) and the filter's name.
+    pub fn check_filters(&self, before: &Twin, after: &Twin, is_site_limited: bool) -> Result<(), Refusal> {
+        self.filters.iter().try_for_each(|filter| filter.check(before, after, is_site_limited))
+    }
+
+    pub(crate) fn select(&self, twin: &Twin) -> Selection {
+        fn indexes<T>(all: &[T], selects: impl Fn(&T) -> bool) -> impl Iterator<Item = usize> {
+            all.iter().enumerate().filter_map(move |(at, one)| selects(one).then_some(at))
+        }
+        let twin = TwinFields::Live(twin);
+        Selection {
+            rules: indexes(&self.rules, |rule| rule.selects(twin)).collect(),
+            series: indexes(&self.series, |series| series.selector.selects(twin)).take(TWIN_SERIES_MAX).collect(),
+            sinks: indexes(&self.sinks, |sink| sink.selects(twin)).collect(),
+        }
+    }
+
+    fn check_for_loops(&self) -> Result<(), Refusal> {
+        for reader in &self.rules {
+            for (_, read) in reader.reads().filter(|(kind, _)| *kind == SectionKind::Desired) {
+                let overlaps = |writer: &&Rule| writer.writes().any(|path| path.covers(read) || read.covers(path));
+                if let Some(writer) = self.rules.iter().find(overlaps) {
+                    let (reader, read, writer) = (&reader.name, dotted(read), &writer.name);
+                    let message = format!(
+                        "rule {reader} reads properties.desired.{read}, which rule {writer} writes; rules must not trigger each other"
+                    );
+                    return Err(invalid("", message));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,104 @@
+//! Filters, which refuse invalid `tags` and `desired` from any writer.
+
+use twin_core::ids::DefinitionName;
+use twin_core::path::Path;
+use twin_core::refusal::{Refusal, RuleViolation};
+use twin_core::section::{Section, SectionKind};
+use twin_core::twin::Twin;
+use twin_core::value::Value;
+
+use super::StoredDefinition;
+use super::schema::Schema;
+use crate::body::Body;
+use crate::fields::{Condition, Selector, TwinFields};
+
+/// The code of a filter's [`RuleViolation`] is this prefix and the filter's name.
+pub const FILTER_CODE_PREFIX: &str = "filter:";
+
+#[derive(Clone, Debug)]
+pub(crate) struct Filter {
+    name: DefinitionName,
+    selector: Selector,
+    tags: Option<Schema>,
+    desired: Option<Schema>,
+    /// The condition, and its text for messages.
+    require: Option<(Condition, String)>,
+}
+
+impl Filter {
+    pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
+        let body = Body::new(&stored.body, Path::root(), "a filter", &["where", "tags", "desired", "require"])?;
+        let schema = |member| body.get(member).map(|schema| Schema::parse(schema, body.path(member))).transpose();
+        let require = Condition::parse(&body, "require", &[SectionKind::Tags, SectionKind::Desired])?;
+        let filter = Self {
+            name: stored.name.clone(),
+            selector: Selector::parse(&body)?,
+            tags: schema("tags")?,
+            desired: schema("desired")?,
+            require: require.zip(body.text("require")?.map(str::to_owned)),
+        };
+        if filter.tags.is_none() && filter.desired.is_none() && filter.require.is_none() {
+            return Err(body.invalid("desired", "a filter needs at least one of desired, tags and require"));
+        }
+        Ok(filter)
+    }
+
+    /// Checks what a write has changed. A twin that the write brings under the filter is checked whole.
+    pub(super) fn check(&self, before: &Twin, after: &Twin, is_site_limited: bool) -> Result<(), Refusal> {
+        let is_changed =
+            |(kind, path): &(SectionKind, &Path)| value_at(before, *kind, path) != value_at(after, *kind, path);
+        let required = || self.require.iter().flat_map(|(condition, _)| condition.paths());
+
+        let mut read = self.selector.0.iter().flat_map(Condition::paths).chain(required());
+        if is_site_limited && let Some((kind, path)) = read.find(|read| read.0 == SectionKind::Tags && is_changed(read))
+        {
+            return Err(self.refusal(
+                kind,
+                path,
+                "a site's token cannot set, change or delete a tag that a filter reads",
+            ));
+        }
+        let applied_before = before.exists() && self.selector.selects(TwinFields::Live(before));
+        if !after.exists() || !applied_before && !self.selector.selects(TwinFields::Live(after)) {
+            return Ok(());
+        }
+        for (kind, schema) in [(SectionKind::Tags, &self.tags), (SectionKind::Desired, &self.desired)] {
+            let Some(schema) = schema else { continue };
+            let old = applied_before.then(|| value_at(before, kind, &Path::root())).flatten();
+            let new = value_at(after, kind, &Path::root()).unwrap_or_default();
+            schema.check(&new, old.as_ref(), &Path::root()).map_err(|(path, why)| self.refusal(kind, &path, &why))?;
+        }
+        let Some((condition, text)) = &self.require else { return Ok(()) };
+        let Some((kind, path)) = required().find(is_changed).or_else(|| required().next().filter(|_| !applied_before))
+        else {
+            return Ok(());
+        };
+        match condition.truth(TwinFields::Live(after)) {
+            Some(true) => Ok(()),
+            Some(false) => Err(self.refusal(kind, path, &format!("it requires {text}"))),
+            None => Err(self.refusal(
+                kind,
+                path,
+                &format!("it requires {text}, but a value is missing or has another type"),
+            )),
+        }
+    }
+
+    fn refusal(&self, kind: SectionKind, path: &Path, why: &str) -> Refusal {
+        let violation = RuleViolation {
+            code: format!("{FILTER_CODE_PREFIX}{}", self.name),
+            pointer: format!("/{}{path}", kind.name()),
+            message: format!("refused by filter {}: {why}", self.name),
+            limit: None,
+        };
+        violation.into()
+    }
+}
+
+fn value_at(twin: &Twin, kind: SectionKind, path: &Path) -> Option<Value> {
+    match kind {
+        SectionKind::Tags => Section::get(twin.tags()?, path),
+        SectionKind::Desired => Section::get(twin.desired()?, path),
+        SectionKind::Reported => None,
+    }
+}

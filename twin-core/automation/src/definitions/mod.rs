@@ -1,0 +1,18 @@
+//! What users define, as it is stored and as turns use it.
+
+mod compiled;
+mod filter;
+mod rule;
+mod schema;
+mod series;
+mod sink;
+mod stored;
+
+pub use compiled::Definitions;
+pub(crate) use compiled::Selection;
+pub use filter::FILTER_CODE_PREFIX;
+pub use rule::Rule;
+pub(crate) use rule::{RuleProperty, Trigger};
+pub(crate) use sink::ItemKind;
+pub use sink::{Sink, SinkFormat, SinkTarget};
+pub use stored::{DefinitionKind, DefinitionSet, StoredDefinition};

@@ -1,0 +1,151 @@
+//! The definition of a rule.
+
+use twin_core::alarm::Severity;
+use twin_core::ids::DefinitionName;
+use twin_core::json::compact_len;
+use twin_core::merge::ops_of_patch;
+use twin_core::op::Op;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::rules::check_ops;
+use twin_core::section::SectionKind;
+use twin_core::value::Value;
+
+use super::StoredDefinition;
+use crate::body::{Body, beyond};
+use crate::fields::{Condition, Selector, TwinFields};
+use crate::limits::{DURATION_MS_MAX, RULE_PATCHES_BYTES_MAX, RULE_PROPERTIES_MAX, SILENCE_MS_MIN};
+
+const MEMBERS: [&str; 8] = ["where", "when", "for", "until", "silentFor", "desired", "otherwise", "alarm"];
+const SECTIONS: [SectionKind; 3] = [SectionKind::Tags, SectionKind::Desired, SectionKind::Reported];
+
+/// Sets `desired` and opens an alarm while a condition holds for a twin.
+#[derive(Clone, Debug)]
+pub struct Rule {
+    /// The rule's name, which is also its alarm's.
+    pub name: DefinitionName,
+    pub(crate) revision: u64,
+    selector: Selector,
+    pub(crate) trigger: Trigger,
+    pub(crate) properties: Vec<RuleProperty>,
+    pub(crate) severity: Option<Severity>,
+}
+
+/// What starts and ends a rule.
+#[derive(Clone, Debug)]
+pub(crate) enum Trigger {
+    Condition { when: Box<Condition>, until: Option<Box<Condition>>, for_ms: u64 },
+    Silence { for_ms: u64 },
+}
+
+/// A desired property that a rule writes. Null removes it.
+#[derive(Clone, Debug)]
+pub(crate) struct RuleProperty {
+    pub(crate) path: Path,
+    pub(crate) value: Value,
+    pub(crate) otherwise: Option<Value>,
+}
+
+impl Rule {
+    pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
+        let body = Body::new(&stored.body, Path::root(), "a rule", &MEMBERS)?;
+        let (selector, trigger) = (Selector::parse(&body)?, trigger(&body)?);
+        let (properties, severity) = (properties(&body)?, severity(&body)?);
+        if properties.is_empty() && severity.is_none() {
+            return Err(body.invalid("alarm", "a rule needs desired, alarm or both"));
+        }
+        Ok(Self { name: stored.name.clone(), revision: stored.revision, selector, trigger, properties, severity })
+    }
+
+    /// Does the rule's `where` select the twin?
+    pub fn selects(&self, twin: TwinFields<'_>) -> bool {
+        self.selector.selects(twin)
+    }
+
+    /// Evaluates the starting condition, without `for`; `None`: unknown. `silent_ms` is the time since the device was heard.
+    pub fn holds(&self, twin: TwinFields<'_>, silent_ms: impl FnOnce() -> u64) -> Option<bool> {
+        match &self.trigger {
+            Trigger::Condition { until: Some(until), .. } if until.holds(twin) => Some(false),
+            Trigger::Condition { when, .. } => when.truth(twin),
+            Trigger::Silence { for_ms } => Some(silent_ms() >= *for_ms),
+        }
+    }
+
+    /// The desired properties that the rule writes.
+    pub fn writes(&self) -> impl Iterator<Item = &Path> {
+        self.properties.iter().map(|property| &property.path)
+    }
+
+    /// The properties that `when` and `until` read.
+    pub(crate) fn reads(&self) -> impl Iterator<Item = (SectionKind, &Path)> {
+        let conditions = match &self.trigger {
+            Trigger::Condition { when, until, .. } => [Some(when), until.as_ref()],
+            Trigger::Silence { .. } => [None, None],
+        };
+        conditions.into_iter().flatten().flat_map(|condition| condition.paths())
+    }
+}
+
+fn trigger(body: &Body<'_>) -> Result<Trigger, Refusal> {
+    if let Some(for_ms) = body.duration_ms("silentFor", SILENCE_MS_MIN..=DURATION_MS_MAX)? {
+        return match ["when", "for", "until"].into_iter().find(|member| body.get(member).is_some()) {
+            Some(member) => Err(body.invalid(member, format!("{member} cannot be combined with silentFor"))),
+            None => Ok(Trigger::Silence { for_ms }),
+        };
+    }
+    let when = Condition::parse(body, "when", &SECTIONS)?;
+    Ok(Trigger::Condition {
+        when: when.ok_or_else(|| body.invalid("when", "a rule needs when or silentFor"))?.into(),
+        until: Condition::parse(body, "until", &SECTIONS)?.map(Box::new),
+        for_ms: body.duration_ms("for", 0..=DURATION_MS_MAX)?.unwrap_or(0),
+    })
+}
+
+fn severity(body: &Body<'_>) -> Result<Option<Severity>, Refusal> {
+    let Some(alarm) = body.get("alarm") else { return Ok(None) };
+    let alarm = Body::new(alarm, body.path("alarm"), "alarm", &["severity"])?;
+    let severity = alarm.read("severity", "warning, major or critical", |value| {
+        Severity::ALL.into_iter().find(|severity| *severity > Severity::Info && Some(severity.name()) == value.as_str())
+    })?;
+    Ok(Some(severity.unwrap_or_default()))
+}
+
+fn properties(body: &Body<'_>) -> Result<Vec<RuleProperty>, Refusal> {
+    let (desired, otherwise) = (leaves(body, "desired")?, leaves(body, "otherwise")?);
+    if let Some((path, _)) = otherwise.iter().find(|(path, _)| desired.iter().all(|(own, _)| own != path)) {
+        return Err(body.invalid("otherwise", format!("otherwise sets {path}, which desired does not set")));
+    }
+    if desired.len() > RULE_PROPERTIES_MAX {
+        return Err(beyond(
+            "/desired",
+            RULE_PROPERTIES_MAX,
+            format!("a rule sets at most {RULE_PROPERTIES_MAX} properties"),
+        ));
+    }
+    let bytes: usize =
+        desired.iter().chain(&otherwise).map(|(path, value)| path.to_string().len() + compact_len(value)).sum();
+    if bytes > RULE_PATCHES_BYTES_MAX {
+        let message = format!("desired and otherwise have {bytes} bytes; the limit is {RULE_PATCHES_BYTES_MAX}");
+        return Err(beyond("/desired", RULE_PATCHES_BYTES_MAX, message));
+    }
+    let property = |(path, value): (Path, Value)| {
+        let otherwise = otherwise.iter().find(|(own, _)| *own == path).map(|(_, value)| value.clone());
+        RuleProperty { path, value, otherwise }
+    };
+    Ok(desired.into_iter().map(property).collect())
+}
+
+/// Splits a merge patch into the properties that it sets or removes.
+fn leaves(body: &Body<'_>, member: &str) -> Result<Vec<(Path, Value)>, Refusal> {
+    let Some(patch) = body.read(member, "a JSON object", |patch| patch.as_object().map(|_| patch))? else {
+        return Ok(Vec::new());
+    };
+    let ops = ops_of_patch(patch.clone());
+    check_ops(&ops, SectionKind::Desired).map_err(|violation| body.invalid(member, violation.to_string()))?;
+    let leaf = |op| match op {
+        Op::Set { value: Value::Object(_), .. } | Op::Replace { .. } => None,
+        Op::Set { path, value } => Some((path, value)),
+        Op::Remove { path } => Some((path, Value::Null)),
+    };
+    Ok(ops.into_iter().filter_map(leaf).collect())
+}

@@ -1,0 +1,198 @@
+//! The definition of a sink.
+
+use std::fmt;
+
+use twin_core::ids::DefinitionName;
+use twin_core::path::Path;
+use twin_core::record;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+
+use super::StoredDefinition;
+use crate::body::{Body, beyond, invalid};
+use crate::fields::{Selector, TwinFields, dotted, reported_path};
+use crate::limits::{READING_BYTES_MAX, READINGS_MAX, TOPIC_BYTES_MAX};
+
+/// The members of a sink. `url` and `token` are secret, and are taken out of the body before it is stored.
+const MEMBERS: [&str; 8] = ["format", "url", "token", "where", "send", "readings", "time", "topic"];
+const TOPIC_DEFAULT: &str = "twinmesh/{site}/{twin}/{type}";
+
+/// The protocol of a sink.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SinkFormat {
+    /// One signed JSON request per item, by the Standard Webhooks specification.
+    Webhook,
+    /// One line of text per item, for the incoming webhooks of Slack and Mattermost.
+    Chat,
+    /// Alarms as alerts of Prometheus Alertmanager.
+    Alertmanager,
+    /// Readings in InfluxDB's line protocol.
+    Influx,
+    /// One JSON message per item, at QoS 1.
+    Mqtt,
+}
+
+impl SinkFormat {
+    /// Reads the `format` of a sink's body.
+    pub fn of(body: &Value) -> Result<Self, Refusal> {
+        Ok(match body.as_object().and_then(|members| members.get("format")?.as_str()) {
+            Some("webhook") => Self::Webhook,
+            Some("chat") => Self::Chat,
+            Some("alertmanager") => Self::Alertmanager,
+            Some("influx") => Self::Influx,
+            Some("mqtt") => Self::Mqtt,
+            _ => return Err(invalid("/format", "format must be webhook, chat, alertmanager, influx or mqtt")),
+        })
+    }
+}
+
+record! {
+    /// Where a sink delivers. Only `endpoint` may be shown or logged.
+    #[derive(Clone, PartialEq, Eq)]
+    pub struct SinkTarget {
+        /// The URL's scheme, host and port.
+        pub endpoint: String,
+        /// The whole URL.
+        pub url: String,
+        /// The token for the `Authorization` header.
+        pub token: Option<String>,
+        /// The key that signs webhooks, as `whsec_…`.
+        pub secret: Option<String>,
+    }
+}
+
+impl fmt::Debug for SinkTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.endpoint)
+    }
+}
+
+/// The kinds of items that `send` names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ItemKind {
+    Alarm,
+    Event,
+    Reminder,
+}
+
+/// Delivers alarms, events, reminders and readings to another system.
+#[derive(Clone, Debug)]
+pub struct Sink {
+    /// The sink's name.
+    pub name: DefinitionName,
+    /// Identifies the sink's queues.
+    pub number: u64,
+    /// The protocol.
+    pub format: SinkFormat,
+    /// The topic template of an MQTT sink.
+    pub topic: String,
+    /// `None` after a restore from a backup without keys.
+    pub target: Option<SinkTarget>,
+    /// Why the sink is paused. Items are still queued.
+    pub paused: Option<String>,
+    /// The revision of the last edit.
+    pub revision: u64,
+    selector: Selector,
+    pub(crate) send: Vec<ItemKind>,
+    /// The reported properties to send, each with its name in an item.
+    pub(crate) readings: Vec<(Path, String)>,
+    /// The reported property that holds the time of measurement.
+    pub(crate) time: Option<Path>,
+}
+
+impl Sink {
+    pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
+        let body = Body::new(&stored.body, Path::root(), "a sink", &MEMBERS)?;
+        let (format, readings) = (SinkFormat::of(&stored.body)?, readings(&body)?);
+        let send = match body.texts("send")? {
+            None if readings.is_empty() && format != SinkFormat::Influx => vec![ItemKind::Alarm],
+            names => names.into_iter().flatten().map(|name| item_kind(&body, name)).collect::<Result<_, _>>()?,
+        };
+        let time = body.text("time")?.map(|text| reported_path(&body, "time", text)).transpose()?;
+        let sends_more = !readings.is_empty() || send.iter().any(|kind| *kind != ItemKind::Alarm);
+        let problem = match format {
+            SinkFormat::Influx if !send.is_empty() => Some(("send", "an influx sink sends only readings")),
+            SinkFormat::Influx if readings.is_empty() => Some(("readings", "an influx sink needs readings")),
+            SinkFormat::Alertmanager if sends_more => Some(("send", "an alertmanager sink sends only alarms")),
+            SinkFormat::Chat if !readings.is_empty() => Some(("readings", "a chat sink sends no readings")),
+            _ if send.is_empty() && readings.is_empty() => Some(("send", "a sink needs send or readings")),
+            _ if time.is_some() && readings.is_empty() => Some(("time", "time applies only to readings")),
+            _ if format != SinkFormat::Mqtt && body.get("topic").is_some() => {
+                Some(("topic", "only an mqtt sink has a topic"))
+            }
+            _ => None,
+        };
+        if let Some((member, message)) = problem {
+            return Err(body.invalid(member, message));
+        }
+        Ok(Self {
+            name: stored.name.clone(),
+            number: stored.number,
+            format,
+            topic: topic(&body)?,
+            target: stored.target.clone(),
+            paused: stored.paused.clone(),
+            revision: stored.revision,
+            selector: Selector::parse(&body)?,
+            send,
+            readings,
+            time,
+        })
+    }
+
+    /// Does the sink's `where` select the twin? A site's own alarms go to every sink that the site's id does not rule out.
+    pub fn selects(&self, fields: TwinFields<'_>) -> bool {
+        match (&self.selector.0, fields) {
+            (Some(condition), TwinFields::Site(_)) => condition.truth(fields) != Some(false),
+            _ => self.selector.selects(fields),
+        }
+    }
+
+    /// Does the sink send alarms?
+    pub fn sends_alarms(&self) -> bool {
+        self.send.contains(&ItemKind::Alarm)
+    }
+}
+
+fn item_kind(body: &Body<'_>, name: &str) -> Result<ItemKind, Refusal> {
+    match name {
+        "alarm" => Ok(ItemKind::Alarm),
+        "event" => Ok(ItemKind::Event),
+        "reminder" => Ok(ItemKind::Reminder),
+        _ => Err(body.invalid("send", format!("send takes alarm, event and reminder, not {name:?}"))),
+    }
+}
+
+fn readings(body: &Body<'_>) -> Result<Vec<(Path, String)>, Refusal> {
+    let texts = body.texts("readings")?.unwrap_or_default();
+    if texts.len() > READINGS_MAX {
+        return Err(beyond("/readings", READINGS_MAX, format!("a sink has at most {READINGS_MAX} readings")));
+    }
+    let mut readings: Vec<(Path, String)> = Vec::new();
+    for text in texts {
+        let path = reported_path(body, "readings", text)?;
+        let name = dotted(&path);
+        if name.len() > READING_BYTES_MAX || readings.iter().any(|(_, other)| *other == name) {
+            return Err(body.invalid(
+                "readings",
+                format!("readings must be distinct, and have at most {READING_BYTES_MAX} bytes each"),
+            ));
+        }
+        readings.push((path, name));
+    }
+    Ok(readings)
+}
+
+fn topic(body: &Body<'_>) -> Result<String, Refusal> {
+    let topic = body.text("topic")?.unwrap_or(TOPIC_DEFAULT);
+    let literal =
+        ["{site}", "{twin}", "{type}"].into_iter().fold(topic.to_owned(), |rest, name| rest.replace(name, "x"));
+    let is_invalid = |c: char| c.is_control() || "+#{}".contains(c);
+    if topic.is_empty() || topic.len() > TOPIC_BYTES_MAX || topic.starts_with('$') || literal.contains(is_invalid) {
+        let message = format!(
+            "topic must have 1 to {TOPIC_BYTES_MAX} bytes, no wildcard and no leading $; its placeholders are {{site}}, {{twin}} and {{type}}"
+        );
+        return Err(body.invalid("topic", message));
+    }
+    Ok(topic.to_owned())
+}

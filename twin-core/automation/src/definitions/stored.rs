@@ -1,0 +1,201 @@
+//! All definitions under one revision, as the registry stores them.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use twin_core::ids::DefinitionName;
+use twin_core::json::compact_len;
+use twin_core::record;
+use twin_core::recovery::CounterRaise;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+
+use super::{Definitions, SinkTarget};
+use crate::body::beyond;
+use crate::limits::{DEFINITION_BYTES_MAX, DEFINITIONS_BYTES_MAX, FILTERS_MAX, RULES_MAX, SERIES_MAX, SINKS_MAX};
+
+/// The kinds of definitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DefinitionKind {
+    /// Sets `desired` and opens an alarm while a condition holds.
+    Rule,
+    /// Refuses invalid `tags` and `desired`.
+    Filter,
+    /// Keeps a reported number for a chart.
+    Series,
+    /// Delivers alarms, events and readings.
+    Sink,
+}
+
+impl DefinitionKind {
+    const fn count_max(self) -> usize {
+        match self {
+            Self::Rule => RULES_MAX,
+            Self::Filter => FILTERS_MAX,
+            Self::Series => SERIES_MAX,
+            Self::Sink => SINKS_MAX,
+        }
+    }
+}
+
+impl fmt::Display for DefinitionKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Rule => "rule",
+            Self::Filter => "filter",
+            Self::Series => "series",
+            Self::Sink => "sink",
+        })
+    }
+}
+
+record! {
+    /// A definition as it is stored.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct StoredDefinition {
+        /// The kind.
+        pub kind: DefinitionKind,
+        /// The name, unique within the kind.
+        pub name: DefinitionName,
+        /// Identifies the points of a series and the queues of a sink. Never reused.
+        pub number: u64,
+        /// The revision of the last edit.
+        pub revision: u64,
+        /// The JSON that the user sent, without secrets.
+        pub body: Value,
+        /// Where a sink delivers.
+        pub target: Option<SinkTarget>,
+        /// Why a sink is paused.
+        pub paused: Option<String>,
+    }
+}
+
+record! {
+    /// All definitions of a cluster. An edit that fails leaves the set unchanged.
+    #[derive(Clone, Debug, Default, PartialEq)]
+    pub struct DefinitionSet {
+        /// Rises with each edit. Zero: the cluster has never used automation.
+        pub revision: u64,
+        /// The last revision that needs the affected twins to be woken.
+        pub sweep_revision: u64,
+        /// The definitions, ordered by kind and name.
+        pub all: Vec<StoredDefinition>,
+    }
+}
+
+impl DefinitionSet {
+    /// The set of a cluster that begins to use automation.
+    pub const fn first() -> Self {
+        Self { revision: 1, sweep_revision: 1, all: Vec::new() }
+    }
+
+    /// Finds a definition.
+    pub fn get(&self, kind: DefinitionKind, name: &DefinitionName) -> Option<&StoredDefinition> {
+        self.position(kind, name).ok().map(|at| &self.all[at])
+    }
+
+    /// Creates or replaces a definition. The same definition again changes nothing.
+    ///
+    /// # Errors
+    /// The body is invalid, conflicts with a rule, or exceeds a limit.
+    pub fn put(
+        &mut self,
+        kind: DefinitionKind,
+        name: DefinitionName,
+        body: Value,
+        target: Option<SinkTarget>,
+    ) -> Result<(), Refusal> {
+        let old = self.get(kind, &name);
+        if old.is_some_and(|old| old.body == body && old.target == target) {
+            return Ok(());
+        }
+        let revision = self.revision + 1;
+        let keeps_data = |old: &&StoredDefinition| {
+            let is_same = |member| member_of(&old.body, member) == member_of(&body, member);
+            kind != DefinitionKind::Series || is_same("path") && is_same("step")
+        };
+        let number = old.filter(keeps_data).map_or(revision, |old| old.number);
+        let paused = old.filter(|old| old.target == target).and_then(|old| old.paused.clone());
+        let size_bytes = compact_len(&body);
+
+        let mut next = self.clone();
+        let definition = StoredDefinition { kind, name, number, revision, body, target, paused };
+        match self.position(kind, &definition.name) {
+            Ok(at) => next.all[at] = definition,
+            Err(at) => next.all.insert(at, definition),
+        }
+        next.check_limits(kind, size_bytes)?;
+        Definitions::compile(&next)?;
+        next.edited(kind);
+        *self = next;
+        Ok(())
+    }
+
+    /// Removes a definition. Returns whether it existed.
+    pub fn remove(&mut self, kind: DefinitionKind, name: &DefinitionName) -> bool {
+        let Ok(at) = self.position(kind, name) else { return false };
+        self.all.remove(at);
+        self.edited(kind);
+        true
+    }
+
+    /// Pauses a sink for a reason, or resumes it. Returns whether it exists.
+    pub fn pause_sink(&mut self, name: &DefinitionName, reason: Option<String>) -> bool {
+        let Ok(at) = self.position(DefinitionKind::Sink, name) else { return false };
+        if self.all[at].paused != reason {
+            self.all[at].paused = reason;
+            self.edited(DefinitionKind::Sink);
+        }
+        true
+    }
+
+    /// Converts the set for a restored cluster. Its sinks are paused, as it may be a trial run beside the original.
+    pub fn restored(mut self, raise: CounterRaise) -> Self {
+        self.revision = raise.number(self.revision);
+        self.sweep_revision = self.revision;
+        for sink in self.all.iter_mut().filter(|definition| definition.kind == DefinitionKind::Sink) {
+            sink.paused.get_or_insert_with(|| "the cluster was restored or recovered".to_owned());
+        }
+        self
+    }
+
+    /// Removes the URLs and credentials of all sinks.
+    pub fn without_secrets(mut self) -> Self {
+        for definition in &mut self.all {
+            if definition.target.take().is_some() {
+                definition.paused = Some("its URL was not in the backup; put the sink again with its url".to_owned());
+            }
+        }
+        self
+    }
+
+    fn position(&self, kind: DefinitionKind, name: &DefinitionName) -> Result<usize, usize> {
+        self.all.binary_search_by(|definition| (definition.kind, &definition.name).cmp(&(kind, name)))
+    }
+
+    fn edited(&mut self, kind: DefinitionKind) {
+        self.revision += 1;
+        if matches!(kind, DefinitionKind::Rule | DefinitionKind::Series) {
+            self.sweep_revision = self.revision;
+        }
+    }
+
+    fn check_limits(&self, kind: DefinitionKind, size_bytes: usize) -> Result<(), Refusal> {
+        let count = self.all.iter().filter(|definition| definition.kind == kind).count();
+        let total_bytes = self.all.iter().map(|definition| compact_len(&definition.body)).sum();
+        for (found, limit, what) in [
+            (count, kind.count_max(), format!("definitions of kind {kind}")),
+            (size_bytes, DEFINITION_BYTES_MAX, "bytes in this definition".to_owned()),
+            (total_bytes, DEFINITIONS_BYTES_MAX, "bytes in all definitions".to_owned()),
+        ] {
+            if found > limit {
+                return Err(beyond("", limit, format!("there would be {found} {what}; the limit is {limit}")));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn member_of<'a>(body: &'a Value, member: &str) -> Option<&'a Value> {
+    body.as_object()?.get(member)
+}

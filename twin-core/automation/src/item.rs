@@ -1,0 +1,76 @@
+//! The items that wait in a sink's queue.
+
+use serde::{Deserialize, Serialize};
+use twin_core::ids::TwinId;
+use twin_core::numbers::WallTime;
+use twin_core::record;
+use twin_core::value::Value;
+
+use crate::alarm::{Alarm, AlarmChange};
+
+record! {
+    /// Something that a sink delivers. The site is that of the queue.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Item {
+        /// The twin; `None` for an item about the site itself.
+        pub twin: Option<TwinId>,
+        /// When it happened, or when a reading was measured.
+        pub at: WallTime,
+        /// What happened.
+        pub content: ItemContent,
+    }
+}
+
+/// The content of an [`Item`]. One-letter names, as each stored item has one.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum ItemContent {
+    /// An alarm, as it is after a change.
+    #[serde(rename = "a")]
+    Alarm(AlarmChange, Box<Alarm>),
+    /// A device's event.
+    #[serde(rename = "e")]
+    Event {
+        /// The event's name.
+        name: String,
+        /// The payload as JSON text; `None`: it was too large.
+        payload: Option<String>,
+    },
+    /// A reminder has fired.
+    #[serde(rename = "m")]
+    Reminder {
+        /// The reminder's name.
+        name: String,
+        /// The reminder's payload.
+        payload: Value,
+        /// Periods that passed without a firing of their own.
+        missed: u64,
+    },
+    /// Reported values, by the names of their properties.
+    #[serde(rename = "r")]
+    Reading(Vec<(String, Value)>),
+    /// Items of the site were dropped.
+    #[serde(rename = "g")]
+    Gap {
+        /// Items dropped since the last gap that the receiver accepted.
+        dropped: u64,
+        /// Items dropped from the site's queue so far.
+        total: u64,
+    },
+    /// The sample that an operator sends to test a sink.
+    #[serde(rename = "t")]
+    Test,
+}
+
+impl ItemContent {
+    /// The content's type in JSON and in MQTT topics.
+    pub const fn type_name(&self) -> &'static str {
+        match self {
+            Self::Alarm(..) => "alarm",
+            Self::Event { .. } => "event",
+            Self::Reminder { .. } => "reminder",
+            Self::Reading(_) => "reading",
+            Self::Gap { .. } => "gap",
+            Self::Test => "test",
+        }
+    }
+}

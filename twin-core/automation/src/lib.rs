@@ -1,0 +1,32 @@
+//! What makes twins act: rules, filters, series, reminders, alarms and the items of sinks. No I/O and no clock.
+//!
+//! [`DefinitionSet`] holds what users have defined, and compiles to [`Definitions`]. [`TwinAutomation::take_turn`] runs them around a twin's
+//! command. It keeps the twin's state in an [`Agenda`], and returns the [`Effects`] to commit with the twin's rows.
+//! `twin-automation-engine` stores those, wakes twins and feeds sinks.
+
+mod agenda;
+mod alarm;
+mod body;
+mod definitions;
+mod fields;
+mod item;
+pub mod limits;
+mod phase;
+mod points;
+mod request;
+mod time;
+mod turn;
+
+pub use agenda::Agenda;
+pub use alarm::{Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Stamp, open_device_alarms};
+pub use body::invalid;
+pub use definitions::{
+    DefinitionKind, DefinitionSet, Definitions, FILTER_CODE_PREFIX, Rule, Sink, SinkFormat, SinkTarget,
+    StoredDefinition,
+};
+pub use fields::TwinFields;
+pub use item::{Item, ItemContent};
+pub use points::{Point, SeriesPoints};
+pub use request::{NewReminder, ReminderView, SeriesView, TwinRequest, TwinResponse};
+pub use time::SiteTime;
+pub use turn::{Effects, Environment, GatewayConnection, OfflineGateway, TurnCounts, TwinAutomation};

@@ -1,0 +1,102 @@
+//! Every bound of rules, filters, series, reminders and alarms, with its reason. Sizes are bytes of compact JSON.
+
+use twin_core::limits::{ALARM_PAYLOAD_BYTES_MAX, EVENT_BYTES_MAX, LARGE_EVENT_BYTES, TURNS_BYTES_MAX};
+
+const SECOND_MS: u64 = 1000;
+const MINUTE_MS: u64 = 60 * SECOND_MS;
+const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+
+/// Most rules. Each one that selects a twin is evaluated in each of its turns.
+pub const RULES_MAX: usize = 64;
+/// Most filters.
+pub const FILTERS_MAX: usize = 32;
+/// Most series.
+pub const SERIES_MAX: usize = 16;
+/// Most sinks. A turn writes an item for each of them.
+pub const SINKS_MAX: usize = 8;
+/// Largest definition.
+pub const DEFINITION_BYTES_MAX: usize = 32 * 1024;
+/// Largest total of all definitions, which are one row.
+pub const DEFINITIONS_BYTES_MAX: usize = 256 * 1024;
+/// Longest duration in a rule or reminder: ten years.
+pub const DURATION_MS_MAX: u64 = 3660 * DAY_MS;
+
+/// Most properties that a rule writes. The twin's agenda remembers each while the rule is active.
+pub const RULE_PROPERTIES_MAX: usize = 8;
+/// Largest `desired` and `otherwise` of a rule together, counting each property's full path.
+pub const RULE_PATCHES_BYTES_MAX: usize = 512;
+/// Shortest `silentFor`: failovers and reconnections take seconds.
+pub const SILENCE_MS_MIN: u64 = 10 * SECOND_MS;
+/// The time last heard is stored once in this part of `silentFor`, so an alarm is up to that much late.
+pub const SILENCE_PRECISION_DIVISOR: u64 = 10;
+/// Time that a gateway must be connected before its devices count as silent, unless `silentFor` is shorter. It may be sending a backlog.
+pub const GATEWAY_SETTLE_MS: u64 = 5 * MINUTE_MS;
+/// Time that a gateway must be offline before its site gets an alarm, unless `silentFor` is shorter.
+pub const GATEWAY_OFFLINE_MS: u64 = MINUTE_MS;
+/// Transitions of a rule per twin and [`FLAPPING_WINDOW_MS`] after which the rule stays active. Bounds loops through the device.
+pub const FLAPPING_TRANSITIONS: u8 = 10;
+/// The window of [`FLAPPING_TRANSITIONS`], and the quiet time that ends flapping.
+pub const FLAPPING_WINDOW_MS: u64 = MINUTE_MS;
+/// Age above which a report is part of a backlog.
+pub const BACKLOG_AGE_MS: u64 = MINUTE_MS;
+/// Time without a report after which a backlog counts as over.
+pub const BACKLOG_QUIET_MS: u64 = 10 * SECOND_MS;
+/// Alarms that rules may open or clear in one turn. Further rules are evaluated in a wake-up right after it.
+pub const TURN_TRANSITIONS_MAX: usize = 16;
+
+/// Most reminders of a twin.
+pub const REMINDERS_MAX: usize = 16;
+/// Shortest period of a reminder. Each firing is a commit.
+pub const REMINDER_PERIOD_MS_MIN: u64 = 10 * SECOND_MS;
+/// Largest payload of a reminder.
+pub const REMINDER_PAYLOAD_BYTES_MAX: usize = 512;
+
+/// Most open alarms that a device itself has raised. One more clears the oldest.
+pub const DEVICE_ALARMS_MAX: usize = 16;
+/// Cleared alarms that a twin or a site keeps. The full record belongs in a sink.
+pub const CLEARED_ALARMS_MAX: usize = 8;
+/// Largest details that an alarm's rows keep. Sinks and observers get a device's whole payload.
+pub const ALARM_DETAILS_BYTES_MAX: usize = 256;
+
+/// Most series of a twin; the first by name count.
+pub const TWIN_SERIES_MAX: usize = 4;
+/// Points that a series keeps: a day at the default step.
+pub const SERIES_POINTS_MAX: usize = 288;
+/// Default step of a series.
+pub const SERIES_STEP_MS: u64 = 5 * MINUTE_MS;
+/// Steps that a series may have. Each step rewrites the twin's points.
+pub const SERIES_STEPS_MS: std::ops::RangeInclusive<u64> = 10 * SECOND_MS..=DAY_MS;
+
+/// Most readings of a sink.
+pub const READINGS_MAX: usize = 16;
+/// Longest name or text value of a reading. A longer value is left out.
+pub const READING_BYTES_MAX: usize = 200;
+/// Longest topic template of an MQTT sink.
+pub const TOPIC_BYTES_MAX: usize = 256;
+/// Largest event payload in a sink's item. A larger one is left out and marked as cut.
+pub const ITEM_PAYLOAD_BYTES_MAX: usize = 8 * 1024;
+
+/// Stored bytes of an alarm or an item apart from its details or payload, with its key.
+const RECORD_BYTES: usize = 600;
+const ALARM_BYTES: usize = RECORD_BYTES + ALARM_DETAILS_BYTES_MAX;
+const TWIN_ALARMS: usize = RULES_MAX + DEVICE_ALARMS_MAX + 2;
+const AGENDA_BYTES: usize = (TWIN_ALARMS + CLEARED_ALARMS_MAX) * (ALARM_BYTES - 200)
+    + RULES_MAX * (RULE_PATCHES_BYTES_MAX + 400)
+    + REMINDERS_MAX * (REMINDER_PAYLOAD_BYTES_MAX + 100);
+const EVENT_ITEMS_BYTES: usize = SINKS_MAX * (RECORD_BYTES + ITEM_PAYLOAD_BYTES_MAX);
+const ENTRY_BYTES: usize = 1024 * 1024;
+
+// A proposal above an entry's size would break the chain. These are the three largest turns.
+const _: () = {
+    let (head_and_hot, other_rows) = (150 * 1024, 130 * 1024);
+    // A large event: committed alone, and its rules are deferred.
+    assert!(EVENT_BYTES_MAX + head_and_hot + AGENDA_BYTES + EVENT_ITEMS_BYTES < ENTRY_BYTES);
+    // Any other turn, at the end of a full batch. Reminders and a device's alarm weigh less than the event.
+    let transitions = (TURN_TRANSITIONS_MAX + 6) * (SINKS_MAX + 1) * ALARM_BYTES;
+    let event = LARGE_EVENT_BYTES + EVENT_ITEMS_BYTES;
+    assert!(2 * (SINKS_MAX + 1) * (RECORD_BYTES + ALARM_PAYLOAD_BYTES_MAX) < event);
+    assert!(REMINDERS_MAX * (SINKS_MAX + 1) * (RECORD_BYTES + REMINDER_PAYLOAD_BYTES_MAX) < event);
+    assert!(TURNS_BYTES_MAX + head_and_hot + other_rows + AGENDA_BYTES + transitions + event < ENTRY_BYTES);
+    // A deletion: committed alone, and clears all alarms.
+    assert!(TWIN_ALARMS * (SINKS_MAX + 1) * ALARM_BYTES < ENTRY_BYTES);
+};

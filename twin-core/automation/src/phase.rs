@@ -1,0 +1,91 @@
+//! Whether a rule is active for a twin: a state machine over conditions and time.
+
+use twin_core::record;
+
+use crate::limits::{FLAPPING_TRANSITIONS, FLAPPING_WINDOW_MS};
+use crate::time::SiteTime;
+
+record! {
+    /// The phase of one rule for one twin. The default is a rule that has never started.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub(crate) struct RulePhase {
+        pub(crate) is_active: bool,
+        /// Since when the condition for the next transition has held.
+        since: Option<SiteTime>,
+        /// The beginning of the window in which `transitions` were counted.
+        window: SiteTime,
+        transitions: u8,
+        /// Set while the rule is flapping: the last time that its ending condition changed.
+        quiet_since: Option<SiteTime>,
+    }
+}
+
+/// The conditions of a rule at one moment, and the time that each must hold.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Conditions {
+    pub(crate) starts: bool,
+    pub(crate) ends: bool,
+    pub(crate) start_ms: u64,
+    pub(crate) end_ms: u64,
+}
+
+impl RulePhase {
+    /// Notes whether the condition for the next transition holds at `now`.
+    pub(crate) fn observe(&mut self, conditions: Conditions, now: SiteTime) {
+        let holds = if self.is_active { conditions.ends } else { conditions.starts };
+        if holds != self.since.is_some() {
+            self.since = holds.then_some(now);
+            self.quiet_since = self.quiet_since.map(|_| now);
+        }
+    }
+
+    /// Makes the transition if it is due at `now`, and returns the time when it became due. `counts`: towards the flapping limit.
+    pub(crate) fn advance(&mut self, conditions: Conditions, now: SiteTime, counts: bool) -> Option<SiteTime> {
+        if let Some(quiet_since) = self.quiet_since {
+            if now.since(quiet_since) < FLAPPING_WINDOW_MS {
+                return None;
+            }
+            (self.quiet_since, self.transitions) = (None, 0);
+        }
+        let due = self.due(conditions).filter(|due| *due <= now)?;
+        if counts {
+            if !self.is_in_window(now) {
+                (self.window, self.transitions) = (now, 0);
+            }
+            if self.is_active && self.transitions >= FLAPPING_TRANSITIONS {
+                self.quiet_since = Some(now);
+                return None;
+            }
+            self.transitions += 1;
+        }
+        (self.is_active, self.since) = (!self.is_active, None);
+        Some(due)
+    }
+
+    /// The time at which the phase changes if the conditions stay as they are.
+    pub(crate) fn deadline(&self, conditions: Conditions) -> Option<SiteTime> {
+        self.quiet_since.map(|since| since.plus(FLAPPING_WINDOW_MS)).or_else(|| self.due(conditions))
+    }
+
+    pub(crate) const fn is_flapping(&self) -> bool {
+        self.quiet_since.is_some()
+    }
+
+    /// Is a transition pending, or is the rule flapping?
+    pub(crate) const fn has_timer(&self) -> bool {
+        self.since.is_some() || self.is_flapping()
+    }
+
+    /// Is there nothing to remember any more?
+    pub(crate) fn is_idle(&self, now: SiteTime) -> bool {
+        !self.is_active && self.since.is_none() && !self.is_in_window(now)
+    }
+
+    fn due(&self, conditions: Conditions) -> Option<SiteTime> {
+        Some(self.since?.plus(if self.is_active { conditions.end_ms } else { conditions.start_ms }))
+    }
+
+    fn is_in_window(&self, now: SiteTime) -> bool {
+        self.transitions > 0 && (self.window..self.window.plus(FLAPPING_WINDOW_MS)).contains(&now)
+    }
+}

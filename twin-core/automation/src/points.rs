@@ -1,0 +1,70 @@
+//! The stored points of a twin's series.
+
+use twin_core::record;
+
+use crate::limits::SERIES_POINTS_MAX;
+
+record! {
+    /// The extremes of a value within one step.
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    pub struct Point {
+        /// The beginning of the step, in seconds since 1970.
+        pub start_s: i64,
+        /// The lowest value.
+        pub min: f64,
+        /// The highest value.
+        pub max: f64,
+    }
+}
+
+impl Point {
+    /// Widens the point to cover another of the same step.
+    pub(crate) fn merged(self, other: Self) -> Self {
+        Self { start_s: self.start_s, min: self.min.min(other.min), max: self.max.max(other.max) }
+    }
+}
+
+record! {
+    /// The completed steps of a twin's series. The current steps are in its agenda.
+    #[derive(Clone, Debug, Default, PartialEq)]
+    pub struct SeriesPoints {
+        /// Each series by its number, with its points in order of time.
+        series: Vec<(u64, Vec<Point>)>,
+    }
+}
+
+impl SeriesPoints {
+    /// Adds a point, or merges it into the point of its step. A full series loses the point at the far end, so that points from a wall clock
+    /// that was wrong cannot displace all others.
+    pub fn add(&mut self, number: u64, point: Point) {
+        let at = self.series.iter().position(|(own, _)| *own == number).unwrap_or_else(|| {
+            self.series.push((number, Vec::new()));
+            self.series.len() - 1
+        });
+        let points = &mut self.series[at].1;
+        match points.binary_search_by_key(&point.start_s, |point| point.start_s) {
+            Ok(at) => points[at] = points[at].merged(point),
+            Err(at) => {
+                points.insert(at, point);
+                if points.len() > SERIES_POINTS_MAX {
+                    points.remove(if at == 0 { SERIES_POINTS_MAX } else { 0 });
+                }
+            }
+        }
+    }
+
+    /// Removes a series.
+    pub fn remove(&mut self, number: u64) {
+        self.series.retain(|(own, _)| *own != number);
+    }
+
+    /// The points of a series, oldest first.
+    pub fn of(&self, number: u64) -> &[Point] {
+        self.series.iter().find(|(own, _)| *own == number).map_or(&[], |(_, points)| points)
+    }
+
+    /// Is there no series?
+    pub fn is_empty(&self) -> bool {
+        self.series.is_empty()
+    }
+}

@@ -1,0 +1,145 @@
+//! Requests to a twin's automation, which travel to its grain as [`TwinCommand::Hook`].
+
+use serde::{Deserialize, Serialize};
+use twin_core::command::{CommandAnswer, HookRequest, HookRequestClass, TwinCommand};
+use twin_core::ids::{DefinitionName, SiteId};
+use twin_core::json::compact_len;
+use twin_core::numbers::WallTime;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::rules::check_payload;
+use twin_core::value::Value;
+
+use crate::alarm::{Alarm, AlarmAction, AlarmSelector};
+use crate::body::{Body, beyond};
+use crate::limits::{DURATION_MS_MAX, REMINDER_PAYLOAD_BYTES_MAX, REMINDER_PERIOD_MS_MIN};
+use crate::points::Point;
+use crate::time::SiteTime;
+
+/// A request to one twin.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum TwinRequest {
+    /// The twin's wake-up row is due. A repeated request does nothing.
+    Wake {
+        /// The site of the row.
+        site: SiteId,
+        /// The time of the row.
+        due: SiteTime,
+    },
+    /// Applies changed definitions, and takes over the open alarms that the device raised before the cluster used automation.
+    Sweep,
+    /// Lists the reminders.
+    Reminders,
+    /// Lists the series.
+    Series,
+    /// Creates or replaces a reminder.
+    PutReminder(NewReminder),
+    /// Deletes a reminder.
+    DeleteReminder(DefinitionName),
+    /// Acknowledges or clears an alarm, in the name of a token.
+    Alarm(AlarmAction, AlarmSelector, String),
+}
+
+/// The response to a [`TwinRequest`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum TwinResponse {
+    /// Done.
+    Done,
+    /// There is no such reminder or open alarm.
+    NotFound,
+    /// The twin's reminders.
+    Reminders(Vec<ReminderView>),
+    /// The reminder, and whether it is new.
+    Reminder(ReminderView, bool),
+    /// The twin's series.
+    Series(Vec<SeriesView>),
+    /// The alarm after the action, and its site.
+    Alarm(SiteId, Box<Alarm>),
+}
+
+/// A reminder to set.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NewReminder {
+    pub(crate) name: DefinitionName,
+    pub(crate) in_ms: u64,
+    pub(crate) every_ms: Option<u64>,
+    pub(crate) payload: Value,
+}
+
+/// A reminder that is set.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ReminderView {
+    /// The reminder's name.
+    pub name: DefinitionName,
+    /// The next firing by the node's wall clock, unless an outage delays it.
+    pub due_at: WallTime,
+    /// The period; `None`: the reminder fires once.
+    pub every_ms: Option<u64>,
+    /// The payload.
+    pub payload: Value,
+}
+
+/// A series that selects a twin.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SeriesView {
+    /// The series' name.
+    pub name: DefinitionName,
+    /// Identifies the series in [`SeriesPoints`](crate::SeriesPoints).
+    pub number: u64,
+    /// The property, as the query language names it.
+    pub path: String,
+    /// The length of a step.
+    pub step_ms: u64,
+    /// The points, oldest first. The twin itself knows only the current one.
+    pub points: Vec<Point>,
+}
+
+impl NewReminder {
+    /// Parses the body `{"in", "every", "payload"}`.
+    pub fn parse(name: DefinitionName, body: &Value) -> Result<Self, Refusal> {
+        let body = Body::new(body, Path::root(), "a reminder", &["in", "every", "payload"])?;
+        let every_ms = body.duration_ms("every", REMINDER_PERIOD_MS_MIN..=DURATION_MS_MAX)?;
+        let in_ms = body.duration_ms("in", 0..=DURATION_MS_MAX)?.or(every_ms);
+        let in_ms = in_ms.ok_or_else(|| body.invalid("in", "a reminder needs in, every or both"))?;
+        let payload = body.get("payload").cloned().unwrap_or_default();
+        if compact_len(&payload) > REMINDER_PAYLOAD_BYTES_MAX {
+            let message = format!("a reminder's payload has at most {REMINDER_PAYLOAD_BYTES_MAX} bytes");
+            return Err(beyond("/payload", REMINDER_PAYLOAD_BYTES_MAX, message));
+        }
+        // Checked as it is published: one level below the event's own payload.
+        check_payload(&Value::Array(vec![payload.clone()]), "reminder")?;
+        Ok(Self { name, in_ms, every_ms, payload })
+    }
+}
+
+impl TwinRequest {
+    /// Encodes the request as a command.
+    pub fn command(&self) -> TwinCommand {
+        let class = match self {
+            Self::Wake { .. } => HookRequestClass::Urgent,
+            Self::Reminders | Self::Series => HookRequestClass::Read,
+            _ => HookRequestClass::Write,
+        };
+        TwinCommand::Hook(HookRequest { body: encode(self), class })
+    }
+
+    pub(crate) fn decode(request: &HookRequest) -> Result<Self, Refusal> {
+        rmp_serde::from_slice(&request.body).map_err(|error| Refusal::Invalid { message: error.to_string() })
+    }
+}
+
+impl TwinResponse {
+    pub(crate) fn answer(&self) -> CommandAnswer {
+        if *self == Self::Done { CommandAnswer::Done } else { CommandAnswer::Hook(encode(self)) }
+    }
+
+    /// Decodes the answer to [`TwinRequest::command`].
+    pub fn decode(answer: &CommandAnswer) -> Result<Self, Refusal> {
+        let CommandAnswer::Hook(body) = answer else { return Ok(Self::Done) };
+        rmp_serde::from_slice(body).map_err(|error| Refusal::Invalid { message: error.to_string() })
+    }
+}
+
+fn encode(value: &impl Serialize) -> bytes::Bytes {
+    rmp_serde::to_vec(value).unwrap_or_else(|error| unreachable!("plain data always encodes: {error}")).into()
+}

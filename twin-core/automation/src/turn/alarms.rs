@@ -1,0 +1,175 @@
+//! Opening, acknowledging and clearing a twin's alarms.
+
+use twin_core::alarm::{self as core_alarm, RecordedAlarm, Severity};
+use twin_core::ids::GatewayName;
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+
+use super::turn::Turn;
+use crate::alarm::{
+    Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, CLUSTER_GATEWAY, Stamp, open_device_alarms,
+};
+use crate::definitions::ItemKind;
+use crate::item::ItemContent;
+use crate::limits::{BACKLOG_AGE_MS, CLEARED_ALARMS_MAX, DEVICE_ALARMS_MAX};
+use crate::request::TwinResponse;
+
+impl Turn<'_, '_> {
+    /// Follows an alarm that the device has sent. Another severity replaces the open alarm, and so its acknowledgement.
+    pub(super) fn take_device_alarm(&mut self, recorded: &RecordedAlarm) {
+        let (new, now) = (Alarm::of_device(recorded), self.hooked.now());
+        let whole = |alarm: Alarm| Box::new(Alarm { details: recorded.alarm.payload.clone(), is_cut: false, ..alarm });
+        let open = self.open_alarm_at(AlarmSource::Device, &new.name);
+        if let Some(at) = open.filter(|at| self.agenda.alarms[*at].severity == new.severity) {
+            let alarm = &mut self.edit().alarms[at];
+            (alarm.count, alarm.details, alarm.is_cut) = (alarm.count + 1, new.details, new.is_cut);
+            let alarm = alarm.clone();
+            self.effects.alarms.push((alarm.clone(), true));
+            return self.queue(ItemKind::Alarm, now, ItemContent::Alarm(AlarmChange::Repeated, whole(alarm)));
+        }
+        if let Some(at) = open {
+            self.clear_at(at, Stamp { at: now, by: None });
+        }
+        if new.severity > Severity::Info {
+            self.make_room_for_device_alarm();
+            self.store_open(new.clone());
+            self.effects.counts.alarms_opened += 1;
+            self.queue(ItemKind::Alarm, now, ItemContent::Alarm(AlarmChange::Opened, whole(new)));
+        } else if open.is_none() {
+            let notice = Alarm { cleared: Some(Stamp { at: now, by: None }), ..new };
+            self.queue(ItemKind::Alarm, now, ItemContent::Alarm(AlarmChange::Notice, whole(notice)));
+        }
+    }
+
+    /// Stores the alarms that were open before the cluster used automation. Sinks are not told: they are not new.
+    pub(super) fn import_device_alarms(&mut self) {
+        let open: Vec<Alarm> = self.hooked.twin().alarms().into_iter().flat_map(open_device_alarms).collect();
+        for alarm in open {
+            let is_known =
+                self.agenda.alarms.iter().any(|known| known.source == AlarmSource::Device && known.name == alarm.name);
+            if !is_known && self.open_device_alarms().count() < DEVICE_ALARMS_MAX {
+                self.store_open(alarm);
+            }
+        }
+    }
+
+    /// Opens an alarm of a rule or of the system as of `at`, unless it is open.
+    pub(super) fn open_alarm(
+        &mut self,
+        source: AlarmSource,
+        name: &str,
+        severity: Severity,
+        details: Value,
+        at: WallTime,
+    ) {
+        if self.open_alarm_at(source, name).is_some() {
+            return;
+        }
+        let is_late = self.hooked.now().get().saturating_sub(at.get()) > BACKLOG_AGE_MS.cast_signed();
+        let alarm = Alarm { is_late, ..Alarm::new(0, source, name.to_owned(), severity, at) }.with_details(details);
+        let alarm = Alarm { number: self.publish(name, severity, alarm.details.clone(), at), ..alarm };
+        self.store_open(alarm.clone());
+        self.effects.counts.alarms_opened += 1;
+        self.queue(ItemKind::Alarm, at, ItemContent::Alarm(AlarmChange::Opened, Box::new(alarm)));
+    }
+
+    /// Clears an alarm of a rule or of the system as of `at`, if it is open.
+    pub(super) fn clear_alarm(&mut self, source: AlarmSource, name: &str, at: WallTime) {
+        if let Some(index) = self.open_alarm_at(source, name) {
+            self.publish(name, Severity::Info, Value::Null, at);
+            self.clear_at(index, Stamp { at, by: None });
+        }
+    }
+
+    pub(super) fn act_on_alarm(
+        &mut self,
+        action: AlarmAction,
+        selector: &AlarmSelector,
+        by: String,
+    ) -> Result<TwinResponse, Refusal> {
+        let Some(at) = selector.find(&self.agenda.alarms)? else { return Ok(TwinResponse::NotFound) };
+        let stamp = Stamp { at: self.hooked.now(), by: Some(by) };
+        let alarm = match action {
+            AlarmAction::Acknowledge if self.agenda.alarms[at].acknowledged.is_some() => self.agenda.alarms[at].clone(),
+            AlarmAction::Acknowledge => {
+                self.edit().alarms[at].acknowledged = Some(stamp);
+                let alarm = self.agenda.alarms[at].clone();
+                self.effects.alarms.push((alarm.clone(), true));
+                self.queue(
+                    ItemKind::Alarm,
+                    self.hooked.now(),
+                    ItemContent::Alarm(AlarmChange::Acknowledged, Box::new(alarm.clone())),
+                );
+                alarm
+            }
+            AlarmAction::Clear => {
+                self.publish(&selector.name, Severity::Info, Value::Null, stamp.at);
+                let alarm = self.clear_at(at, stamp);
+                if alarm.source == AlarmSource::Rule {
+                    self.rearm(&alarm.name);
+                }
+                alarm
+            }
+        };
+        Ok(TwinResponse::Alarm(self.site.clone(), Box::new(alarm)))
+    }
+
+    /// Deletes the alarm rows of a deleted twin. Sinks learn that the open ones are cleared.
+    pub(super) fn forget_alarms(&mut self, alarms: Vec<Alarm>) {
+        let now = self.hooked.now();
+        for alarm in alarms {
+            if alarm.is_open() {
+                let cleared = Alarm { cleared: Some(Stamp { at: now, by: None }), ..alarm.clone() };
+                self.queue(ItemKind::Alarm, now, ItemContent::Alarm(AlarmChange::Cleared, Box::new(cleared)));
+            }
+            self.effects.alarms.push((alarm, false));
+        }
+    }
+
+    pub(super) fn open_alarm_at(&self, source: AlarmSource, name: &str) -> Option<usize> {
+        self.agenda.alarms.iter().position(|alarm| alarm.is_open() && alarm.source == source && alarm.name == name)
+    }
+
+    fn open_device_alarms(&self) -> impl Iterator<Item = usize> {
+        let alarms = self.agenda.alarms.iter().enumerate();
+        alarms.filter_map(|(at, alarm)| (alarm.is_open() && alarm.source == AlarmSource::Device).then_some(at))
+    }
+
+    fn make_room_for_device_alarm(&mut self) {
+        let oldest =
+            self.open_device_alarms().next().filter(|_| self.open_device_alarms().count() >= DEVICE_ALARMS_MAX);
+        if let Some(oldest) = oldest {
+            self.clear_at(oldest, Stamp { at: self.hooked.now(), by: None });
+        }
+    }
+
+    fn store_open(&mut self, alarm: Alarm) {
+        self.effects.alarms.push((alarm.clone(), true));
+        self.edit().alarms.push(alarm);
+    }
+
+    fn clear_at(&mut self, index: usize, stamp: Stamp) -> Alarm {
+        let (open, at) = (self.edit().alarms.remove(index), stamp.at);
+        let cleared = Alarm { cleared: Some(stamp), ..open.clone() };
+        self.effects.alarms.extend([(open, false), (cleared.clone(), true)]);
+        self.queue(ItemKind::Alarm, at, ItemContent::Alarm(AlarmChange::Cleared, Box::new(cleared.clone())));
+
+        let alarms = &mut self.agenda.alarms;
+        alarms.push(cleared.clone());
+        if alarms.iter().filter(|alarm| !alarm.is_open()).count() > CLEARED_ALARMS_MAX
+            && let Some(oldest) = alarms.iter().position(|alarm| !alarm.is_open())
+        {
+            self.effects.alarms.push((alarms.remove(oldest), false));
+        }
+        cleared
+    }
+
+    /// Adds an alarm to the twin's latest, which observers and the summary of sites read. Returns its number.
+    fn publish(&mut self, name: &str, severity: Severity, payload: Value, raised_at: WallTime) -> u64 {
+        let gateway =
+            GatewayName::new(CLUSTER_GATEWAY).unwrap_or_else(|error| unreachable!("the name is valid: {error}"));
+        let alarm = core_alarm::Alarm { name: name.to_owned(), severity, raised_at, payload };
+        self.hooked.record_alarm(gateway, alarm).unwrap_or_default().get()
+    }
+}

@@ -1,0 +1,16 @@
+//! One turn of a twin: filters around its command, then alarms, reminders, readings and rules.
+//!
+//! **Invariant:** all effects are committed in the entry of the command that caused them, so each happens once. Only a filter can refuse a
+//! command, and never a report.
+
+mod alarms;
+mod effects;
+mod readings;
+mod reminders;
+mod rules;
+mod state;
+mod turn;
+mod writes;
+
+pub use effects::{Effects, Environment, GatewayConnection, OfflineGateway, TurnCounts};
+pub use state::TwinAutomation;

@@ -1,0 +1,113 @@
+//! Reported values on their way into series and sinks, dated by the time of measurement.
+
+use twin_core::numbers::WallTime;
+use twin_core::path::Path;
+use twin_core::section::SectionKind;
+use twin_core::time_text::parse_time;
+use twin_core::view::Scalar;
+
+use super::turn::{Report, Turn};
+use crate::definitions::Sink;
+use crate::fields::{dotted, section_name};
+use crate::item::{Item, ItemContent};
+use crate::limits::READING_BYTES_MAX;
+use crate::points::Point;
+use crate::request::SeriesView;
+
+/// The Unix times that a sink's `time` may hold: up to 2262, which is the range of InfluxDB's nanoseconds.
+const UNIX_SECONDS: std::ops::Range<f64> = 0.0..9.2e9;
+
+impl Turn<'_, '_> {
+    pub(super) fn series(&self) -> Vec<SeriesView> {
+        let view = |at: &usize| {
+            let series = &self.definitions.series[*at];
+            let current = self.agenda.steps.iter().filter(|(number, _)| *number == series.number);
+            SeriesView {
+                name: series.name.clone(),
+                number: series.number,
+                path: format!("{}.{}", section_name(SectionKind::Reported), dotted(&series.path)),
+                step_ms: series.step_ms,
+                points: current.map(|(_, point)| *point).collect(),
+            }
+        };
+        self.selection.series.iter().map(view).collect()
+    }
+
+    /// Removes the points of series that were removed or no longer select the twin.
+    pub(super) fn drop_unselected_series(&mut self) {
+        let (definitions, selection) = (self.definitions, self.selection);
+        let is_selected = |number: u64| selection.series.iter().any(|at| definitions.series[*at].number == number);
+        while let Some(at) = self.agenda.steps.iter().position(|(number, _)| !is_selected(*number)) {
+            let (number, _) = self.edit().steps.remove(at);
+            self.effects.points.push((number, None));
+        }
+    }
+
+    pub(super) fn record_readings(&mut self, report: &Report) {
+        let measured_at = WallTime::new(self.hooked.now().get().saturating_sub(report.age_ms.cast_signed()));
+        let (definitions, selection) = (self.definitions, self.selection);
+        for series in selection.series.iter().map(|at| &definitions.series[*at]) {
+            let Some(value) = self.reported(report, &series.path).and_then(number) else { continue };
+            let step_s = (series.step_ms / 1000).cast_signed();
+            let start_s = measured_at.get().div_euclid(1000 * step_s) * step_s;
+            self.add_point(series.number, Point { start_s, min: value, max: value });
+        }
+        for sink in selection.sinks.iter().map(|at| &definitions.sinks[*at]) {
+            if let Some(item) = self.reading_for(sink, report, measured_at) {
+                self.effects.items.push((item, vec![sink.number]));
+            }
+        }
+    }
+
+    fn add_point(&mut self, number: u64, point: Point) {
+        let Some(at) = self.agenda.steps.iter().position(|(own, _)| *own == number) else {
+            return self.edit().steps.push((number, point));
+        };
+        let current = self.agenda.steps[at].1;
+        if current.start_s != point.start_s {
+            self.effects.points.push((number, Some(current)));
+            self.edit().steps[at].1 = point;
+        } else if current.merged(point) != current {
+            self.edit().steps[at].1 = current.merged(point);
+        }
+    }
+
+    fn reading_for(&self, sink: &Sink, report: &Report, measured_at: WallTime) -> Option<Item> {
+        let reading = |(path, name): &(Path, String)| match self.reported(report, path)? {
+            Scalar::Text(text) if text.len() > READING_BYTES_MAX => None,
+            value => Some((name.clone(), value.to_value()?)),
+        };
+        let values: Vec<_> = sink.readings.iter().filter_map(reading).collect();
+        if values.is_empty() {
+            return None;
+        }
+        let at = sink.time.as_ref().and_then(|path| timestamp(self.reported(report, path)?)).unwrap_or(measured_at);
+        Some(Item { twin: Some(self.hooked.twin().id().clone()), at, content: ItemContent::Reading(values) })
+    }
+
+    /// The value of a property, if this report has carried it.
+    fn reported(&self, report: &Report, path: &Path) -> Option<Scalar<'_>> {
+        let is_carried = report.ops.as_ref().is_none_or(|ops| ops.paths().any(|written| written.covers(path)));
+        is_carried.then(|| self.hooked.twin().scalar(SectionKind::Reported, path)).flatten()
+    }
+}
+
+/// A value for a chart; `true` is 1.
+fn number(value: Scalar<'_>) -> Option<f64> {
+    match value {
+        Scalar::Integer(value) => Some(value as f64),
+        Scalar::Float(value) => Some(value),
+        Scalar::Bool(value) => Some(u8::from(value).into()),
+        _ => None,
+    }
+}
+
+/// Reads RFC 3339 text or Unix seconds.
+fn timestamp(value: Scalar<'_>) -> Option<WallTime> {
+    let seconds = match value {
+        Scalar::Text(text) => parse_time(text)?.get() as f64 / 1000.0,
+        Scalar::Bool(_) => return None,
+        value => number(value)?,
+    };
+    UNIX_SECONDS.contains(&seconds).then(|| WallTime::new((seconds * 1000.0).round() as i64))
+}

@@ -1,0 +1,272 @@
+//! Evaluates the rules that select a twin, and opens and clears their alarms.
+
+use twin_core::alarm::Severity;
+use twin_core::duration_text;
+use twin_core::value::{Members, Value};
+use twin_core::view::Scalar;
+
+use super::effects::OfflineGateway;
+use super::turn::Turn;
+use crate::agenda::RuleState;
+use crate::alarm::AlarmSource;
+use crate::definitions::{Rule, Trigger};
+use crate::fields::{TwinFields, dotted};
+use crate::limits::{
+    BACKLOG_AGE_MS, BACKLOG_QUIET_MS, GATEWAY_OFFLINE_MS, GATEWAY_SETTLE_MS, SILENCE_PRECISION_DIVISOR,
+    TURN_TRANSITIONS_MAX,
+};
+use crate::phase::{Conditions, RulePhase};
+use crate::time::SiteTime;
+
+const FLAPPING_ALARM: &str = "rule-flapping";
+
+impl<'t> Turn<'t, '_> {
+    pub(super) fn selected_rules(&self) -> impl Iterator<Item = &'t Rule> + use<'t> {
+        let definitions = self.definitions;
+        self.selection.rules.iter().map(move |at| &definitions.rules[*at])
+    }
+
+    /// Keeps the time last heard while a rule watches for silence. Silence counts from when the rule first selects the twin.
+    pub(super) fn watch_silence(&mut self, is_heard: bool) {
+        let silences = self.selected_rules().filter_map(|rule| match rule.trigger {
+            Trigger::Silence { for_ms } => Some(for_ms),
+            Trigger::Condition { .. } => None,
+        });
+        let stored = self.agenda.heard_until;
+        let heard_until = silences.min().map(|for_ms| match stored {
+            Some(until) if !is_heard || self.now() < until => until,
+            _ => self.now().plus(for_ms / SILENCE_PRECISION_DIVISOR),
+        });
+        if heard_until != stored {
+            self.edit().heard_until = heard_until;
+        }
+    }
+
+    /// Evaluates all rules. `report_age_ms` is set if the turn has applied a report.
+    ///
+    /// In a backlog, time is that of the reports: timers wait, and `desired` is written only from the final state.
+    pub(super) fn evaluate_rules(&mut self, report_age_ms: Option<u64>) {
+        let backlog_age_ms = report_age_ms.filter(|age_ms| *age_ms > BACKLOG_AGE_MS);
+        if let Some(until) = self.agenda.backlog_until.filter(|_| backlog_age_ms.is_none()) {
+            if report_age_ms.is_none() && self.now() < until {
+                return self.wake_at(until);
+            }
+            self.edit().backlog_until = None;
+        }
+        self.end_unselected_rules();
+        for rule in self.selected_rules() {
+            if self.has_room_for_transition() {
+                self.evaluate(rule, report_age_ms.unwrap_or(0));
+            }
+        }
+        if self.agenda.rules.is_empty() && self.agenda.alarms.is_empty() {
+            return;
+        }
+        if !self.agenda.rules.iter().any(|state| state.phase.is_flapping()) {
+            self.clear_alarm(AlarmSource::System, FLAPPING_ALARM, self.hooked.now());
+        }
+        if backlog_age_ms.is_some() && !self.agenda.rules.is_empty() {
+            return self.extend_backlog();
+        }
+        self.write_desired();
+        let is_idle =
+            |state: &RuleState| !state.phase.is_active && state.held.is_none() && state.phase.is_idle(self.now());
+        if self.agenda.rules.iter().any(is_idle) {
+            let kept = self.agenda.rules.iter().filter(|state| !is_idle(state)).cloned().collect();
+            self.edit().rules = kept;
+        }
+    }
+
+    /// Lets an active rule open its alarm again, after an operator has cleared it. Its `desired` values stay.
+    pub(super) fn rearm(&mut self, name: &str) {
+        let silence_ms = self.selected_rules().find_map(|rule| match rule.trigger {
+            Trigger::Silence { for_ms } if rule.name.as_str() == name => Some(for_ms),
+            _ => None,
+        });
+        let mut rearm = RulePhase::default();
+        if let Some(start_ms) = silence_ms {
+            rearm.observe(Conditions { starts: true, ends: false, start_ms, end_ms: 0 }, self.now());
+        }
+        if let Some(state) = self.edit().rules.iter_mut().find(|state| state.name.as_str() == name) {
+            state.rearm = Some(rearm);
+        }
+    }
+
+    /// Asks for another turn at once if this one has reached its limit.
+    fn has_room_for_transition(&mut self) -> bool {
+        let has_room = self.effects.counts.transitions < TURN_TRANSITIONS_MAX as u64;
+        if !has_room {
+            self.wake_at(self.now());
+        }
+        has_room
+    }
+
+    /// Ends the rules that were removed or no longer select the twin.
+    fn end_unselected_rules(&mut self) {
+        for at in 0..self.agenda.rules.len() {
+            let state = &self.agenda.rules[at];
+            if state.phase == RulePhase::default() || self.selected_rules().any(|rule| rule.name == state.name) {
+                continue;
+            }
+            let (name, was_active) = (state.name.clone(), state.phase.is_active);
+            if self.has_room_for_transition() {
+                let state = &mut self.edit().rules[at];
+                (state.phase, state.rearm) = (RulePhase::default(), None);
+                self.effects.counts.transitions += u64::from(was_active);
+                self.clear_alarm(AlarmSource::Rule, name.as_str(), self.hooked.now());
+            }
+        }
+    }
+
+    /// Evaluates a rule as of the time when the turn's report was measured.
+    fn evaluate(&mut self, rule: &Rule, age_ms: u64) {
+        let position = self.agenda.rules.binary_search_by(|state| state.name.cmp(&rule.name));
+        let stored =
+            position.ok().map(|at| &self.agenda.rules[at]).map(|state| (state.phase, state.rearm, state.revision));
+        let (mut phase, mut rearm, revision) = stored.unwrap_or((RulePhase::default(), None, rule.revision));
+        let conditions = self.conditions(rule, &phase);
+        let is_waiting = if phase.is_active { conditions.ends } else { conditions.starts };
+        let is_edited = revision != rule.revision;
+        if !is_waiting && !phase.has_timer() && rearm.is_none() && !is_edited {
+            return;
+        }
+
+        let is_silence = matches!(rule.trigger, Trigger::Silence { .. });
+        let (is_live, age_ms) = (age_ms <= BACKLOG_AGE_MS, if is_silence { 0 } else { age_ms });
+        let now = self.now().minus(age_ms);
+        let (counts, was_flapping) = (is_live && !is_silence, phase.is_flapping());
+        // The former values have held until now, so a timer that ran out before this turn counts. Not so if the rule itself has changed.
+        for is_observed in [is_edited, true] {
+            if is_observed {
+                phase.observe(conditions, now);
+            }
+            if let Some(due) = phase.advance(conditions, now, counts) {
+                rearm = None;
+                self.transition(rule, phase.is_active, due);
+            }
+        }
+        if is_edited && phase.is_active && rearm.is_none() {
+            self.follow_edited_alarm(rule);
+        }
+        if phase.is_flapping() && !was_flapping {
+            let details = Value::Object([("rule".into(), rule.name.as_str().into())].into());
+            self.open_alarm(AlarmSource::System, FLAPPING_ALARM, Severity::Warning, details, self.hooked.now());
+        }
+        let mut deadlines = [phase.deadline(conditions), None];
+        if let Some(waiting) = &mut rearm {
+            let start_ms = if let Trigger::Silence { for_ms } = rule.trigger { for_ms } else { conditions.start_ms };
+            let conditions = Conditions { start_ms, ..conditions };
+            waiting.observe(conditions, now);
+            deadlines[1] = waiting.deadline(conditions);
+            if let Some(due) = waiting.advance(conditions, now, false) {
+                (rearm, deadlines[1]) = (None, None);
+                self.transition(rule, true, due);
+            }
+        }
+        if let Some(deadline) = deadlines.into_iter().flatten().min().filter(|_| is_live) {
+            // The next report may be as late as this one.
+            self.wake_at(deadline.plus(age_ms));
+        }
+
+        let revision = rule.revision;
+        match position {
+            _ if stored == Some((phase, rearm, revision)) => {}
+            Ok(at) => {
+                let state = &mut self.edit().rules[at];
+                (state.phase, state.rearm, state.revision) = (phase, rearm, revision);
+            }
+            Err(at) => {
+                let state =
+                    RuleState { name: rule.name.clone(), revision, phase, rearm, held: None, has_failed: false };
+                self.edit().rules.insert(at, state);
+            }
+        }
+    }
+
+    /// An unknown condition neither starts nor ends a rule.
+    fn conditions(&mut self, rule: &Rule, phase: &RulePhase) -> Conditions {
+        match &rule.trigger {
+            Trigger::Condition { when, until, for_ms } => {
+                let twin = TwinFields::Live(self.hooked.twin());
+                let truth = when.truth(twin);
+                let ends = match until {
+                    None => truth == Some(false),
+                    // An idle rule, which is the common case, does not need to know.
+                    Some(until) => (truth == Some(true) || phase.is_active || phase.has_timer()) && until.holds(twin),
+                };
+                let end_ms = if until.is_some() { 0 } else { *for_ms };
+                Conditions { starts: truth == Some(true) && !ends, ends, start_ms: *for_ms, end_ms }
+            }
+            Trigger::Silence { for_ms } => {
+                let deadline = self.agenda.heard_until.unwrap_or(self.now()).plus(*for_ms);
+                let is_silent = deadline <= self.now();
+                if !is_silent {
+                    self.wake_at(deadline);
+                }
+                let starts = is_silent && (phase.is_active || self.could_have_been_heard(rule, *for_ms));
+                Conditions { starts, ends: !is_silent, start_ms: 0, end_ms: 0 }
+            }
+        }
+    }
+
+    /// Has the silent device's gateway been connected for long enough? If it is offline, the site gets one alarm instead.
+    fn could_have_been_heard(&mut self, rule: &Rule, silence_ms: u64) -> bool {
+        let Some(gateway) = self.hooked.twin().last_gateway() else { return true };
+        let connection = self.environment.gateway(gateway);
+        let needed_ms = silence_ms.min(if connection.is_connected { GATEWAY_SETTLE_MS } else { GATEWAY_OFFLINE_MS });
+        let wait_ms = match needed_ms.saturating_sub(connection.for_ms) {
+            0 if connection.is_connected => return true,
+            0 => {
+                let offline =
+                    |severity| OfflineGateway { rule: rule.name.clone(), severity, gateway: gateway.name.clone() };
+                self.effects.offline_gateways.extend(rule.severity.map(offline));
+                silence_ms / SILENCE_PRECISION_DIVISOR
+            }
+            wait_ms => wait_ms,
+        };
+        self.wake_at(self.now().plus(wait_ms));
+        false
+    }
+
+    fn transition(&mut self, rule: &Rule, is_active: bool, due: SiteTime) {
+        self.effects.counts.transitions += 1;
+        let (name, at) = (rule.name.as_str(), self.wall_time(due));
+        match rule.severity {
+            Some(severity) if is_active => {
+                self.open_alarm(AlarmSource::Rule, name, severity, self.details_of(rule), at);
+            }
+            _ => self.clear_alarm(AlarmSource::Rule, name, at),
+        }
+    }
+
+    /// Opens, replaces or clears the alarm of an active rule whose `alarm` was edited.
+    fn follow_edited_alarm(&mut self, rule: &Rule) {
+        let open = self.open_alarm_at(AlarmSource::Rule, rule.name.as_str()).map(|at| self.agenda.alarms[at].severity);
+        if open != rule.severity {
+            self.transition(rule, false, self.now());
+            self.transition(rule, true, self.now());
+        }
+    }
+
+    /// The values that a rule reads, for its alarm.
+    fn details_of(&self, rule: &Rule) -> Value {
+        let value = |kind, path| self.hooked.twin().scalar(kind, path).and_then(Scalar::to_value);
+        let mut details: Members =
+            rule.reads().filter_map(|(kind, path)| Some((dotted(path).into(), value(kind, path)?))).collect();
+        if let Trigger::Silence { for_ms } = rule.trigger {
+            details.insert("silentFor".into(), duration_text::write(for_ms).as_str().into());
+        }
+        Value::Object(details)
+    }
+
+    /// Postpones the end of the backlog, with some slack, so that few of its reports rewrite the agenda.
+    fn extend_backlog(&mut self) {
+        let earliest = self.now().plus(BACKLOG_QUIET_MS);
+        let until = self.agenda.backlog_until.filter(|until| *until >= earliest).unwrap_or_else(|| {
+            let until = earliest.plus(BACKLOG_QUIET_MS / 2);
+            self.edit().backlog_until = Some(until);
+            until
+        });
+        self.wake_at(until);
+    }
+}

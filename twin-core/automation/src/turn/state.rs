@@ -1,0 +1,184 @@
+//! The entry point of a turn, and the state that an active twin keeps between turns.
+
+use std::sync::Arc;
+
+use twin_core::command::{CommandAnswer, StateBody, TwinCommand};
+use twin_core::fleet_change::FleetChangeAction;
+use twin_core::ids::SiteId;
+use twin_core::numbers::Version;
+use twin_core::refusal::Refusal;
+use twin_core::report::PackedReport;
+use twin_core::rows::RowKind;
+use twin_core::section::Section;
+use twin_core::twin::{HookedTurn, Twin, WriteCheck};
+use twin_core::will::{WillChange, WillMessage};
+
+use super::effects::{Effects, Environment};
+use super::turn::{Cause, Report, Turn};
+use crate::agenda::Agenda;
+use crate::definitions::{Definitions, Selection};
+use crate::request::TwinRequest;
+
+/// The automation of one active twin.
+#[derive(Debug)]
+pub struct TwinAutomation {
+    definitions: Arc<Definitions>,
+    selection: Selection,
+    /// The version of the tags that `selection` was made for.
+    selected_for: Option<Version>,
+    agenda: Agenda,
+}
+
+impl TwinAutomation {
+    /// Creates the state of a twin with its stored agenda.
+    pub fn new(definitions: Arc<Definitions>, agenda: Agenda) -> Self {
+        Self { definitions, selection: Selection::default(), selected_for: None, agenda }
+    }
+
+    /// The revision of the definitions that the twin uses.
+    pub fn revision(&self) -> u64 {
+        self.definitions.revision
+    }
+
+    /// Uses other definitions from the next turn on.
+    pub fn set_definitions(&mut self, definitions: Arc<Definitions>) {
+        (self.definitions, self.selected_for) = (definitions, None);
+    }
+
+    /// The agenda.
+    pub const fn agenda(&self) -> &Agenda {
+        &self.agenda
+    }
+
+    /// Carries out a command and everything that it triggers. Returns the twin's site and the effects, if there are any.
+    pub fn take_turn(
+        &mut self,
+        hooked: &mut HookedTurn<'_>,
+        command: TwinCommand,
+        environment: &dyn Environment,
+    ) -> Option<(SiteId, Effects)> {
+        if let TwinCommand::Hook(request) = &command {
+            return self.answer_request(hooked, TwinRequest::decode(request), environment);
+        }
+        let is_delete = is_deletion(&command);
+        let deleted_from = if is_delete { self.select(hooked.twin()).cloned() } else { None };
+        let cause = self.cause_of(&command, hooked.twin());
+        self.run(hooked, command, environment);
+
+        let step = hooked.step();
+        if matches!(step.answer, Err(_) | Ok(CommandAnswer::Duplicate))
+            || step.changed.is_empty() && step.events.is_empty()
+        {
+            return None;
+        }
+        let has_alarm = step.changed.contains(RowKind::Alarms);
+        let site = if is_delete { deleted_from.as_ref() } else { self.select(hooked.twin()) }?;
+        let Selection { rules, series, sinks } = &self.selection;
+        if !has_alarm && rules.is_empty() && series.is_empty() && sinks.is_empty() && self.agenda.is_empty() {
+            return None;
+        }
+        let site = site.clone();
+        let mut turn = Turn::new(hooked, &self.definitions, &self.selection, &mut self.agenda, environment, site);
+        if is_delete {
+            turn.forget_twin();
+        } else {
+            turn.follow_command(&cause);
+        }
+        turn.finish()
+    }
+
+    fn answer_request(
+        &mut self,
+        hooked: &mut HookedTurn<'_>,
+        request: Result<TwinRequest, Refusal>,
+        environment: &dyn Environment,
+    ) -> Option<(SiteId, Effects)> {
+        let site = self
+            .select(hooked.twin())
+            .cloned()
+            .ok_or_else(|| Refusal::NotFound { twin: hooked.twin().id().to_string() });
+        match site.and_then(|site| Ok((site, request?))) {
+            Err(refusal) => {
+                hooked.answer(Err(refusal));
+                None
+            }
+            Ok((site, request)) => {
+                let mut turn =
+                    Turn::new(hooked, &self.definitions, &self.selection, &mut self.agenda, environment, site);
+                let response = turn.handle_request(request);
+                turn.hooked.answer(response.map(|response| response.answer()));
+                turn.finish()
+            }
+        }
+    }
+
+    /// Brings the selection up to date, and returns the twin's site; `None`: the twin does not exist.
+    fn select<'a>(&mut self, twin: &'a Twin) -> Option<&'a SiteId> {
+        let version = twin.tags().map(Section::version);
+        if self.selected_for != version {
+            (self.selection, self.selected_for) = (self.definitions.select(twin), version);
+        }
+        twin.site()
+    }
+
+    fn cause_of(&mut self, command: &TwinCommand, twin: &Twin) -> Cause {
+        let is_reporting = matches!(command, TwinCommand::Report { .. } | TwinCommand::State { .. });
+        let needs_paths = is_reporting
+            && self.select(twin).is_some()
+            && !(self.selection.series.is_empty() && self.selection.sinks.is_empty());
+        let (report, is_heard) = match command.bare() {
+            TwinCommand::Report { report, .. } => {
+                (Some(Report { age_ms: report.age_ms().into(), ops: needs_paths.then(|| report.clone()) }), true)
+            }
+            TwinCommand::State { body: StateBody::Report(ops), .. } => {
+                (Some(Report { age_ms: 0, ops: needs_paths.then(|| PackedReport::from(&ops[..])) }), true)
+            }
+            TwinCommand::ChangeBoth { reported: Some(change), .. } => (Some(Report::of_change(change)), true),
+            // A will says that the device is gone.
+            TwinCommand::Will(change) => match &**change {
+                WillChange::Publish(_, WillMessage::Report(ops)) => {
+                    (Some(Report { age_ms: 0, ops: Some((&ops[..]).into()) }), false)
+                }
+                _ => (None, false),
+            },
+            // An attach is no sign of life: a restarting gateway attaches its dead devices too.
+            TwinCommand::State { body: StateBody::Lost, .. } | TwinCommand::Alarm { alarm: None, .. } => (None, false),
+            command => (
+                None,
+                matches!(command, TwinCommand::State { .. } | TwinCommand::Alarm { .. } | TwinCommand::Event { .. }),
+            ),
+        };
+        Cause { report, is_heard, is_large: command.is_large_event() }
+    }
+
+    fn run(&self, hooked: &mut HookedTurn<'_>, command: TwinCommand, environment: &dyn Environment) {
+        let is_site_limited = hooked.is_site_limited();
+        // A store that could delete a twin could create it again without the tags that a filter selects by.
+        let is_checked = || is_filtered(&command) || is_site_limited && is_deletion(&command);
+        if self.definitions.filters.is_empty() || !is_checked() {
+            return hooked.run(command, None);
+        }
+        let check: WriteCheck<'_> = &|before, after| {
+            self.definitions.check_filters(before, after, is_site_limited).inspect_err(|_| environment.filter_refused())
+        };
+        hooked.run(command, Some(check));
+    }
+}
+
+fn is_deletion(command: &TwinCommand) -> bool {
+    matches!(command.bare(), TwinCommand::Delete { .. } | TwinCommand::Deregister { .. })
+}
+
+/// May the command change `tags` or `desired`? A revert is exempt: it must always be able to bring the old values back.
+fn is_filtered(command: &TwinCommand) -> bool {
+    match command.bare() {
+        TwinCommand::FleetStep(step) => !matches!(step.work, FleetChangeAction::Undo(_)),
+        TwinCommand::Once(once) => is_filtered(&once.change),
+        TwinCommand::ChangeBoth { desired, .. } => desired.is_some(),
+        TwinCommand::Put { .. }
+        | TwinCommand::PutBriefly { .. }
+        | TwinCommand::Steer { .. }
+        | TwinCommand::SteerBriefly { .. } => true,
+        _ => false,
+    }
+}

@@ -1,0 +1,197 @@
+//! The order of work in a turn, and the twin's wake-up.
+
+use std::cell::OnceCell;
+
+use twin_core::command::{ChangeKind, SectionChange};
+use twin_core::event::TwinEventKind;
+use twin_core::ids::SiteId;
+use twin_core::merge::ops_of_patch;
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_core::report::PackedReport;
+use twin_core::twin::HookedTurn;
+
+use super::effects::{Effects, Environment};
+use crate::agenda::Agenda;
+use crate::definitions::{Definitions, ItemKind, Selection};
+use crate::item::{Item, ItemContent};
+use crate::limits::ITEM_PAYLOAD_BYTES_MAX;
+use crate::request::{TwinRequest, TwinResponse};
+use crate::time::SiteTime;
+
+/// What a command means to automation.
+pub(super) struct Cause {
+    pub(super) report: Option<Report>,
+    /// The command shows that the device is alive.
+    pub(super) is_heard: bool,
+    /// The command leaves no room in its entry for the effects of rules.
+    pub(super) is_large: bool,
+}
+
+/// A report that the turn has applied.
+pub(super) struct Report {
+    pub(super) age_ms: u64,
+    /// The report's operations; `None`: they are not needed, or any property may be among them.
+    pub(super) ops: Option<PackedReport>,
+}
+
+impl Report {
+    pub(super) fn of_change(change: &SectionChange) -> Self {
+        let kind = if let ChangeKind::Again(kind) = &change.kind { kind } else { &change.kind };
+        let ops = match kind {
+            ChangeKind::Merge(patch) if change.at.is_root() => Some((&ops_of_patch(patch.clone())[..]).into()),
+            _ => None,
+        };
+        Self { age_ms: 0, ops }
+    }
+}
+
+/// A turn of an existing or just deleted twin.
+pub(super) struct Turn<'t, 'h> {
+    pub(super) hooked: &'t mut HookedTurn<'h>,
+    pub(super) definitions: &'t Definitions,
+    pub(super) selection: &'t Selection,
+    pub(super) agenda: &'t mut Agenda,
+    pub(super) environment: &'t dyn Environment,
+    pub(super) site: SiteId,
+    pub(super) effects: Effects,
+    now: OnceCell<SiteTime>,
+    /// The earliest deadline found so far.
+    deadline: Option<SiteTime>,
+}
+
+impl<'t, 'h> Turn<'t, 'h> {
+    pub(super) fn new(
+        hooked: &'t mut HookedTurn<'h>,
+        definitions: &'t Definitions,
+        selection: &'t Selection,
+        agenda: &'t mut Agenda,
+        environment: &'t dyn Environment,
+        site: SiteId,
+    ) -> Self {
+        let (effects, now) = (Effects::default(), OnceCell::new());
+        Self { hooked, definitions, selection, agenda, environment, site, effects, now, deadline: None }
+    }
+
+    /// The site's time. Most turns never read it.
+    pub(super) fn now(&self) -> SiteTime {
+        *self.now.get_or_init(|| self.environment.site_time(&self.site))
+    }
+
+    /// Converts a time on the site's clock to the node's wall clock, for people.
+    pub(super) fn wall_time(&self, at: SiteTime) -> WallTime {
+        let ahead_ms = at.0.cast_signed().saturating_sub(self.now().0.cast_signed());
+        WallTime::new(self.hooked.now().get().saturating_add(ahead_ms))
+    }
+
+    /// Borrows the agenda to change it.
+    pub(super) fn edit(&mut self) -> &mut Agenda {
+        self.effects.is_agenda_changed = true;
+        self.agenda
+    }
+
+    /// Asks for a turn at this time.
+    pub(super) fn wake_at(&mut self, deadline: SiteTime) {
+        self.deadline = Some(self.deadline.map_or(deadline, |earliest| earliest.min(deadline)));
+    }
+
+    /// Does everything that follows from a command that had an effect.
+    pub(super) fn follow_command(&mut self, cause: &Cause) {
+        for at in 0..self.hooked.step().events.len() {
+            match &self.hooked.step().events[at].kind {
+                TwinEventKind::Alarm { alarm } => self.take_device_alarm(&alarm.clone()),
+                TwinEventKind::Event { name, payload } if self.sinks_of(ItemKind::Event).next().is_some() => {
+                    let payload = (payload.len() <= ITEM_PAYLOAD_BYTES_MAX).then(|| payload.to_text());
+                    self.queue(ItemKind::Event, self.hooked.now(), ItemContent::Event { name: name.clone(), payload });
+                }
+                _ => {}
+            }
+        }
+        self.drop_unselected_series();
+        if let Some(report) = &cause.report {
+            self.record_readings(report);
+        }
+        self.watch_silence(cause.is_heard);
+        if !cause.is_large {
+            self.evaluate_rules(cause.report.as_ref().map(|report| report.age_ms));
+        } else if !self.selection.rules.is_empty() || !self.agenda.rules.is_empty() {
+            self.wake_at(self.now());
+        }
+        self.schedule();
+    }
+
+    pub(super) fn handle_request(&mut self, request: TwinRequest) -> Result<TwinResponse, Refusal> {
+        let response = match request {
+            TwinRequest::Reminders => return Ok(TwinResponse::Reminders(self.reminders())),
+            TwinRequest::Series => return Ok(TwinResponse::Series(self.series())),
+            TwinRequest::Wake { site, .. } if site != self.site => {
+                return Err(Refusal::OtherSite { site: self.site.clone() });
+            }
+            TwinRequest::Wake { due, .. } => {
+                self.effects.wakes_removed.push(due);
+                if self.agenda.wake_at == Some(due) {
+                    self.edit().wake_at = None;
+                }
+                self.fire_reminders();
+                TwinResponse::Done
+            }
+            TwinRequest::Sweep => {
+                self.import_device_alarms();
+                TwinResponse::Done
+            }
+            TwinRequest::PutReminder(reminder) => self.put_reminder(reminder)?,
+            TwinRequest::DeleteReminder(name) => self.delete_reminder(&name),
+            TwinRequest::Alarm(action, selector, by) => {
+                selector.find(&self.agenda.alarms)?;
+                // The sweep may not have reached this twin yet.
+                self.import_device_alarms();
+                self.act_on_alarm(action, &selector, by).unwrap_or(TwinResponse::NotFound)
+            }
+        };
+        self.drop_unselected_series();
+        self.watch_silence(false);
+        self.evaluate_rules(None);
+        self.schedule();
+        Ok(response)
+    }
+
+    /// Clears the alarms of a deleted twin, and removes all its rows.
+    pub(super) fn forget_twin(&mut self) {
+        if self.agenda.is_empty() {
+            return;
+        }
+        let agenda = std::mem::take(self.edit());
+        self.effects.wakes_removed.extend(agenda.wake_at);
+        self.effects.points.extend(agenda.steps.iter().map(|(number, _)| (*number, None)));
+        self.forget_alarms(agenda.alarms);
+    }
+
+    /// Queues an item for the twin's sinks that send its kind.
+    pub(super) fn queue(&mut self, kind: ItemKind, at: WallTime, content: ItemContent) {
+        let sinks: Vec<u64> = self.sinks_of(kind).collect();
+        if !sinks.is_empty() {
+            self.effects.items.push((Item { twin: Some(self.hooked.twin().id().clone()), at, content }, sinks));
+        }
+    }
+
+    pub(super) fn finish(self) -> Option<(SiteId, Effects)> {
+        (!self.effects.is_empty()).then_some((self.site, self.effects))
+    }
+
+    fn sinks_of(&self, kind: ItemKind) -> impl Iterator<Item = u64> {
+        let sinks = self.selection.sinks.iter().map(|at| &self.definitions.sinks[*at]);
+        sinks.filter(move |sink| sink.send.contains(&kind)).map(|sink| sink.number)
+    }
+
+    /// Moves the wake-up row to the earliest deadline. A row that is too early stays, so a deadline that keeps receding costs no writes.
+    fn schedule(&mut self) {
+        let next = self.agenda.reminders.iter().map(|reminder| reminder.due).chain(self.deadline).min();
+        let stored = self.agenda.wake_at;
+        if next == stored || stored.zip(next).is_some_and(|(stored, next)| stored < next) {
+            return;
+        }
+        self.effects.wakes_removed.extend(stored);
+        self.effects.wake_added = next;
+        self.edit().wake_at = next;
+    }
+}

@@ -1,0 +1,223 @@
+//! One twin, with a stand-in for its cell that keeps the rows and delivers wake-ups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use twin_automation::{
+    Agenda, DefinitionKind, DefinitionSet, Definitions, Environment, GatewayConnection, Item, ItemContent,
+    OfflineGateway, SeriesPoints, SiteTime, TwinAutomation, TwinRequest, TwinResponse,
+};
+use twin_core::command::{ChangeKind, CommandAnswer, MessageSender, Precondition, SectionChange, TwinCommand};
+use twin_core::ids::{DefinitionName, GatewayId, SiteId};
+use twin_core::json::to_compact;
+use twin_core::merge::ops_of_patch;
+use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay, WallTime};
+use twin_core::once::OwnerTime;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::report::PackedReport;
+use twin_core::section::Section;
+use twin_core::twin::{HookedTurn, StepContext, Twin};
+use twin_core::value::Value;
+
+/// The wall clock at second 0, which is a full hour.
+pub(crate) const EPOCH_S: i64 = 1_800_000_000;
+
+pub(crate) fn json(text: &str) -> Value {
+    twin_core::json::parse(text.as_bytes(), "test").unwrap()
+}
+
+pub(crate) fn name(text: &str) -> DefinitionName {
+    text.parse().unwrap()
+}
+
+pub(crate) struct Cell {
+    now_ms: u64,
+    /// Whether the gateway is connected, and since when.
+    connection: (bool, u64),
+}
+
+impl Environment for Cell {
+    fn site_time(&self, _: &SiteId) -> SiteTime {
+        SiteTime::START.plus(self.now_ms)
+    }
+
+    fn gateway(&self, _: &GatewayId) -> GatewayConnection {
+        GatewayConnection { is_connected: self.connection.0, for_ms: self.now_ms - self.connection.1 }
+    }
+}
+
+pub(crate) struct Fridge {
+    twin: Twin,
+    set: DefinitionSet,
+    cell: Cell,
+    seq: u64,
+    /// The agenda as it is stored. Each turn starts from it, as after a failover.
+    agenda: Vec<u8>,
+    pub(crate) is_site_token: bool,
+    pub(crate) wakes: BTreeSet<SiteTime>,
+    /// The rows of open alarms, by number.
+    open: BTreeMap<u64, String>,
+    pub(crate) points: SeriesPoints,
+    pub(crate) items: Vec<Item>,
+    pub(crate) offline: Vec<OfflineGateway>,
+    /// Turns that changed rows of automation.
+    pub(crate) writes: usize,
+}
+
+impl Fridge {
+    /// An attached twin with the tag `kind = 'fridge'`, and a sink for all its alarms, events and reminders.
+    pub(crate) fn new() -> Self {
+        let mut fridge = Self {
+            twin: Twin::absent("fridge-3".parse().unwrap()),
+            set: DefinitionSet::first(),
+            cell: Cell { now_ms: 0, connection: (true, 0) },
+            seq: 0,
+            agenda: rmp_serde::to_vec(&Agenda::default()).unwrap(),
+            is_site_token: false,
+            wakes: BTreeSet::new(),
+            open: BTreeMap::new(),
+            points: SeriesPoints::default(),
+            items: Vec::new(),
+            offline: Vec::new(),
+            writes: 0,
+        };
+        let (site, tags, desired) = (Some(sender().gateway.site), json(r#"{"kind": "fridge"}"#), json("{}"));
+        fridge.turn(TwinCommand::Put { site, tags, desired, precondition: Precondition::None }).unwrap();
+        fridge
+            .turn(TwinCommand::Attach { sender: sender(), saw: AttachmentNo::new(0), may_create: false, is_new: true })
+            .unwrap();
+        fridge.define(DefinitionKind::Sink, "all", r#"{"format": "webhook", "send": ["alarm", "event", "reminder"]}"#);
+        fridge
+    }
+
+    pub(crate) fn with_rule(rule: &str) -> Self {
+        let mut fridge = Self::new();
+        fridge.define(DefinitionKind::Rule, "warm", rule);
+        fridge
+    }
+
+    /// Puts a definition, and returns its number.
+    pub(crate) fn define(&mut self, kind: DefinitionKind, called: &str, body: &str) -> u64 {
+        self.set.put(kind, name(called), json(body), None).unwrap();
+        self.ask(TwinRequest::Sweep).unwrap();
+        self.set.get(kind, &name(called)).unwrap().number
+    }
+
+    pub(crate) fn undefine(&mut self, kind: DefinitionKind, called: &str) {
+        assert!(self.set.remove(kind, &name(called)));
+        self.ask(TwinRequest::Sweep).unwrap();
+    }
+
+    pub(crate) fn turn(&mut self, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
+        let definitions = Arc::new(Definitions::compile(&self.set).unwrap());
+        let mut automation = TwinAutomation::new(definitions, rmp_serde::from_slice(&self.agenda).unwrap());
+        let now = WallTime::new(EPOCH_S * 1000 + self.cell.now_ms.cast_signed());
+        let context = StepContext { now, floor: Floor::new(0), observed: true, gateway_away: false };
+        let time = || OwnerTime { owner: <_>::default(), begun: Duration::ZERO, now: Duration::ZERO };
+        let mut hooked = HookedTurn::new(&mut self.twin, context, &time, self.is_site_token);
+        let effects = automation.take_turn(&mut hooked, command, &self.cell);
+        let answer = hooked.finish().0.answer;
+        if let Some((_, effects)) = effects {
+            self.writes += 1;
+            if effects.is_agenda_changed {
+                self.agenda = rmp_serde::to_vec(automation.agenda()).unwrap();
+            }
+            self.wakes.retain(|wake| !effects.wakes_removed.contains(wake));
+            self.wakes.extend(effects.wake_added);
+            for (alarm, is_put) in effects.alarms.into_iter().filter(|(alarm, _)| alarm.is_open()) {
+                drop(if is_put { self.open.insert(alarm.number, alarm.name) } else { self.open.remove(&alarm.number) });
+            }
+            for (number, point) in effects.points {
+                match point {
+                    Some(point) => self.points.add(number, point),
+                    None => self.points.remove(number),
+                }
+            }
+            self.items.extend(effects.items.into_iter().map(|(item, _)| item));
+            self.offline.extend(effects.offline_gateways);
+        }
+        assert_eq!(
+            rmp_serde::to_vec(automation.agenda()).unwrap(),
+            self.agenda,
+            "every change of the agenda is stored"
+        );
+        assert!(self.wakes.len() <= 1, "a twin has at most one wake-up row");
+        answer
+    }
+
+    pub(crate) fn ask(&mut self, request: TwinRequest) -> Result<TwinResponse, Refusal> {
+        TwinResponse::decode(&self.turn(request.command())?)
+    }
+
+    /// Lets time pass, and delivers each wake-up twice, as may happen at a failover.
+    pub(crate) fn wait(&mut self, seconds: u64) {
+        let end = SiteTime::START.plus(self.cell.now_ms + seconds * 1000);
+        while let Some(due) = self.wakes.first().copied().filter(|due| *due <= end) {
+            self.cell.now_ms = self.cell.now_ms.max(due.since(SiteTime::START));
+            for _ in 0..2 {
+                self.ask(TwinRequest::Wake { site: sender().gateway.site, due }).unwrap();
+            }
+        }
+        self.cell.now_ms = end.since(SiteTime::START);
+    }
+
+    /// Lets time pass without wake-ups.
+    pub(crate) fn stall(&mut self, seconds: u64) {
+        self.cell.now_ms += seconds * 1000;
+    }
+
+    pub(crate) fn set_connected(&mut self, is_connected: bool) {
+        self.cell.connection = (is_connected, self.cell.now_ms);
+    }
+
+    pub(crate) fn report(&mut self, temperature: i64) {
+        self.report_aged(&format!(r#"{{"temperature": {temperature}}}"#), 0);
+    }
+
+    /// Sends a report that was measured so many seconds ago.
+    pub(crate) fn report_aged(&mut self, patch: &str, age_s: u32) {
+        self.seq += 1;
+        let (seq, report) = (Seq::new(self.seq), PackedReport::from(&ops_of_patch(json(patch))[..]).aged(age_s * 1000));
+        self.turn(TwinCommand::Report { sender: sender(), first: seq, last: seq, report }).unwrap();
+    }
+
+    /// Merges patches into `tags` and `desired`.
+    pub(crate) fn patch(&mut self, tags: &str, desired: &str) -> Result<(), Refusal> {
+        let change = |patch| Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(patch)) });
+        self.turn(TwinCommand::Steer { tags: change(tags), desired: change(desired), precondition: Precondition::None })
+            .map(drop)
+    }
+
+    pub(crate) fn desired(&self) -> String {
+        to_compact(&Section::get(self.twin.desired().unwrap(), &Path::root()).unwrap())
+    }
+
+    pub(crate) fn open_alarms(&self) -> Vec<&str> {
+        self.open.values().map(String::as_str).collect()
+    }
+
+    /// Takes the sink's items, each as its second and a few words.
+    pub(crate) fn sent(&mut self) -> Vec<String> {
+        let line = |Item { at, content, .. }: Item| {
+            let what = match content {
+                ItemContent::Alarm(change, alarm) => {
+                    format!("{} {}{}", alarm.name, change.name(), if alarm.is_late { " late" } else { "" })
+                }
+                ItemContent::Reminder { name, missed, .. } => format!("{name} missed {missed}"),
+                ItemContent::Reading(values) => {
+                    values.iter().map(|(name, value)| name.clone() + "=" + &to_compact(value)).collect()
+                }
+                other => other.type_name().to_owned(),
+            };
+            format!("{}: {what}", at.get() / 1000 - EPOCH_S)
+        };
+        self.items.drain(..).map(line).collect()
+    }
+}
+
+pub(crate) fn sender() -> MessageSender {
+    let gateway = GatewayId { site: "store-17".parse().unwrap(), name: "g1".parse().unwrap() };
+    MessageSender { gateway, outbox: OutboxId([1; 16]), stay: Stay { boot: Boot::new(1), counter: 1 } }
+}

@@ -1,0 +1,8 @@
+//! Stories of one twin with rules, filters, series and reminders, on an injected clock.
+
+mod definitions;
+mod filters;
+mod fridge;
+mod readings;
+mod reminders;
+mod rules;

@@ -1,0 +1,49 @@
+//! Series, and the readings of sinks.
+
+use twin_automation::DefinitionKind;
+
+use crate::fridge::{EPOCH_S, Fridge};
+
+const SERIES: &str = r#"{"path": "properties.reported.temperature", "step": "PT5M"}"#;
+
+#[test]
+fn a_series_keeps_the_extremes_of_each_step_at_the_time_of_measurement() {
+    let mut fridge = Fridge::new();
+    let number = fridge.define(DefinitionKind::Series, "temperature", SERIES);
+    for temperature in [4, 6, 5] {
+        fridge.report(temperature);
+    }
+    fridge.wait(3000);
+    fridge.report_aged(r#"{"temperature": 9}"#, 2000);
+    fridge.report_aged(r#"{"door": "open"}"#, 1000);
+    fridge.report(3);
+    let points: Vec<_> =
+        fridge.points.of(number).iter().map(|point| (point.start_s - EPOCH_S, point.min, point.max)).collect();
+    assert_eq!(points, [(0, 4.0, 6.0), (900, 9.0, 9.0)]);
+    fridge.undefine(DefinitionKind::Series, "temperature");
+    assert!(fridge.points.is_empty());
+}
+
+#[test]
+fn a_series_keeps_the_last_day() {
+    let mut fridge = Fridge::new();
+    let number = fridge.define(DefinitionKind::Series, "temperature", SERIES);
+    for _ in 0..300 {
+        fridge.report(4);
+        fridge.wait(300);
+    }
+    assert_eq!((fridge.points.of(number).len(), fridge.points.of(number)[0].start_s - EPOCH_S), (288, 11 * 300));
+}
+
+#[test]
+fn a_sink_gets_each_reported_value_with_its_time() {
+    let mut fridge = Fridge::new();
+    let sink =
+        r#"{"format": "influx", "readings": ["properties.reported.temperature"], "time": "properties.reported.at"}"#;
+    fridge.define(DefinitionKind::Sink, "tsdb", sink);
+    fridge.wait(100);
+    fridge.report_aged(&format!(r#"{{"temperature": 4, "at": {}}}"#, EPOCH_S + 7), 0);
+    fridge.report_aged(r#"{"temperature": 4}"#, 30);
+    fridge.report_aged(r#"{"door": "open"}"#, 0);
+    assert_eq!(fridge.sent(), ["7: temperature=4", "70: temperature=4"]);
+}

@@ -1,0 +1,27 @@
+//! The interface through which a feature takes part in the turns of twins.
+
+use std::any::Any;
+
+use crate::command::TwinCommand;
+use crate::twin::HookedTurn;
+
+/// A hook's in-memory state for one active twin. It is discarded with the grain.
+pub type HookState = Option<Box<dyn Any + Send>>;
+
+/// Runs around the commands of all twins of a cell, while their grains are locked. It must not block.
+pub trait TurnHook: Send + Sync {
+    /// Has the hook any work? If not, it sees only [`TwinCommand::Hook`]. Called in every turn.
+    fn is_active(&self) -> bool;
+
+    /// Carries out a command through `turn`, and adds the hook's own changes. Returns what the owner commits with the twin's rows.
+    fn turn(&self, turn: &mut HookedTurn<'_>, command: TwinCommand, state: &mut HookState) -> Option<HookEffects>;
+}
+
+/// The changes of a hook's own rows in one turn. Only the hook can read them.
+#[derive(Debug)]
+pub struct HookEffects {
+    /// Upper bound of the bytes that the changes add to an entry.
+    pub bytes: usize,
+    /// The changes.
+    pub changes: Box<dyn Any + Send>,
+}

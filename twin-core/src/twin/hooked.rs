@@ -1,0 +1,143 @@
+//! A turn as a [`TurnHook`](crate::grain::TurnHook) sees it: the command's own step, and the changes that the hook adds to it.
+
+use bytes::Bytes;
+
+use super::{CommandEffect, StepContext, StepResult, Twin, refused};
+use crate::alarm::Alarm;
+use crate::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
+use crate::event::TwinEventKind;
+use crate::history::{Author, NewHistoryEntry};
+use crate::ids::{GatewayId, GatewayName};
+use crate::numbers::{AlarmNo, WallTime};
+use crate::once::OwnerTime;
+use crate::path::Path;
+use crate::refusal::Refusal;
+use crate::rows::{ChangedRows, RowKind};
+use crate::value::Value;
+
+/// Accepts or refuses a change of `tags` or `desired`, given the twin before and after it.
+pub type WriteCheck<'a> = &'a dyn Fn(&Twin, &Twin) -> Result<(), Refusal>;
+
+/// A turn in progress. Everything that it changes is committed in one entry.
+pub struct HookedTurn<'a> {
+    twin: &'a mut Twin,
+    context: StepContext,
+    time: &'a dyn Fn() -> OwnerTime,
+    is_site_limited: bool,
+    step: StepResult,
+    /// History entries of the hook's own changes, which follow that of `step`.
+    history: Vec<NewHistoryEntry>,
+}
+
+impl<'a> HookedTurn<'a> {
+    /// Begins a turn. `is_site_limited`: the caller holds the token of one site.
+    pub fn new(
+        twin: &'a mut Twin,
+        context: StepContext,
+        time: &'a dyn Fn() -> OwnerTime,
+        is_site_limited: bool,
+    ) -> Self {
+        let step = StepResult { answer: Ok(CommandAnswer::Done), ..refused(Refusal::Superseded) };
+        Self { twin, context, time, is_site_limited, step, history: Vec::new() }
+    }
+
+    /// The twin, with the turn's changes so far.
+    pub fn twin(&self) -> &Twin {
+        self.twin
+    }
+
+    /// The node's wall clock.
+    pub fn now(&self) -> WallTime {
+        self.context.now
+    }
+
+    /// Does the caller hold the token of one site?
+    pub fn is_site_limited(&self) -> bool {
+        self.is_site_limited
+    }
+
+    /// The turn's answer, changed rows and events so far.
+    pub fn step(&self) -> &StepResult {
+        &self.step
+    }
+
+    /// Takes the hook's row as it was loaded with the twin. Later calls return `None`.
+    pub fn take_hook_row(&mut self) -> Option<Bytes> {
+        self.twin.hook_row.take().map(|row| *row)
+    }
+
+    /// Carries out the turn's command. If it changes `tags` or `desired` and `check` refuses that, the twin stays as it was.
+    pub fn run(&mut self, command: TwinCommand, check: Option<WriteCheck<'_>>) {
+        self.step = self.checked_step(command, check);
+    }
+
+    /// Sets the turn's answer. A refusal is only valid before any change.
+    pub fn answer(&mut self, answer: Result<CommandAnswer, Refusal>) {
+        self.step.answer = answer;
+    }
+
+    /// Merges a patch into `desired`, with a history entry of its own.
+    ///
+    /// # Errors
+    /// The patch breaks a document rule, or `check` refuses it. Nothing has changed then.
+    pub fn patch_desired(
+        &mut self,
+        patch: Value,
+        author: Author,
+        check: Option<WriteCheck<'_>>,
+    ) -> Result<(), Refusal> {
+        let desired = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) });
+        let command = TwinCommand::SteerBriefly { tags: None, desired, precondition: <_>::default() };
+        let step = self.checked_step(command, check).by(&author);
+        self.add(step)
+    }
+
+    /// Adds an alarm to the twin's latest, under the gateway name `source`, and publishes it. `None`: the twin does not exist.
+    pub fn record_alarm(&mut self, source: GatewayName, alarm: Alarm) -> Option<AlarmNo> {
+        let life = self.twin.life.as_deref_mut()?;
+        let gateway = GatewayId { site: life.site().clone(), name: source };
+        let recorded = life.alarms.take(life.base(), gateway, self.context.now, alarm).clone();
+        let number = recorded.number;
+        self.add_event(RowKind::Alarms.into(), TwinEventKind::Alarm { alarm: Box::new(recorded) });
+        Some(number)
+    }
+
+    /// Publishes an event of the twin.
+    pub fn publish_event(&mut self, name: String, payload: Value) {
+        self.add_event(ChangedRows::NONE, TwinEventKind::Event { name, payload: payload.into() });
+    }
+
+    /// Ends the turn. Returns its result, and the history entries that follow the result's own.
+    pub fn finish(self) -> (StepResult, Vec<NewHistoryEntry>) {
+        (self.step, self.history)
+    }
+
+    fn checked_step(&mut self, command: TwinCommand, check: Option<WriteCheck<'_>>) -> StepResult {
+        let before = check.map(|check| (check, self.twin.clone()));
+        let step = self.twin.run(command, self.time, self.context);
+        if let Some((check, before)) = before
+            && (step.history.is_some() || before.exists() != self.twin.exists())
+            && let Err(refusal) = check(&before, self.twin)
+        {
+            *self.twin = before;
+            return refused(refusal);
+        }
+        step
+    }
+
+    fn add_event(&mut self, changed: ChangedRows, event: TwinEventKind) {
+        let step = self.twin.step_of(Ok(CommandEffect::done(changed).event(event)), self.context);
+        // A step made from an effect is never refused.
+        drop(self.add(step));
+    }
+
+    fn add(&mut self, step: StepResult) -> Result<(), Refusal> {
+        step.answer?;
+        for kind in step.changed.iter() {
+            self.step.changed.insert(kind);
+        }
+        self.step.events.extend(step.events);
+        self.history.extend(step.history.map(|entry| *entry));
+        Ok(())
+    }
+}
