@@ -1,9 +1,6 @@
-// Cluster: the nodes and cells, which node leads, and what a restart would break.
+// Cluster: the nodes and cells, which node leads, what a restart would break, round-trip times and the latest backup.
 import { Refusal, ask, get, path } from './node.js';
-import { backupSection, latestBackup } from './backup.js';
-import { cellsSection, cellsStopped } from './cells.js';
-import { count, h, many, mark, notice, say, section, table, when } from './parts.js';
-import { loadRoundTrips, waysSection } from './ways.js';
+import { asked, count, counted, h, many, mark, notice, say, scrolling, section, table, when } from './parts.js';
 
 /** What is wrong with a node's disk, and what to do. */
 const disks = {
@@ -78,3 +75,68 @@ function action(node, nodes, again) {
   return node.draining ? h('button', { 'aria-label': `End the drain of ${node.name}`, onclick: () => act('resume', `${node.name} may lead again.`) }, 'End the drain')
     : h('button', { 'aria-label': `Drain ${node.name}`, onclick: () => act('drain', `${node.name} is drained: restart it within an hour.`) }, 'Drain');
 }
+
+/** @typedef {import('./types.d.ts').Cell} Cell @typedef {import('./types.d.ts').ClusterNode} ClusterNode */
+
+/** Further cells that have no majority without this node. Of the first one the node itself says so. @param {ClusterNode} node @param {ClusterNode[]} nodes @param {Cell[]} cells */
+function cellsStopped(node, nodes, cells) {
+  const others = nodes.filter(other => other !== node && other.state !== 'away').map(other => other.name);
+  return cells.filter(cell => cell.name !== 'first' && cell.nodes.includes(node.name) && 2 * cell.nodes.filter(name => others.includes(name)).length <= cell.nodes.length);
+}
+
+/** @param {Cell[]} cells @param {ClusterNode[]} nodes */
+function cellsSection(cells, nodes) {
+  const member = (/** @type {Cell} */ cell, /** @type {string} */ name) => {
+    const [kind, says] = nodes.find(node => node.name === name)?.state === 'away' ? ['away', ' is away'] : name === cell.leader ? ['active', ' leads'] : ['standby', ''];
+    return h('li', mark(kind), name + says);
+  };
+  return section('Cells: who leads, who votes', table('Cells', [['Cell'], ['Nodes'], ['Stores', 'n']], cells.map(cell =>
+    [[cell.name, !cell.leader && h('small', 'no node leads it')], h('ul', { class: 'legend' }, cell.nodes.map(name => member(cell, name))), counted(cell.sites, asked(`cell = '${cell.name}'`))])));
+}
+
+/** @typedef {import('./types.d.ts').RoundTrip} RoundTrip */
+
+/** Asks for the round trips. Null where the active node is of a release that does not tell them. @returns {Promise<RoundTrip[] | null>} */
+async function loadRoundTrips() {
+  try {
+    return (await get('/nodes:roundTrips')).roundTrips;
+  } catch (refusal) {
+    if (refusal instanceof Refusal && refusal.status === 404) return null;
+    throw refusal;
+  }
+}
+
+/** @param {import('./types.d.ts').ClusterNode[]} nodes @param {RoundTrip[]} trips */
+function waysSection(nodes, trips) {
+  const names = nodes.map(node => node.name);
+  const way = (/** @type {string} */ from, /** @type {string} */ to) => {
+    const ms = trips.find(trip => trip.from === from && trip.to === to)?.ms;
+    if (ms === undefined) return h('span', { class: 'soft' }, from === to ? '–' : 'unknown');
+    return `${ms < 10 ? ms.toFixed(1) : count(Math.round(ms))} ms`;
+  };
+  return section('Ways between nodes, there and back',
+    scrolling(table('Round trips between nodes', [['From'], ...names.map(name => /** @type {[string, string]} */ ([`to ${name}`, 'n']))], names.map(from => [from, ...names.map(to => way(from, to))]))),
+    h('p', { class: 'soft' }, 'Each write waits for one of them: from the leader of its cell to the nearest other voter.'));
+}
+
+/** Reading the logs of all nodes is too much for every few seconds. */
+const EVERY_MS = 60_000;
+const ENTRIES_MAX = 1_000;
+
+/** @typedef {{ at: string, who?: string, what: string, status?: number }} Entry */
+/** @typedef {{ readAt: number, latest?: Entry, since?: string, unreached?: string[] }} Backup `since`: older entries were not read. */
+
+/** @param {Backup} [known] @returns {Promise<Backup>} */
+async function latestBackup(known) {
+  if (known && Date.now() - known.readAt < EVERY_MS) return known;
+  /** @type {{ entries: Entry[], unreached?: string[] }} */
+  const { entries, unreached } = await get(`/audit?kind=changes&node=all&limit=${ENTRIES_MAX}`);
+  const latest = entries.find(entry => entry.what === 'POST /backup' && entry.status === 200);
+  return { readAt: Date.now(), latest, unreached, since: entries.length === ENTRIES_MAX ? entries.at(-1)?.at : undefined };
+}
+
+/** @param {Backup} backup */
+const backupSection = ({ latest, since, unreached }) => section('Backup', latest
+  ? h('p', `The latest was begun ${when(latest.at)} by ${latest.who}. Whether it arrived whole is known where it went.`)
+  : [h('p', since ? `The audit log has none since ${when(since)}.` : 'The audit log has none.'), h('p', 'Take one while the cluster works: ', h('code', 'twinctl backup DIR'))],
+  !!unreached?.length && h('p', { class: 'soft' }, `Not read: the log of ${unreached.join(', ')}.`));

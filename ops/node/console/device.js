@@ -1,8 +1,9 @@
-// A device: what it should have and what it has, side by side; its alarms; who changed it; and what can be done with it.
-import { historySection, loadHistory } from './history.js';
+// A device: what it should have and what it has, side by side; its charts, alarms and reminders; who changed it; and what can be done with it.
+import { alarmTable } from './alarms.js';
+import { chart } from './timeline.js';
 import { isLive } from './live.js';
-import { Refusal, ask, get, may, path } from './node.js';
-import { enable, facts, h, many, notice, say, section, state, table, when } from './parts.js';
+import { Refusal, ask, get, may, ownStore, path } from './node.js';
+import { enable, facts, h, link, many, notice, say, section, state, table, to, when } from './parts.js';
 import { fault } from './rules.js';
 import { convergence, plain, properties } from './progress.js';
 import { loadTitles, storeLink } from './trouble.js';
@@ -10,7 +11,7 @@ import { loadTitles, storeLink } from './trouble.js';
 const CALL_TIMEOUT_S = 30;
 
 /** @param {unknown} value */
-const shown = value => value === undefined ? h('span', { class: 'soft' }, 'none') : h('code', JSON.stringify(value));
+const shown = value => value == null ? h('span', { class: 'soft' }, 'none') : h('code', JSON.stringify(value));
 
 /** What the state of a property means for who waits. @type {Record<string, string>} */
 const reasons = {
@@ -19,7 +20,10 @@ const reasons = {
   rejected: 'The device refuses it.',
 };
 
-/** @type {import('./types.d.ts').Screen<{ twin: import('./types.d.ts').Twin, alarms: import('./types.d.ts').Alarm[], history: import('./types.d.ts').HistoryEntry[] | null } | null>} */
+/** The items of a list; none where the active node's release has no such list. @param {string} address */
+const items = address => get(address).then(list => list.items, refusal => refusal.code === 'route-not-found' ? [] : Promise.reject(refusal));
+
+/** @type {import('./types.d.ts').Screen<import('./types.d.ts').Device | null>} */
 export const device = {
   // No event tells that a device was heard with nothing new, or that its gateway went.
   every: () => isLive() ? 10_000 : 2_000,
@@ -28,10 +32,11 @@ export const device = {
   async load({ id, data }, heard) {
     const kept = (/** @type {string[]} */ ...kinds) => heard && !['created', ...kinds].some(kind => heard.has(kind)) ? data : null;
     try {
-      const [twin, { alarms }, history] = await Promise.all([
-        get(path`/twins/${id}`), kept('alarm') ?? get(path`/twins/${id}/alarms`), kept('desired', 'tags')?.history ?? loadHistory(id), loadTitles(),
+      const [twin, { alarms }, history, openAlarms, series, reminders] = await Promise.all([
+        get(path`/twins/${id}`), kept('alarm') ?? get(path`/twins/${id}/alarms`), kept('desired', 'tags')?.history ?? loadHistory(id),
+        kept('alarm')?.openAlarms ?? items(path`/alarms?twin=${id}`), items(path`/twins/${id}/series`), kept()?.reminders ?? items(path`/twins/${id}/reminders`), loadTitles(),
       ]);
-      return { twin, alarms, history };
+      return { twin, alarms, history, openAlarms, series, reminders };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 404) return null;
       throw refusal;
@@ -54,13 +59,16 @@ export const device = {
         : desired.size ? 'It has all that it should have. ' : 'Nothing is desired of it. ',
         'In ', storeLink(twin.site), twin.connectionState === 'Connected' ? '. Connected' : '. Not connected',
         twin.lastActivityTime ? `, last heard ${when(twin.lastActivityTime)}.` : ', and never heard.'),
+      data.openAlarms.length > 0 && section('Open alarms', alarmTable(data.openAlarms, visit.again, false)),
+      data.series.length > 0 && h('div', { class: 'even' }, data.series.map(chart)),
       section('Should have, and has', pointers.length ? table('Desired and reported', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
         const one = progress.get(pointer);
         return [h('code', pointer.slice(1)), shown(desired.get(pointer)), one && one.state !== 'applied' ? h('mark', shown(reported.get(pointer))) : shown(reported.get(pointer)),
           one ? state(one.state, one.reason && `: ${one.reason}`) : h('span', { class: 'soft' }, 'reported only')];
       })) : h('p', { class: 'soft' }, 'Nothing yet.')),
       h('div', { class: 'even' },
-        section('Alarms', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), `${alarm.name}, ${alarm.severity}`, alarm.payload != null && h('p', shown(alarm.payload))])) : h('p', { class: 'soft' }, 'None.')),
+        section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), `${alarm.name}, ${alarm.severity}`, alarm.payload != null && h('p', shown(alarm.payload))])) : h('p', { class: 'soft' }, 'None.')),
+        data.reminders.length > 0 && section('Reminders', facts(data.reminders.map(({ name, dueAt, every }) => [name, `due ${when(dueAt)}`, every && `, every ${every.replace(/[PT]/g, '').toLowerCase()}`]))),
         section('Tags', Object.keys(tags).length ? facts([...properties(tags)].map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
       may('steer') && h('div', { class: 'even' }, section('Change what it should have', editor(visit)), section('Call a method', caller(visit))),
       data.history && historySection(data.history),
@@ -132,3 +140,41 @@ function caller({ id }) {
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'method' }, 'Method'), method,
     h('label', { for: 'payload' }, 'What goes with it, as JSON'), payload, call, answer);
 }
+
+/** @typedef {import('./types.d.ts').HistoryEntry} HistoryEntry */
+/** @typedef {import('./types.d.ts').Child} Child */
+
+/** Asks for a device's history. Null where the active node is of a release without one. @param {string} id @returns {Promise<HistoryEntry[] | null>} */
+async function loadHistory(id) {
+  try {
+    return (await get(path`/twins/${id}/history`)).history;
+  } catch (refusal) {
+    if (refusal instanceof Refusal && refusal.status === 404) return null;
+    throw refusal;
+  }
+}
+
+/** @param {unknown} value */
+const isObject = value => value !== null && typeof value === 'object' && !Array.isArray(value);
+
+/** A line for each property that a patch changes. @param {string} at @param {Record<string, any>} patch @param {Record<string, any>} before @returns {Child[]} */
+const lines = (at, patch, before) => Object.entries(patch).map(([key, value]) => isObject(value) && isObject(before[key]) ? lines(`${at}/${key}`, value, before[key])
+  : h('div', h('code', `${at}/${key}`), ' from ', shown(before[key]), ' to ', shown(value)));
+
+/** @param {string} name @param {import('./types.d.ts').HistoryDiff} [diff] @returns {Child} */
+const changed = (name, diff) => diff && [lines(name, diff.patch, diff.before),
+  diff.shortened && h('div', { class: 'soft' }, `More of ${name}, too large to keep${diff.omitted?.length ? `: ${diff.omitted.join(', ')}` : ''}.`)];
+
+/** @param {HistoryEntry['by']} by @returns {Child} */
+function author({ token, parent, policy, change, rule, client, certificate }) {
+  if (rule) return `rule ${rule}`;
+  if (certificate) return `client ${client} with certificate ${certificate.slice(0, 12)}`;
+  const who = policy ? `policy ${policy}` : parent ? `${parent}, in the console` : token ?? 'unknown';
+  return change ? [who, ', by the change ', ownStore() ? change : link(to('change', change), change)] : who;
+}
+
+/** The section of a device's screen, the latest change first. @param {HistoryEntry[]} history */
+const historySection = history => section('Who changed it', history.length
+  ? table('History', [['When'], ['Who'], ['What']], history.toReversed().map(entry =>
+    [when(entry.at), author(entry.by), [changed('desired', entry.desired), changed('tags', entry.tags)]]))
+  : h('p', { class: 'soft' }, 'No change is recorded.'));

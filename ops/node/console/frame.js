@@ -11,14 +11,16 @@ import { cluster } from './cluster.js';
 import { answer } from './ask.js';
 import { change } from './change.js';
 import { changes } from './changes.js';
+import { alarms } from './alarms.js';
+import { rules, sinks } from './definitions.js';
 import { forgetTitles } from './trouble.js';
 
 /** @typedef {import('./types.d.ts').Screen<any>} Screen */
 
 /** @type {Record<string, Screen>} */
-const screens = { stores, store, changes, change, device, cluster, ask: answer };
+const screens = { stores, store, changes, change, device, alarms, rules, sinks, cluster, ask: answer };
 /** The screens for the token of a store. */
-const STORE_SCREENS = ['store', 'device', 'ask'];
+const STORE_SCREENS = ['store', 'device', 'alarms', 'ask'];
 const RETRY_MS = 1_000;
 /** A node takes over from another within some two seconds, which nobody needs to be told. */
 const SILENT_MS = 5_000;
@@ -68,7 +70,8 @@ function bar(name) {
   const signed = signedIn();
   nav.hidden = searching.hidden = !signed;
   const entry = (/** @type {string} */ key, /** @type {string} */ text) => h('a', { href: `#/${key}`, 'aria-current': name.startsWith(key.replace(/s$/, '')) ? 'page' : null }, text);
-  updateChildren(nav, nodes(!signed ? [] : [ownStore() ? entry('stores', 'My store') : [entry('stores', 'Stores'), entry('changes', 'Changes')], may('operate') && entry('cluster', 'Cluster'),
+  updateChildren(nav, nodes(!signed ? [] : [entry('stores', ownStore() ? 'My store' : 'Stores'), entry('alarms', 'Alarms'),
+    !ownStore() && [entry('changes', 'Changes'), entry('rules', 'Rules')], may('operate') && [entry('sinks', 'Sinks'), entry('cluster', 'Cluster')],
     h('button', { title: `Signed in as ${signed.name}, scope ${signed.scope}${signed.site ? `, for ${signed.site}` : ''}`, onclick: leave }, 'Sign out')]));
 }
 

@@ -40,7 +40,23 @@ export type TwinPage = { twins: Twin[]; next: string | null; readAt?: number; re
 export type HistoryDiff = { version: number; patch: Section; before: Section; shortened?: boolean; omitted?: string[] };
 export type HistoryEntry = {
   version: number; at: string; tags?: HistoryDiff; desired?: HistoryDiff;
-  by: { token?: string; parent?: string; policy?: string; change?: string; client?: string; certificate?: string };
+  by: { token?: string; parent?: string; policy?: string; change?: string; rule?: string; client?: string; certificate?: string };
+};
+
+export type Stamp = { at: string; by: string | null };
+export type AlarmOccurrence = {
+  site: string; deviceId: string | null; name: string; source: string; number: number; severity: string; openedAt: string; details: unknown;
+  acknowledged: Stamp | null; cleared: Stamp | null;
+};
+export type Series = { name: string; step: string; points: [string, number, number][] };
+export type Reminder = { name: string; dueAt: string; every: string | null };
+export type Device = {
+  twin: Twin; alarms: Alarm[]; history: HistoryEntry[] | null; openAlarms: AlarmOccurrence[]; series: Series[]; reminders: Reminder[];
+};
+/** A rule, filter, series or sink. The members that it was put with are beside these. */
+export type Definition = {
+  name: string; revision: number; endpoint?: string; paused?: string;
+  cells: Record<string, { revision: number; sitesToSweep: number; queue?: { items: number; error: string | null } } | null>;
 };
 
 export type ClusterNode = {

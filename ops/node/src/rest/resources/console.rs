@@ -31,15 +31,14 @@ macro_rules! files {
 const FILES: &[ConsoleAsset] = &files! {
     "index.html": "text/html; charset=utf-8";
     "style.css": "text/css; charset=utf-8";
+    "alarms.js": SCRIPT;
     "ask.js": SCRIPT;
-    "backup.js": SCRIPT;
-    "cells.js": SCRIPT;
     "change.js": SCRIPT;
     "changes.js": SCRIPT;
     "cluster.js": SCRIPT;
+    "definitions.js": SCRIPT;
     "device.js": SCRIPT;
     "frame.js": SCRIPT;
-    "history.js": SCRIPT;
     "live.js": SCRIPT;
     "node.js": SCRIPT;
     "parts.js": SCRIPT;
@@ -54,7 +53,6 @@ const FILES: &[ConsoleAsset] = &files! {
     "stores.js": SCRIPT;
     "timeline.js": SCRIPT;
     "trouble.js": SCRIPT;
-    "ways.js": SCRIPT;
 };
 
 /// The ETag of all files together: scripts of two releases never meet in a page.

@@ -1,6 +1,7 @@
 //! The console, in a browser, against a running cluster.
 
 mod accessible;
+mod automation;
 mod browser;
 mod live;
 mod price_list;

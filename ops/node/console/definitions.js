@@ -1,0 +1,121 @@
+// The screens for rules (with filters and series) and for sinks.
+import { Refusal, ask, get, may, path } from './node.js';
+import { confirm, count, enable, h, link, many, say, scrolling, section, table, to } from './parts.js';
+
+/** @typedef {import('./types.d.ts').Definition} Definition */
+/** @typedef {import('./types.d.ts').Child} Child */
+
+/** Longer than a sink test or a scan of all twins takes. */
+const TEST_TIMEOUT_MS = 70_000;
+/** Members that are shown first, in reverse order. */
+const FIRST_MEMBERS = ['otherwise', 'desired', 'until', 'for', 'silentFor', 'when', 'where', 'format'];
+const FRIDGES = "tags.kind = 'fridge'";
+
+/** Each collection's singular, and the example that its editor starts with. @type {Record<string, { noun: string, example: object }>} */
+const KINDS = {
+  rules: { noun: 'rule', example: { where: FRIDGES, when: 'properties.reported.temperature > 8', for: 'PT5M', alarm: { severity: 'critical' } } },
+  filters: { noun: 'filter', example: { where: "tags.kind = 'label'", desired: { properties: { price: { type: 'number', minimum: 0 } } } } },
+  series: { noun: 'series', example: { where: FRIDGES, path: 'properties.reported.temperature', step: 'PT5M' } },
+  sinks: { noun: 'sink', example: { format: 'webhook', url: 'https://ops.example/hook', send: ['alarm'] } },
+};
+
+/** @param {string[]} collections @param {string} address @param {(all: Definition[]) => string} heading @returns {import('./types.d.ts').Screen<Definition[][]>} */
+const screen = (collections, address, heading) => ({
+  every: () => 5_000,
+  load: () => Promise.all(collections.map(async collection => (await get(`/${collection}`)).items)),
+  draw({ data, query, again }) {
+    const at = Math.max(0, collections.indexOf(query.get('kind') ?? '')), edited = data[at].find(one => one.name === query.get('name'));
+    return [h('h1', heading(data[0])), h('div', { class: 'split' },
+      h('div', collections.map((collection, index) => listing(collection, data[index], address, again))),
+      may('operate') && section(`${edited ? 'Edit' : 'New'} ${KINDS[collections[at]].noun}`, editor(collections[at], edited, again)))];
+  },
+});
+
+export const rules = screen(['rules', 'filters', 'series'], '#/rules', all => all.length ? many(all.length, 'rule') : 'No rules yet');
+export const sinks = screen(['sinks'], '#/sinks', all => {
+  const stopped = all.filter(sink => sink.paused || failure(sink)).length;
+  return stopped ? `${stopped} of ${many(all.length, 'sink')} not delivering` : all.length ? many(all.length, 'sink') : 'No sinks yet';
+});
+
+/** The members that a definition was put with. @param {Definition} definition */
+const members = ({ name, revision, cells, endpoint, paused, ...rest }) =>
+  Object.fromEntries(Object.entries(rest).sort(([a], [b]) => FIRST_MEMBERS.indexOf(b) - FIRST_MEMBERS.indexOf(a)));
+/** @param {Definition} sink */
+const failure = sink => Object.values(sink.cells).find(cell => cell?.queue?.error)?.queue?.error;
+
+/** @param {Definition} definition @returns {Child} */
+function stateOf(definition) {
+  const cells = Object.entries(definition.cells), silent = cells.find(([, cell]) => !cell), error = failure(definition);
+  const queued = cells.reduce((sum, [, cell]) => sum + (cell?.queue?.items ?? 0), 0);
+  const trouble = definition.paused ? `Paused: ${definition.paused}` : error ? `Failing: ${error}` : silent && `Cell ${silent[0]} does not answer`;
+  const isApplying = cells.some(([, cell]) => cell && (cell.revision < definition.revision || !cell.queue && cell.sitesToSweep > 0));
+  return [trouble ? h('mark', trouble) : isApplying ? 'Being applied' : 'Active', queued > 0 && h('div', { class: 'soft' }, `${count(queued)} queued`)];
+}
+
+/** @param {string} collection @param {Definition[]} all @param {string} address @param {() => void} reload */
+function listing(collection, all, address, reload) {
+  const { noun } = KINDS[collection], title = collection[0].toUpperCase() + collection.slice(1);
+  /** @param {string} verb @param {string} name @param {() => Promise<string>} request Returns the message. */
+  const run = (verb, name, request) => async () => {
+    say(await request().catch(refusal => `Could not ${verb.toLowerCase()} ${name}: ${refusal.message}`));
+    reload();
+  };
+  const buttons = (/** @type {Definition} */ { name, paused }) => {
+    const button = (/** @type {string} */ verb, /** @type {() => void} */ onclick) => h('button', { onclick, 'aria-label': `${verb} ${noun} ${name}` }, verb);
+    const remove = run('Delete', name, () => ask('DELETE', path`/${collection}/${name}`).then(() => `Deleted ${noun} ${name}.`));
+    const test = () => ask('POST', path`/sinks/${name}/test`, undefined, TEST_TIMEOUT_MS)
+      .then(({ error }) => error ? `The sample was not delivered: ${error}` : 'The receiver accepted the sample.');
+    return h('div', { class: 'buttons' }, collection === 'sinks' && button('Test', run('Test', name, test)),
+      paused && button('Resume', run('Resume', name, () => ask('POST', path`/sinks/${name}/resume`).then(() => `Resumed sink ${name}.`))),
+      button('Delete', () => confirm(`Delete ${noun} ${name}?`, ['Its alarms, points or queued items go with it.'], 'Delete', remove)));
+  };
+  const row = (/** @type {Definition} */ one) => [
+    [may('operate') ? link(`${address}?kind=${collection}&name=${one.name}`, one.name) : one.name, one.endpoint && h('small', one.endpoint)],
+    Object.entries(members(one)).map(([key, value]) => h('div', h('span', { class: 'soft' }, key, ' '), h('code', typeof value === 'string' ? value : JSON.stringify(value)))),
+    [stateOf(one), may('operate') && buttons(one)]];
+  return section(title, all.length ? scrolling(table(title, [['Name', 'name'], ['Definition'], ['State']], all.map(row))) : h('p', { class: 'soft' }, 'None.'),
+    may('operate') && h('p', link(`${address}?kind=${collection}`, `New ${noun}`)));
+}
+
+/** Says what a rule would do now. @param {any} test @returns {Child[]} */
+const testResult = ({ matches, holdsNow, unknown, examples, conflicts }) => [
+  `It selects ${many(matches, 'device')}, and its condition holds for ${count(holdsNow)} now`,
+  examples.map((/** @type {string} */ id, /** @type {number} */ at) => [at ? ', ' : ': ', link(to('device', id), id)]), '. ',
+  unknown > 0 && `For ${count(unknown)}, a value is missing or has another type. `, conflicts.length > 0 && `These rules write the same properties: ${conflicts.join(', ')}.`];
+
+/** @param {string} collection @param {Definition | undefined} edited @param {() => void} reload */
+function editor(collection, edited, reload) {
+  const { noun, example } = KINDS[collection];
+  const name = h('input', { id: 'name', required: true, readonly: Boolean(edited), value: edited?.name, maxlength: 64, pattern: '[A-Za-z0-9._\\-]+', spellcheck: 'false', autocomplete: 'off', title: 'Letters, digits, dots, dashes and underscores' });
+  const text = h('textarea', { id: 'definition', rows: 14, required: true, spellcheck: 'false', 'aria-describedby': 'definition-wrong' }, JSON.stringify(edited ? members(edited) : example, null, 2));
+  const wrong = h('p', { id: 'definition-wrong', class: 'wrong', role: 'alert' }), result = h('p', { id: 'result', role: 'status' });
+  const test = h('button', 'Test'), save = h('button', { class: 'main' }, 'Save');
+  /** The definition that this form may replace. */
+  let own = edited?.name;
+  const submit = async (/** @type {any} */ event) => {
+    event.preventDefault();
+    wrong.textContent = result.textContent = '';
+    test.disabled = save.disabled = true;
+    // Sent as it was typed, so that the node names what is wrong in it.
+    const body = new Blob([text.value], { type: 'application/json' }), address = path`/${collection}/${name.value}`;
+    try {
+      if (event.submitter === test) return result.append(h('span', testResult(await ask('POST', `${address}/test`, body, TEST_TIMEOUT_MS))));
+      if (name.value !== own && (await get(`/${collection}`)).items.some((/** @type {Definition} */ one) => one.name === name.value)) {
+        wrong.textContent = `There is already a ${noun} ${name.value}. Select it in the list to edit it.`;
+        return;
+      }
+      own = name.value;
+      const { secret } = await ask('PUT', address, body);
+      result.append(h('span', `Saved ${noun} ${name.value}.`, secret && [' Its signing secret is shown only once: ', h('code', secret)]));
+      reload();
+    } catch (refusal) {
+      if (!(refusal instanceof Refusal)) throw refusal;
+      wrong.textContent = refusal.message;
+    } finally {
+      [test, save].forEach(enable);
+    }
+  };
+  return h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'name' }, 'Name'), name,
+    h('label', { for: 'definition' }, 'Definition, as JSON'), text, wrong, result, h('div', { class: 'buttons' }, collection === 'rules' && test, save),
+    edited?.endpoint && h('p', { class: 'soft' }, 'Without a url, the sink keeps its present one.'));
+}

@@ -1,0 +1,41 @@
+//! From a new rule to its acknowledged alarm, a chart and a sink.
+
+use serde_json::json;
+use twin_client::DefinitionKind;
+
+use super::MARKUP;
+use super::browser::Browser;
+use crate::automation::WarmFridge;
+
+#[test]
+fn an_operator_saves_a_rule_acknowledges_its_alarm_and_sees_the_chart() {
+    let Some(browser) = Browser::start() else { return };
+    let fridge = WarmFridge::start();
+    browser.open(&format!("{}/#/rules", fridge.node.ready["http"].as_str().unwrap()));
+    browser.sign_in(&fridge.node.token);
+    browser.shows("No rules yet");
+    let rule = json!({"when": format!("properties.reported.temperature > 8 OR tags.a = '{MARKUP}'"), "alarm": {}});
+    browser.run(&format!("document.getElementById('definition').value = {}", json!(rule.to_string())));
+    browser.write("name", "warm");
+    browser.press_until("Test", "its condition holds for 1 now: fridge-3");
+    browser.press_until("Save", "Saved rule warm");
+    browser.shows(MARKUP);
+    browser.is_accessible();
+
+    browser.follow("Alarms");
+    browser.shows("1 open alarm");
+    browser.is_accessible();
+    browser.press_until("Acknowledge", "Acknowledged by admin");
+    browser.follow("fridge-3");
+    browser.shows("Open alarms");
+    let chart = browser.run("return document.querySelector('.band').parentElement.getAttribute('aria-label')");
+    assert!(chart.as_str().unwrap().starts_with("temperature was between 4 and 9 from "), "{chart}");
+    browser.is_accessible();
+
+    let sink = json!({"format": "chat", "url": format!("http://{}/", fridge.receiver.addr)});
+    fridge.node.client().put_definition(DefinitionKind::Sink, "team", &sink).unwrap();
+    browser.follow("Sinks");
+    browser.press_until("Test", "The receiver accepted the sample");
+    browser.is_accessible();
+    assert!(browser.run("return window.hit").is_null());
+}
