@@ -20,6 +20,8 @@ pub enum Kind {
     Sensor,
     /// A screen.
     Screen,
+    /// A fridge that warms up unless its `fan` is desired.
+    Fridge,
 }
 
 impl Kind {
@@ -29,6 +31,7 @@ impl Kind {
             Self::Label => "label",
             Self::Sensor => "sensor",
             Self::Screen => "screen",
+            Self::Fridge => "fridge",
         }
     }
 }
@@ -52,6 +55,7 @@ pub(crate) struct SimulatedDevice {
     temperature_c: f64,
     battery_percent: f64,
     told_battery_low: bool,
+    is_fan_on: bool,
     shown: i64,
     /// A verdict and when it is due: e-paper takes its time. A newer change takes the older one's place.
     thinking: Option<(Duration, DesiredChangeResponse)>,
@@ -59,12 +63,14 @@ pub(crate) struct SimulatedDevice {
 
 impl SimulatedDevice {
     pub(crate) fn new(id: TwinId, kind: Kind, rng: &mut impl Rng) -> Self {
+        let temperature_c = rng.random_range(2.0..22.0);
         Self {
             id,
             kind,
-            temperature_c: rng.random_range(2.0..22.0),
+            temperature_c: if kind == Kind::Fridge { 6.0 } else { temperature_c },
             battery_percent: rng.random_range(20.0..100.0),
             told_battery_low: false,
+            is_fan_on: false,
             shown: rng.random_range(0..10_000),
             thinking: None,
         }
@@ -87,6 +93,10 @@ impl SimulatedDevice {
                 self.temperature_c += step + (7.0 - self.temperature_c) * 0.01;
                 object([("temperature", tenths(self.temperature_c)), ("battery", battery), ("signal", signal_dbm)])
             }
+            Kind::Fridge => {
+                self.temperature_c = (self.temperature_c + if self.is_fan_on { -0.5 } else { 0.4 }).clamp(2.0, 12.0);
+                object([("temperature", tenths(self.temperature_c)), ("fan", Value::from(self.is_fan_on))])
+            }
             Kind::Screen => {
                 self.shown += 1;
                 object([("shown", Value::from(self.shown)), ("signal", signal_dbm)])
@@ -102,13 +112,16 @@ impl SimulatedDevice {
         }
         match self.kind {
             Kind::Label => ("button-pressed", object([("button", Value::from(rng.random_range(1_i64..=2)))])),
-            Kind::Sensor => ("door-opened", object([("seconds", Value::from(rng.random_range(3_i64..40)))])),
+            Kind::Sensor | Kind::Fridge => {
+                ("door-opened", object([("seconds", Value::from(rng.random_range(3_i64..40)))]))
+            }
             Kind::Screen => ("touched", object([("x", Value::from(rng.random_range(0_i64..1920)))])),
         }
     }
 
     /// The back office desires something. The verdict comes after a moment.
     pub(crate) fn desired(&mut self, desired: &Value, version: Version, now: Duration, rng: &mut impl Rng) {
+        self.is_fan_on = desired.as_object().and_then(|members| members.get("fan")) == Some(&Value::from(true));
         let delay = rng.random_range(APPLY_DELAY_MIN..APPLY_DELAY_MAX);
         self.thinking = Some((now + delay, self.verdict(desired, version)));
     }
@@ -153,7 +166,9 @@ impl SimulatedDevice {
     /// Handles the method call that asks the device to blink.
     pub(crate) fn blink(&self) -> (u16, Value) {
         match self.kind {
-            Kind::Sensor => (501, object([("error", Value::from("a sensor has no light"))])),
+            Kind::Sensor | Kind::Fridge => {
+                (501, object([("error", Value::from(format!("a {} has no light", self.kind.name()).as_str()))]))
+            }
             Kind::Label | Kind::Screen => (200, object([("blinked", Value::from(3_i64))])),
         }
     }

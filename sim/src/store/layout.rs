@@ -15,14 +15,16 @@ pub struct Placed {
     pub gateway: usize,
 }
 
-/// The devices of a store: of each 20 there are 16 labels, 3 sensors and a screen. The same arguments give the same store, so that
+/// The devices of a store: of each 20 there are 16 labels, 3 sensors and a screen, and one fridge stands in the place of the third sensor.
+/// The same arguments give the same store, so that
 /// a store which is started again on its data finds its twins.
 pub fn layout(devices: usize, gateways: usize) -> Vec<Placed> {
-    let mut counts = [0; 3];
+    let mut counts = [0; 4];
     (0..devices)
         .map(|index| {
             let kind = match index % 20 {
                 19 => Kind::Screen,
+                _ if index == 17 => Kind::Fridge,
                 5 | 11 | 17 => Kind::Sensor,
                 _ => Kind::Label,
             };
@@ -48,6 +50,6 @@ mod tests {
             assert_eq!(placed.iter().filter(|p| p.gateway == gateway).count(), 100);
         }
         let of = |kind| placed.iter().filter(|p| p.kind == kind).count();
-        assert_eq!((of(Kind::Label), of(Kind::Sensor), of(Kind::Screen)), (800, 150, 50));
+        assert_eq!((of(Kind::Label), of(Kind::Sensor), of(Kind::Screen), of(Kind::Fridge)), (800, 149, 50, 1));
     }
 }

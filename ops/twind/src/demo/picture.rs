@@ -6,6 +6,7 @@ use std::time::Duration;
 use twin_sim::store::{Latencies, StoreView};
 
 use super::convergence::PriceTally;
+use super::fridge::FridgeState;
 use super::loss::KillSchedule;
 use super::sparkline::Sparkline;
 
@@ -22,6 +23,7 @@ pub(crate) struct FrameFigures {
     /// Lately.
     pub(crate) latencies: Latencies,
     pub(crate) tally: PriceTally,
+    pub(crate) fridge: Option<FridgeState>,
     pub(crate) entries_per_s: f64,
     pub(crate) grains: u64,
     pub(crate) log_bytes: u64,
@@ -113,6 +115,16 @@ pub(crate) fn picture(moment: &FrameFigures, paint: ColourPainter) -> String {
     }
     row("prices", prices);
     row("", format!("{} rejected · {} on their way", grouped(tally.rejected), grouped(tally.on_their_way)));
+    if let Some(FridgeState { celsius, is_fan_on, has_alarm }) = moment.fridge {
+        let alarm = if has_alarm { paint.bad("alarm open") } else { paint.good("no alarm") };
+        row(
+            "fridge",
+            format!(
+                "{celsius:.1} °C · fan {} · {alarm}   a rule acts above 8 °C",
+                if is_fan_on { "on" } else { "off" }
+            ),
+        );
+    }
     row("events", format!("{} of devices · {} method calls", grouped(tally.device_events), grouped(store.calls)));
     let memory = moment.memory_bytes.map_or(String::new(), |bytes| format!(" · {} memory", bytes_text(bytes)));
     row(
@@ -143,8 +155,9 @@ pub(crate) fn picture(moment: &FrameFigures, paint: ColourPainter) -> String {
 pub(crate) fn line(moment: &FrameFigures) -> String {
     let FrameFigures { store, tally, latencies, .. } = moment;
     let proxy = moment.proxy.as_ref().map_or("none", |(proxy, _)| proxy.as_str());
+    let fridge = moment.fridge.map(|fridge| format!(" {fridge}")).unwrap_or_default();
     format!(
-        "up={}s acked={} reports/s={:.0} p50={} p99={} attached={}/{} waiting={} set={} delivered={} applied={} rejected={} proxy={proxy}",
+        "up={}s acked={} reports/s={:.0} p50={} p99={} attached={}/{} waiting={}{fridge} set={} delivered={} applied={} rejected={} proxy={proxy}",
         moment.up.as_secs(),
         store.acked,
         moment.rate,
@@ -251,6 +264,7 @@ mod tests {
                 on_their_way: 1,
                 ..PriceTally::default()
             },
+            fridge: Some(FridgeState { celsius: 8.4, is_fan_on: true, has_alarm: true }),
             entries_per_s: 88.0,
             grains: 1000,
             log_bytes: 3 << 20,
@@ -293,6 +307,7 @@ mod tests {
             "12ms p99",
             "7 set → 7 delivered → 5 applied",
             "1 rejected",
+            "8.4 °C · fan on · alarm open",
             "n1 away · n2 active",
             "went on after 1.6 s",
         ] {

@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use twin_client::{ApiPath, Method, Request};
 use twin_core::clock::{Clock, SystemClock};
@@ -22,6 +23,7 @@ use super::SITE;
 use super::args::DemoArgs;
 use super::console;
 use super::convergence::{self, PriceTracker};
+use super::fridge::{self, FridgeState};
 use super::intro::DemoIntro;
 use super::keys::KeyboardInput;
 use super::loss::NodeKiller;
@@ -96,6 +98,7 @@ async fn show(
         let site = json!({"enrolment": "open", "uplink": {"mode": "one"}});
         let request = Request::new(Method::PUT, ApiPath::new("sites").segment(SITE)?).json(site).repeatable();
         let site = asking.send(&request).context("making the site")?.json()?;
+        fridge::define(&asking).context("putting the rule for the fridge")?;
         prepare(&asking, &site, &folder, gateways)
     })
     .await??;
@@ -137,12 +140,14 @@ async fn show(
     })?;
     let labels: Vec<TwinId> = store.devices(Kind::Label).cloned().collect();
     let steering = CancellationToken::new();
+    let fridge = fridge::follow(rest.clone());
     let steered = tokio::spawn(prices::run(rest, labels, args.seed, steering.clone()));
     let begun = clock.monotonic();
     let mut show = Dashboard {
         nodes,
         workplace,
         convergence: &convergence,
+        fridge,
         clock: &*clock,
         begun,
         before: VecDeque::new(),
@@ -203,6 +208,7 @@ struct Dashboard<'a> {
     nodes: &'a DemoNodes,
     workplace: &'a DemoDataDir,
     convergence: &'a Mutex<PriceTracker>,
+    fridge: watch::Receiver<Option<FridgeState>>,
     clock: &'a dyn Clock,
     begun: Duration,
     /// Time, acked and entries at the last frames, oldest first.
@@ -238,6 +244,7 @@ impl Dashboard<'_> {
             rates: self.rates.clone(),
             latencies: self.latencies,
             tally: self.convergence.lock().tally(),
+            fridge: *self.fridge.borrow(),
             entries_per_s: stats.entries.saturating_sub(entries) as f64 / passed_s,
             grains: stats.grains,
             log_bytes,

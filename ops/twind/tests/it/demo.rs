@@ -70,7 +70,7 @@ fn a_demo_with_a_directory_goes_on_from_it() {
 }
 
 #[test]
-fn the_store_of_the_demo_goes_through_one_gateway() {
+fn the_store_of_the_demo_goes_through_one_gateway_and_a_rule_cools_its_fridge() {
     // It ends by itself where that never happens.
     let arguments = "demo --nodes 1 --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
     let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
@@ -79,6 +79,9 @@ fn the_store_of_the_demo_goes_through_one_gateway() {
     // Where all devices are attached both gateways have sessions.
     let is_shared = lines.any(|line| line.contains(" attached=40/40 ") && line.contains(" proxy=gw-0"));
     assert!(is_shared, "neither gateway goes through the other");
+    for state in [" fan=on alarm=open ", " fan=off alarm=none "] {
+        assert!(lines.any(|line| line.contains(state)), "the fridge never had{state}");
+    }
     assert!(Command::new("kill").args(["-TERM", &running.id().to_string()]).status().unwrap().success());
     assert!(running.wait().unwrap().success());
 }

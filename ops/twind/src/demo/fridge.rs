@@ -1,0 +1,67 @@
+//! The demo's rule: a fridge gets warm, its fan starts, and its alarm clears.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::sync::watch;
+use twin_client::{AlarmFilter, Client, DefinitionKind};
+
+const FRIDGE: &str = "fridge-0001";
+const POLL: Duration = Duration::from_millis(500);
+
+/// The fridge, as its twin has it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FridgeState {
+    pub(crate) celsius: f64,
+    pub(crate) is_fan_on: bool,
+    pub(crate) has_alarm: bool,
+}
+
+impl fmt::Display for FridgeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (fan, alarm) = (if self.is_fan_on { "on" } else { "off" }, if self.has_alarm { "open" } else { "none" });
+        write!(f, "fridge={:.1} fan={fan} alarm={alarm}", self.celsius)
+    }
+}
+
+/// Puts the rule and a series, unless an earlier run has. Blocks.
+pub(crate) fn define(rest: &Client) -> Result<(), twin_client::Error> {
+    let (selector, temperature) = (format!("deviceId = '{FRIDGE}'"), "properties.reported.temperature");
+    let rule = json!({
+        "where": selector, "when": format!("{temperature} > 8"), "for": "PT2S", "until": format!("{temperature} < 5"),
+        "desired": {"fan": true}, "otherwise": {"fan": false}, "alarm": {"severity": "critical"},
+    });
+    let series = json!({"where": selector, "path": temperature, "step": "PT10S"});
+    for (kind, name, body) in [(DefinitionKind::Rule, "warm", rule), (DefinitionKind::Series, "temperature", series)] {
+        if rest.definition(kind, name)?.is_none() {
+            rest.put_definition(kind, name, &body)?;
+        }
+    }
+    Ok(())
+}
+
+/// Polls the fridge on a thread of its own, until the receiver is dropped. `None`: it has not reported yet.
+pub(crate) fn follow(rest: Client) -> watch::Receiver<Option<FridgeState>> {
+    let (sender, receiver) = watch::channel(None);
+    std::thread::spawn(move || {
+        while !sender.is_closed() {
+            if let Some(state) = read(&rest) {
+                sender.send_replace(Some(state));
+            }
+            std::thread::sleep(POLL);
+        }
+    });
+    receiver
+}
+
+fn read(rest: &Client) -> Option<FridgeState> {
+    let reported = rest.twin(FRIDGE).ok()??.properties.reported;
+    let alarm = rest
+        .alarms(&AlarmFilter { twin: Some(FRIDGE.to_owned()), ..AlarmFilter::default() })
+        .next()
+        .transpose()
+        .ok()?;
+    let is_fan_on = reported.get("fan").is_some_and(|fan| *fan == true);
+    Some(FridgeState { celsius: reported.get("temperature")?.as_f64()?, is_fan_on, has_alarm: alarm.is_some() })
+}
