@@ -27,6 +27,7 @@ pub(crate) fn run(args: &AllArgs) -> anyhow::Result<bool> {
     let wanted = chosen(&args.only, args.size.full)?;
     check_files(args.json.as_deref(), args.svg_dir.as_deref())?;
     let mut bench = BenchmarkContext::new(plan, !args.no_peers, args.dir.as_deref())?;
+    bench.twinds.clone_from(&args.twinds);
     bench.writes_per_s = args.w1_per_s.map(f64::from);
     say(format_args!("{}\n{} run: {} repeats", bench.machine, bench.plan.name, bench.plan.repeats));
     let begun = std::time::Instant::now();

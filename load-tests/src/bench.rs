@@ -31,6 +31,8 @@ pub(crate) struct BenchmarkContext {
     pub(crate) peers: bool,
     /// The write rate that W1 measured in this run, or that was given instead, for scenarios that run at half of it.
     pub(crate) writes_per_s: Option<f64>,
+    /// The builds that V1 compares.
+    pub(crate) twinds: Vec<PathBuf>,
     pub(crate) figures: Vec<MeasuredFigure>,
     pub(crate) plots: Vec<Plot>,
     pub(crate) notes: Vec<String>,
@@ -57,6 +59,7 @@ impl BenchmarkContext {
             plan,
             peers,
             writes_per_s: None,
+            twinds: Vec::new(),
             figures: Vec::new(),
             plots: Vec::new(),
             notes: Vec::new(),

@@ -133,6 +133,9 @@ pub(crate) struct AuditArgs {
     /// The store moves by the rule of nearness, as its lines to the nodes change; by these lines a gateway gets around a cut
     #[arg(long)]
     pub(crate) auto: bool,
+    /// In a cluster, also check that the alarms of 48 rules open and clear once, and reach a webhook in order
+    #[arg(long)]
+    pub(crate) rules: bool,
     /// How often to kill
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) kills: u32,
@@ -213,6 +216,9 @@ pub(crate) struct AllArgs {
     /// W2 takes shares of this many updates a second where W1 is not run: builds can be compared under the same load
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1_000..))]
     pub(crate) w1_per_s: Option<u32>,
+    /// The two builds of twind that V1 compares
+    #[arg(long, value_names = ["BEFORE", "AFTER"], num_args = 2)]
+    pub(crate) twinds: Vec<PathBuf>,
     /// Write the figures to this file, too
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
@@ -354,6 +360,8 @@ pub(crate) struct NodeArgs {
     pub(crate) quic: SocketAddr,
     #[arg(long)]
     pub(crate) mqtt: Option<SocketAddr>,
+    #[arg(long)]
+    pub(crate) sink_hosts: Vec<twin_node::AllowedHost>,
     #[command(flatten)]
     pub(crate) member: ClusterMemberArgs,
     #[arg(long, value_enum)]

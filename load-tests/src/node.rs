@@ -67,6 +67,7 @@ pub(crate) fn run(args: NodeArgs) -> anyhow::Result<()> {
         options.http = args.http;
         options.quic = args.quic;
         options.mqtt = args.mqtt;
+        options.sink_hosts = args.sink_hosts;
         options.cluster.planted = args.plant.map(Into::into);
         if args.sealed {
             options.state_key = Some(StateKey::from_text(SEALED_WITH).context("the key of the measurements")?);

@@ -42,6 +42,8 @@ pub(crate) struct NodeSpec {
     pub(crate) mqtt: Option<SocketAddr>,
     /// The node's cluster options; empty for a node by itself.
     pub(crate) member: ClusterMemberArgs,
+    /// The receiver that sinks may connect to.
+    pub(crate) sink_host: Option<SocketAddr>,
     /// The bug it is given.
     pub(crate) plant: Option<PlantedBugArg>,
     /// Is what it writes sealed?
@@ -64,6 +66,7 @@ impl NodeSpec {
             quic: any,
             mqtt: None,
             member,
+            sink_host: None,
             plant: None,
             sealed: false,
             leak_bytes_per_s: None,
@@ -87,6 +90,9 @@ impl NodeSpec {
             bail!("only this binary's own node can be given a bug or a key, not twind");
         }
         self.member.append_to(&mut command);
+        if let Some(host) = self.sink_host {
+            command.arg("--sink-hosts").arg(host.to_string());
+        }
         if let Some(plant) = self.plant {
             command.arg("--plant").arg(plant.name());
         }

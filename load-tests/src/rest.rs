@@ -114,6 +114,26 @@ impl NodeRestClient {
         }
     }
 
+    /// Puts a resource below `/api/v1`, as [`Self::insist`] does.
+    pub(crate) fn put(&self, path: &str, body: &Value) -> anyhow::Result<()> {
+        self.insist(&Method::PUT, &format!("/api/v1/{path}"), |_| Some(body.clone())).map(drop)
+    }
+
+    /// Waits until no cell has an item for this sink.
+    pub(crate) fn until_delivered(&self, sink: &str) -> anyhow::Result<()> {
+        let deadline = Instant::now() + INSIST_TIMEOUT;
+        loop {
+            let sink = self.insist(&Method::GET, &format!("/api/v1/sinks/{sink}"), |_| None)?;
+            let mut queues =
+                sink["cells"].as_object().context("a sink without cells")?.values().map(|cell| &cell["queue"]);
+            if queues.all(|queue| queue["items"] == 0 && queue["dropped"] == 0) {
+                return Ok(());
+            }
+            anyhow::ensure!(Instant::now() < deadline, "the queues do not drain: {sink}");
+            std::thread::sleep(INSIST_INTERVAL);
+        }
+    }
+
     /// Creates a site where the first attach registers a device.
     pub(crate) fn open_site(&self, site: &str) -> anyhow::Result<()> {
         let body = serde_json::json!({ "enrolment": "open" });

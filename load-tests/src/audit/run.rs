@@ -43,6 +43,9 @@ pub(crate) fn run(args: &AuditArgs) -> anyhow::Result<bool> {
     if args.cells > 1 && !args.fault.is_empty() {
         bail!("--fault is for one cell: with several, nodes are killed, paused and cut off");
     }
+    if args.rules && args.nodes == 1 {
+        bail!("--rules needs a cluster: give --nodes 3 as well");
+    }
     if args.auto && args.cells < 3 {
         bail!("a store moves by itself between further cells only: give --cells 3 as well");
     }

@@ -98,7 +98,9 @@ impl AuditVerdict {
         let wrong =
             [self.promised_missing, self.missing, self.doubled, self.went_back, self.refused, self.numbers_lost];
         let stale = self.cluster.as_ref().map_or(0, |cluster| cluster.reads.stale + u64::from(cluster.doctor.wrong));
-        wrong.iter().all(|count| *count == 0) && stale == 0 && self.saw_enough()
+        let alarms = self.cluster.as_ref().and_then(|cluster| cluster.alarms.as_ref());
+        let alarms_are_right = alarms.is_none_or(|alarms| alarms.messages > 0 && alarms.findings.is_empty());
+        wrong.iter().all(|count| *count == 0) && stale == 0 && alarms_are_right && self.saw_enough()
     }
 
     fn saw_enough(&self) -> bool {

@@ -67,7 +67,7 @@ impl ClusterNodes {
         let file = founder.data_dir.with_file_name("join.token");
         std::fs::write(&file, token)?;
         let mut spec = NodeSpec::new(founder.twind.clone(), founder.data_dir.with_file_name(name(self.specs.len())));
-        spec.plant = founder.plant;
+        (spec.plant, spec.sink_host) = (founder.plant, founder.sink_host);
         spec.member.advertise = founder.member.advertise;
         let at = founder.member.advertise_peer.or(founder.member.peer);
         self.start_first(spec, at.map(|at| (at, file)))

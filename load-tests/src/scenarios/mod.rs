@@ -14,6 +14,9 @@ mod q1;
 mod r1;
 mod s1;
 mod t1;
+mod u1;
+mod u2;
+mod v1;
 mod w1;
 mod w2;
 mod w3;
@@ -29,7 +32,7 @@ pub(crate) struct Scenario {
 }
 
 /// These run only when asked for, by name or with `--full`: a quick run has its five minutes full without them.
-const FULL_ONLY: [&str; 7] = ["W3", "D2", "E1", "K1", "O1", "O2", "Q1"];
+const FULL_ONLY: [&str; 10] = ["W3", "D2", "E1", "K1", "O1", "O2", "Q1", "U1", "U2", "V1"];
 
 impl Scenario {
     /// Is it part of a quick run?
@@ -60,5 +63,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "O1", about: "one observer: what is left of W1, beside a node that nobody watches", run: o1::run },
     Scenario { name: "O2", about: "acks at a fixed rate beside ten open consoles, and without", run: o2::run },
     Scenario { name: "Q1", about: "a question about all twins at half load, beside PostgreSQL", run: q1::run },
+    Scenario {
+        name: "U1",
+        about: "rules and sinks: CPU beside a node without, latency, and lines a second",
+        run: u1::run,
+    },
+    Scenario { name: "U2", about: "a million reminders, and a leader that is killed as some fall due", run: u2::run },
+    Scenario { name: "V1", about: "W1 on the two builds that --twinds names", run: v1::run },
     Scenario { name: "B1", about: "bytes of frames per reported number", run: b1::run },
 ];

@@ -128,6 +128,17 @@ fn questions_stand_beside_a_node_that_is_asked_nothing() {
 
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
+fn alarms_readings_and_reminders_reach_their_receiver() {
+    let (_, report, _) = tiny("U1,U2");
+    for (scenario, name) in
+        [("U1", "report to webhook, p99"), ("U1", "readings delivered"), ("U2", "from the due time to the last firing")]
+    {
+        assert!(median(&report, scenario, name) > 0.0, "{name} in {report}");
+    }
+}
+
+#[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn three_nodes_stand_beside_one() {
     let (_, report, _) = tiny("W3");
     for name in [

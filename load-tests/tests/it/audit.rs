@@ -61,6 +61,15 @@ fn a_cluster_keeps_everything_and_shows_nothing_old_whatever_happens_to_its_node
 
 #[test]
 #[ignore = "an audit: `.ci/run long` runs it"]
+fn each_alarm_opens_and_clears_once_while_nodes_fail_and_the_store_moves() {
+    let nodes = ["--nodes", "3", "--cells", "2", "--rules", "--who", "node", "--kills", "3"];
+    let output = audit(&[&nodes[..], &["--gateways", "2", "--devices", "5"]].concat());
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(said.contains(" repeats; 0 twins were wrong") && output.status.success(), "{said}");
+}
+
+#[test]
+#[ignore = "an audit: `.ci/run long` runs it"]
 fn a_cluster_goes_on_behind_a_full_disk_and_its_doctor_says_which() {
     // It takes the program beside this one.
     let built = std::path::Path::new(env!("CARGO_BIN_EXE_twin-load-tests")).with_file_name("twinctl");

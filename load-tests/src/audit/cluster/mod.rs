@@ -1,8 +1,9 @@
 //! The audit of nodes that act as one.
 //!
 //! [`run()`] is the run; [`plan`] draws what happens to the nodes; [`doctor`] compares what an operator is told with that; [`register`] looks for stale reads, and [`takeover`] at how long the store
-//! waits. With several cells the [`mover`] keeps sites on their way.
+//! waits. With several cells the [`mover`] keeps sites on their way, and with `--rules` [`alarms`] checks what a webhook receives.
 
+mod alarms;
 mod doctor;
 mod mover;
 mod plan;

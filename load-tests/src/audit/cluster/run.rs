@@ -11,6 +11,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use twin_wires::TestNetwork;
 
+use super::alarms::AlarmChecker;
 use crate::audit::SITE;
 use crate::audit::cluster::doctor::{DoctorChecker, token_file};
 use crate::audit::cluster::mover::{SiteMover, lines};
@@ -50,6 +51,8 @@ struct ClusterAudit<'a> {
     register: StaleReadChecker,
     /// `None` with one cell.
     mover: Option<SiteMover>,
+    /// `None` without `--rules`.
+    alarms: Option<AlarmChecker>,
     watch: TwinObservers,
     ticker: MachineStallDetector,
     bar: ProgressBar,
@@ -64,13 +67,15 @@ struct ClusterAudit<'a> {
 /// Audits a cluster with its files in `dir`.
 pub(crate) fn run(args: &AuditArgs, seed: u64, dir: &Path) -> anyhow::Result<AuditVerdict> {
     let mut founder = NodeSpec::new(None, dir.join("n1"));
-    founder.plant = args.plant;
+    let alarms = args.rules.then(AlarmChecker::start).transpose()?;
+    (founder.plant, founder.sink_host) = (args.plant, alarms.as_ref().map(AlarmChecker::addr));
     founder.member.advertise = Some(ELSEWHERE);
     let mut members = ClusterNodes::start(founder, Some(TestNetwork::new()?))?;
     members.grow_to(args.nodes as usize)?;
     add_cells_up_to(&members, args.cells as usize)?;
     let rests = members.rests();
     rests[0].open_site(SITE)?;
+    alarms.iter().try_for_each(|alarms| alarms.define(&rests[0]))?;
     let nodes = members.quic_addrs();
     let lines = args.auto.then(|| lines(&nodes)).transpose()?;
     let _elsewhere = BlackholePorts::keep(if args.auto { &[] } else { &nodes })?;
@@ -85,6 +90,7 @@ pub(crate) fn run(args: &AuditArgs, seed: u64, dir: &Path) -> anyhow::Result<Aud
         gateways,
         register: StaleReadChecker::start(rests, begun)?,
         mover: (args.cells > 1).then(|| SiteMover::start(rests, seed, lines)),
+        alarms,
         watch: TwinObservers::start(rests),
         ticker: MachineStallDetector::begin(),
         members,
@@ -289,6 +295,7 @@ impl ClusterAudit<'_> {
         let end = twins.into_iter().map(|twin| (twin.device.clone(), twin)).collect();
         self.gateways.compare(&end, &mut verdict);
         verdict.observed(&observed, &end);
+        self.verdict.alarms = self.alarms.map(|alarms| alarms.finish(&self.members.rests()[0], &end)).transpose()?;
         verdict.cluster = Some(self.verdict);
         Ok(verdict)
     }

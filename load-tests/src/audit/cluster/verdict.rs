@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::alarms::AlarmCounts;
 use crate::audit::cluster::doctor::DoctorChecker;
 use crate::audit::cluster::mover::SiteMoveCounts;
 use crate::audit::cluster::register::StaleReadCounts;
@@ -31,6 +32,8 @@ pub(crate) struct ClusterVerdict {
     pub(crate) gateways: [u32; 3],
     /// Moves of sites; `None` with one cell.
     pub(crate) moves: Option<SiteMoveCounts>,
+    /// `None` without `--rules`.
+    pub(crate) alarms: Option<AlarmCounts>,
 }
 
 impl ClusterVerdict {
@@ -79,6 +82,14 @@ impl fmt::Display for ClusterVerdict {
                 f,
                 "the store moved {asked} times as asked and {automatic} times by itself, the number {of_number} times"
             )?;
+        }
+        if let Some(AlarmCounts { messages, repeated, findings }) = &self.alarms {
+            let (wrong, mark) = (findings.len(), if findings.is_empty() { "" } else { "  <-- VIOLATED" });
+            writeln!(
+                f,
+                "the webhook received {messages} alarm messages and {repeated} repeats; {wrong} twins were wrong{mark}"
+            )?;
+            findings.iter().take(3).try_for_each(|finding| writeln!(f, "  {finding}"))?;
         }
         let DoctorChecker { asked, wrong, findings, .. } = &self.doctor;
         let mark = if *wrong == 0 { "" } else { "  <-- VIOLATED" };

@@ -1,0 +1,48 @@
+//! V1: W1's closed loop on two builds of `twind` in turn, while the other is idle.
+
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::fleet::ReportStyle;
+use crate::output::figure::ratios;
+use crate::output::{FigureTarget, MeasuredFigure};
+use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
+use crate::stage::NodeWithFleet;
+use crate::write_load::{WriteLoadMeasurement, write_slice};
+
+/// The share of the rate that a new build must keep.
+const LEFT_MIN: f64 = 0.97;
+
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let Ok(twinds) = <[_; 2]>::try_from(bench.twinds.clone()) else {
+        bench.notes.push("V1: skipped, as it needs --twinds BEFORE AFTER".to_owned());
+        return Ok(());
+    };
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
+    let mut sides = Vec::new();
+    for twind in twinds {
+        let mut spec = bench.node()?;
+        spec.twind = Some(twind);
+        sides.push((NodeWithFleet::on(bench, spec, GATEWAYS, bench.plan.hot_per_gateway, &documents)?, Vec::new()));
+    }
+    for repeat in 0..2 * bench.plan.repeats {
+        bench.doing(format!("updates of both builds, repeat {}", repeat + 1));
+        for (stage, slices) in &mut sides {
+            slices.push(write_slice(bench, stage, BATCH, ReportStyle::Documents, bench.plan.write_slice)?);
+        }
+    }
+    let per =
+        |at: usize, figure: fn(&WriteLoadMeasurement) -> f64| sides[at].1.iter().map(figure).collect::<Vec<f64>>();
+    let [before, after] = [0, 1].map(|at| per(at, WriteLoadMeasurement::updates_per_s));
+    let [cpu_before, cpu_after] = [0, 1].map(|at| per(at, WriteLoadMeasurement::node_us));
+    bench.figures.extend([
+        MeasuredFigure::new("V1", "durable updates, after / before", "x", ratios(&after, &before))
+            .target(FigureTarget::AtLeast(LEFT_MIN)),
+        MeasuredFigure::new("V1", "durable updates, before", "/s", before),
+        MeasuredFigure::new("V1", "CPU of the node, after", "us/update", cpu_after).share_of("before", &cpu_before),
+    ]);
+    for (stage, _) in sides {
+        stage.fleet.check()?;
+        bench.runtime.block_on(stage.fleet.shutdown());
+    }
+    Ok(())
+}
