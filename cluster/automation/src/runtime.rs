@@ -17,6 +17,7 @@ use twin_core::grain::{CommitTicket, HookEffects, HookState, TurnHook};
 use twin_core::ids::{GatewayId, SiteId};
 use twin_core::refusal::Refusal;
 use twin_core::twin::HookedTurn;
+use twin_core::twin::Twin;
 use twin_storage::RowChange;
 use twin_storage::families::RowType;
 
@@ -203,6 +204,10 @@ impl CellHook for Runtime {
             batch.add_turn(*rows);
         }
         batch.commit_with(commit)
+    }
+
+    fn check_write(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
+        self.definitions().check_filters(before, after, false)
     }
 
     fn site_arriving(&self, site: &SiteId) -> Result<(), Refusal> {

@@ -32,14 +32,7 @@ impl Changes {
     pub async fn start(&self, id: &ChangeId, plan: ChangePlan, by: &str) -> Result<(ChangeView, bool), ChangeError> {
         self.cell.require(ClusterFeature::CHANGES).await?;
         let now = self.cell.clock().wall();
-        check::<NoMetadata>(plan.tags.as_ref(), now)?;
-        check::<Versioned>(plan.desired.as_ref(), now)?;
-        if let Some(payload) = plan.method.as_ref().and_then(|method| method.payload.clone()) {
-            Payload::Value(payload).check_within("method call", CALL_BYTES_MAX)?;
-        }
-        if let ChangeTargets::Where(condition) = &plan.targets {
-            question(condition)?;
-        }
+        check_plan(&plan, now)?;
         let lead = self.cell.lead()?;
         let writing = WriteGuard::new(lead.clone(), self.state.writing.lock().await)?;
         let rows = self.change_rows()?;
@@ -257,6 +250,19 @@ fn revert_name(id: &ChangeId) -> String {
 
 fn cancel(row: &mut ChangeRow, now: WallTime) {
     (row.stage, row.hold, row.ended_at) = (ChangeStage::Cancelled, None, now);
+}
+
+/// Refuses a plan whose patches, payload or condition are invalid.
+pub(crate) fn check_plan(plan: &ChangePlan, now: WallTime) -> Result<(), Refusal> {
+    check::<NoMetadata>(plan.tags.as_ref(), now)?;
+    check::<Versioned>(plan.desired.as_ref(), now)?;
+    if let Some(payload) = plan.method.as_ref().and_then(|method| method.payload.clone()) {
+        Payload::Value(payload).check_within("method call", CALL_BYTES_MAX)?;
+    }
+    if let ChangeTargets::Where(condition) = &plan.targets {
+        question(condition)?;
+    }
+    Ok(())
 }
 
 /// Refuses a patch that no twin could take.

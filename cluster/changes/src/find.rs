@@ -31,14 +31,12 @@ pub(crate) fn question(condition: &str) -> Result<ParsedQuery, Refusal> {
 type FoundTwins = Vec<(SiteId, TwinId, ChangeTwinRow)>;
 
 impl Changes {
-    /// Keeps rows of some more twins for which a condition holds.
-    pub(crate) async fn find_twins(
+    /// Finds some more twins for which a condition holds, and the cursor of the following ones.
+    pub(crate) async fn matching_twins(
         &self,
-        lead: &LeaderHandle,
-        number: u64,
         condition: &str,
         after: Option<String>,
-    ) -> Result<ChangeTaskDone, Refusal> {
+    ) -> Result<(Vec<(SiteId, TwinId)>, Option<String>), Refusal> {
         let question = Arc::new(question(condition)?);
         let ask = QueryRequest { question, site: None, after, are_versions_short: false, limit: CHANGE_GATHERED_TWINS };
         let answer = QueryEngine::new(self.cell.clone()).query(ask).await.map_err(|error| match error {
@@ -53,12 +51,24 @@ impl Changes {
             };
             let site = SiteId::new(text("site")?).map_err(|error| unreadable("a twin", error))?;
             let twin = TwinId::new(text("deviceId")?).map_err(|error| unreadable("a twin", error))?;
-            Ok((site, twin, ChangeTwinRow::Waiting(None)))
+            Ok((site, twin))
         });
-        let found = found.collect::<Result<FoundTwins, Refusal>>()?;
+        Ok((found.collect::<Result<_, Refusal>>()?, answer.next))
+    }
+
+    /// Keeps rows of some more twins for which a condition holds.
+    pub(crate) async fn find_twins(
+        &self,
+        lead: &LeaderHandle,
+        number: u64,
+        condition: &str,
+        after: Option<String>,
+    ) -> Result<ChangeTaskDone, Refusal> {
+        let (found, next) = self.matching_twins(condition, after).await?;
+        let found = found.into_iter().map(|(site, twin)| (site, twin, ChangeTwinRow::Waiting(None))).collect();
         let writing = self.write_twin_rows(lead).await?;
         let added = self.commit_found(&writing, number, found).await?;
-        Ok(ChangeTaskDone::Found { added, next: answer.next })
+        Ok(ChangeTaskDone::Found { added, next })
     }
 
     /// Keeps rows of some more twins that the change `reverted` has changed, with what sets each back.

@@ -5,7 +5,7 @@
 //! changes the twins and counts them.
 //!
 //! - `model` has the rows and the pure rules, and `stored` reads and writes the rows;
-//! - `control` starts, pauses, resumes, cancels and reverts a change, and `list` takes its list;
+//! - `control` starts, pauses, resumes, cancels and reverts a change, `list` takes its list, and `preview` tries it;
 //! - `driver` carries one change from stage to stage: `schedule`, `gather`, `wave`, and at last `retention`;
 //! - `tasks` are the driver's requests to cells: `find`, `apply` or `calls` (within `call_slots`), `count` and `outcomes`;
 //! - `site_rows` keeps a site's rows consistent while the site moves;
@@ -28,6 +28,7 @@ pub mod limits;
 mod list;
 mod model;
 mod outcomes;
+mod preview;
 mod retention;
 mod schedule;
 mod site_rows;
@@ -44,4 +45,5 @@ pub use model::{
     SiteChangeShare, WaveAdvanceRule,
 };
 pub use outcomes::DeviceOutcome;
+pub use preview::{ChangePreview, PreviewedWave};
 pub use view::{ChangeCounts, ChangeError, ChangeState, ChangeView, LateTwin};

@@ -54,3 +54,9 @@ pub const CHANGE_SETTLED_KEPT: Duration = Duration::from_secs(60);
 pub const CHANGE_SETTLE_DEFAULT: Duration = Duration::from_secs(30 * 60);
 /// Late twins of a change that are shown by name. A question finds all.
 pub const CHANGE_LATE_SHOWN_MAX: usize = 100;
+
+/// Twins that a preview shows with their old and new values, and refused twins that it names.
+pub const PREVIEW_EXAMPLES_MAX: usize = 5;
+
+/// Twins that a preview loads at once: at most some 50 MiB of documents.
+pub const PREVIEW_LOADED_TWINS: usize = 256;

@@ -15,8 +15,10 @@ use twin_core::refusal::Refusal;
 use crate::apply::SiteChangeOrder;
 use crate::feature::Changes;
 use crate::list::{ListedTwin, ListedTwinOutcome};
+use crate::model::ChangePlan;
 use crate::model::ChangeTwinCounts;
 use crate::outcomes::{DeviceOutcome, OutcomesRequest};
+use crate::preview::ChangePreview;
 use crate::view::LateTwin;
 
 /// Work of a cell's leader. `number` is that of the change.
@@ -40,6 +42,8 @@ pub enum ChangeTask {
     SitesOf(Vec<TwinId>),
     /// Delete the twins' rows of all changes up to a number, but for the `kept` ones.
     Sweep { up_to: u64, kept: BTreeSet<u64> },
+    /// Try a plan on some more twins, and change nothing.
+    Preview { plan: Box<ChangePlan>, after: Option<String> },
 }
 
 /// Outcome of a [`ChangeTask`].
@@ -59,6 +63,8 @@ pub enum ChangeTaskDone {
     Outcomes(Vec<(TwinId, DeviceOutcome)>, Option<TwinId>),
     /// The rows are deleted.
     Swept,
+    /// What a plan would do to some twins, and the cursor of the following ones.
+    Previewed(Box<ChangePreview>, Option<String>),
 }
 
 impl Changes {
@@ -78,6 +84,7 @@ impl Changes {
             ChangeTask::List { number, twins } => {
                 self.commit_listed(lead, number, twins).await.map(ChangeTaskDone::Listed)
             }
+            ChangeTask::Preview { plan, after } => self.preview_page(*plan, after).await,
             ChangeTask::Sites { number } => self.twins_by_site(lead, number).await.map(ChangeTaskDone::Sites),
             ChangeTask::Step(step) => self.step_site(lead, *step).await.map(ChangeTaskDone::Stepped),
             ChangeTask::Count { number, sites } => self.count_sites(lead, number, sites).await,

@@ -12,11 +12,14 @@ use twin_consensus::refusals::owner_changed;
 use twin_core::clock::Clock;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::credentials::DeviceCredentials;
+use twin_core::history::HistoryEntry;
 use twin_core::history::{Author, History};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::limits::TAKEOVER_AFTER;
+use twin_core::numbers::Floor;
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::refusal::Refusal;
+use twin_core::twin::{StepContext, Twin};
 use twin_storage::{ClusterFeature, GroupReader};
 use twin_transports::server::SubmittedMessage;
 
@@ -27,6 +30,7 @@ use crate::FIRST_CELL;
 use crate::directory::in_another_cell;
 use crate::events::SecurityEvent;
 use crate::gateways::MethodAnswer;
+use crate::grains::load_many;
 use crate::limits::{QUESTION_WAIT, RETRY_SCAN_MS, SCANS_MAX};
 use crate::registry::FeatureError;
 use crate::replica::{CellHandle, MethodCall, read_histories};
@@ -150,6 +154,27 @@ impl FeatureContext {
     /// Submits commands to existing twins. They are refused once `lead` has ended.
     pub fn submit_all(&self, lead: &LeaderHandle, commands: Vec<SubmittedMessage>) {
         self.cell.store.submit_all_under(lead, commands);
+    }
+
+    /// Tries a write on copies of committed twins, and changes nothing. Gives each twin's history entry, `None` if the write would change nothing,
+    /// or the refusal. Blocks.
+    pub fn try_write(
+        &self,
+        twins: &[TwinId],
+        write: &TwinCommand,
+    ) -> Result<Vec<Result<Option<HistoryEntry>, Refusal>>, Refusal> {
+        let hook = self.cell.store.hook();
+        let context =
+            StepContext { now: self.clock().wall(), floor: Floor::new(0), observed: false, gateway_away: false };
+        let try_on = |before: Twin| {
+            let mut after = before.clone();
+            let step = after.step(write.clone(), context);
+            step.answer?;
+            let Some(history) = step.history else { return Ok(None) };
+            hook.iter().try_for_each(|hook| hook.check_write(&before, &after))?;
+            Ok(Some(history.entry))
+        };
+        Ok(load_many(self.reader(), twins)?.into_iter().map(|twin| try_on(twin?)).collect())
     }
 
     /// Carries out a command on a twin. With a `limit`, twins of other sites do not exist.

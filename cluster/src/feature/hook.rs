@@ -10,6 +10,7 @@ use twin_core::clock::Clock;
 use twin_core::grain::{CommitTicket, HookEffects, TurnHook};
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::refusal::Refusal;
+use twin_core::twin::Twin;
 use twin_storage::families::{Family, gateway};
 use twin_storage::{GroupReader, RowChange};
 
@@ -23,6 +24,9 @@ pub trait CellHook: TurnHook + Any {
     /// across that call orders the hook's rows.
     fn commit(&self, effects: Vec<HookEffects>, commit: &mut dyn FnMut(Vec<RowChange>) -> CommitTicket)
     -> CommitTicket;
+
+    /// Tells whether the hook would let a back office's write lead from one state of a twin to the other.
+    fn check_write(&self, before: &Twin, after: &Twin) -> Result<(), Refusal>;
 
     /// Called before the rows of a site from another cell are installed, when this node's copy of the registry knows of the move.
     fn site_arriving(&self, site: &SiteId) -> Result<(), Refusal>;

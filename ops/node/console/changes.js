@@ -8,6 +8,7 @@ import { fault } from './rules.js';
 
 /** A change in waves goes on where so many of the devices that answered have it, and stops where more refuse it. */
 const APPLIED_PERCENT = 98, REJECTED_PERCENT = 2;
+const PREVIEW_TIMEOUT_MS = 120_000;
 const RULE = { next: { appliedPercent: APPLIED_PERCENT }, halt: { rejectedPercent: REJECTED_PERCENT } };
 
 /** @type {import('./types.d.ts').Screen<{ changes: import('./types.d.ts').Change[] }>} */
@@ -53,6 +54,8 @@ function beginning(where) {
         const devices = sites.reduce((all, one) => all + one.devices, 0);
         begin.hidden = devices === 0;
         found.textContent = devices ? `${many(devices, 'device')} in ${many(sites.length, 'store')} would get it.` : 'No device fits. Look at how its tags are written.';
+        const { refused, refusals } = await ask('POST', '/changes:preview', { id: id.value, where: condition.value, desired: JSON.parse(patch.value) }, PREVIEW_TIMEOUT_MS);
+        if (refused) wrong.textContent = `${many(refused, 'device')} would be refused, such as ${refusals[0].deviceId}: ${refusals[0].reason}`;
         return;
       }
       const inWaves = pace.value === 'waves' && first && sites.length > 1;

@@ -278,6 +278,7 @@ fn expected(operation: &str) -> &'static str {
         "summarize",
         "inviteToConsole",
         "testRule",
+        "previewChange",
     ]
     .iter()
     .any(|p| operation.starts_with(p))

@@ -79,6 +79,9 @@ pub(crate) struct ChangeStartArgs {
     /// How long each device may take to answer the call, such as 10s or 5m.
     #[arg(long, value_name = "TIME", value_parser = seconds, requires = "method", conflicts_with_all = ["desired", "tags", "from"])]
     pub(crate) method_timeout: Option<u64>,
+    /// Show how many twins it would change in each wave, some old and new values, and what filters would refuse. Changes nothing.
+    #[arg(long, conflicts_with = "from")]
+    pub(crate) dry_run: bool,
     /// Not before this time, such as 2026-12-24T00:00:00+01:00.
     #[arg(long, value_name = "TIME")]
     pub(crate) at: Option<String>,

@@ -94,6 +94,13 @@ fn twinctl_defines_lists_and_tests_and_doctor_names_a_failing_sink() {
     fridge.says("series show fridge-3", None, 0, " 9\n");
     fridge.says("reminder put fridge-3 defrost --every 6h", None, 0, "due 2");
     fridge.says("reminder list fridge-3", None, 0, "PT6H");
+    fridge.says("filter put closed", Some(r#"{"desired": {"additionalProperties": false}}"#), 0, "created");
+    fridge.says(
+        "change start fan --where site='kassel' --dry-run --desired",
+        Some(r#"{"fan": true}"#),
+        0,
+        "refused by filter closed",
+    );
     fridge.says("filter delete nothing", None, 1, "there is no filter nothing");
 }
 

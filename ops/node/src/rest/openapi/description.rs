@@ -69,6 +69,7 @@ use crate::rest::routing::routes;
         crate::rest::resources::round_trips::list,
         tokens::delete, tokens::list, tokens::post, tokens::shown, console_codes::invite, audit::list, certificates::reload, backup::post,
         changes::list, changes::post, changes::get, change_list::put, changes::pause, changes::resume, changes::cancel, changes::revert,
+        crate::rest::resources::changes::preview::post,
         automation::alarms::list, automation::alarms::act, automation::definitions::list, automation::definitions::get,
         automation::definitions::put, automation::definitions::delete, automation::rule_test::post, automation::sinks::test,
         automation::sinks::resume, automation::sinks::hosts, automation::reminders::list, automation::reminders::get,

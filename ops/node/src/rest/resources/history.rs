@@ -76,7 +76,7 @@ struct AuthorBody<'a> {
 /// The effective change of one section.
 #[derive(Serialize, ToSchema)]
 #[schema(as = HistoryDiff)]
-struct DiffBody<'a> {
+pub(crate) struct DiffBody<'a> {
     /// Version of the section after the change; each change raises it by one.
     version: u64,
     /// RFC 7396 merge patch that leads from the old section to the new one.
@@ -95,15 +95,20 @@ struct DiffBody<'a> {
     omitted: Option<&'a [Box<str>]>,
 }
 
-impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
-    fn from(HistoryEntry { version, at, by, tags, desired }: &'a HistoryEntry) -> Self {
-        let diff = |diff: &'a SectionDiff| DiffBody {
+impl<'a> From<&'a SectionDiff> for DiffBody<'a> {
+    fn from(diff: &'a SectionDiff) -> Self {
+        Self {
             version: diff.version.get(),
             patch: &diff.patch,
             before: &diff.before,
             shortened: diff.omitted.is_some(),
             omitted: diff.omitted.as_deref(),
-        };
+        }
+    }
+}
+
+impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
+    fn from(HistoryEntry { version, at, by, tags, desired }: &'a HistoryEntry) -> Self {
         let by = AuthorBody {
             token: by.token.as_deref(),
             parent: by.parent.as_deref(),
@@ -117,8 +122,8 @@ impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
             version: *version,
             at: rfc3339(*at),
             by,
-            tags: tags.as_ref().map(diff),
-            desired: desired.as_ref().map(diff),
+            tags: tags.as_ref().map(DiffBody::from),
+            desired: desired.as_ref().map(DiffBody::from),
         }
     }
 }

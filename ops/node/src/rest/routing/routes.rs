@@ -15,7 +15,7 @@ use crate::rest::resources::backup;
 use crate::rest::resources::batch;
 use crate::rest::resources::cells;
 use crate::rest::resources::certificates;
-use crate::rest::resources::changes::{list as change_list, routes as changes};
+use crate::rest::resources::changes::{list as change_list, preview as change_preview, routes as changes};
 use crate::rest::resources::console;
 use crate::rest::resources::console_codes;
 use crate::rest::resources::delta;
@@ -162,6 +162,9 @@ pub(crate) fn api() -> Vec<ApiEndpoint> {
             .on(Method::GET, web::to(changes::list))
             .on(Method::POST, web::to(changes::post))
             .changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/changes:preview")
+            .on(Method::POST, web::to(change_preview::post))
+            .changed_by(TokenScope::Read),
         ApiEndpoint::at("/changes/{id}").on(Method::GET, web::to(changes::get)),
         ApiEndpoint::at("/changes/{id}/twins").on(Method::PUT, web::to(change_list::put)).changed_by(TokenScope::Steer),
         ApiEndpoint::at("/changes/{id}/pause").on(Method::POST, web::to(changes::pause)).changed_by(TokenScope::Steer),

@@ -139,6 +139,33 @@ async fn a_filter_refuses_every_writer_by_name_and_path() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_preview_counts_the_twins_that_a_filter_would_refuse_and_changes_nothing() {
+    let world = World::start().await;
+    let client = world.client();
+    client.put("sites/lyon", json!({})).expect(201);
+    for (id, site, lowest, price) in [("a", "default", 1, 5), ("b", "lyon", 3, 5), ("c", "lyon", 1, 2)] {
+        client
+            .put(&format!("twins/{id}"), json!({"site": site, "tags": {"lowest": lowest}, "desired": {"price": price}}))
+            .expect(201);
+    }
+    client.put("filters/floor", json!({"require": "properties.desired.price >= tags.lowest"})).expect(201);
+    let plan = json!({"id": "sale", "where": "tags.lowest > 0", "desired": {"price": 2}, "waves": [{"sites": ["lyon"]}, {"percent": 100}]});
+    let preview = client.post("changes:preview", plan).expect(200).json();
+    assert_eq!(
+        json!([preview["twins"], preview["sites"], preview["unchanged"], preview["refused"]]),
+        json!([3, 2, 1, 1])
+    );
+    assert_eq!(preview["waves"], json!([{"sites": 1, "twins": 2}, {"sites": 1, "twins": 1}]));
+    assert_eq!(
+        json!([preview["refusals"][0]["deviceId"], preview["examples"][0]["desired"]["before"]]),
+        json!(["b", {"price": 5}])
+    );
+    assert_eq!((client.get("twins/a/desired/price").json(), client.get("changes/sale").status), (json!(5), 404));
+    assert_eq!(client.post("changes:preview", json!({"id": "sale", "list": true})).problem(400), "invalid");
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_reminder_survives_a_restart() {
     let world = World::start().await;
     let client = world.client();

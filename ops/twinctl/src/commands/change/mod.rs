@@ -1,6 +1,7 @@
 //! `twinctl change`: changes of many twins.
 
 mod list;
+mod preview;
 mod show;
 mod start;
 mod view;

@@ -84,6 +84,9 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
     // Before anything is asked: a table that cannot be read begins nothing.
     let prices = start.from.as_deref().map(|file| PriceList::read(file, start.decimal.map(Into::into))).transpose()?;
     let body = serde_json::to_string(&body).map_err(|error| CommandError::Usage(error.to_string()))?;
+    if start.dry_run {
+        return super::preview::run(client, output, body);
+    }
     // Sent again it is the same change.
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("changes")).json(body))?;
     let change: ChangeView = answer.read()?;

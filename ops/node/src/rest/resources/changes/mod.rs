@@ -5,5 +5,6 @@
 pub(crate) mod list;
 mod method;
 mod plan;
+pub(crate) mod preview;
 pub(crate) mod routes;
 mod view;
