@@ -168,7 +168,13 @@ impl Changes {
             return Ok(RolloutDecision::Pause(why));
         }
         let (rule, wave) = (&row.plan.rule, self.count_change(id, row, Some(row.wave)).await?.total);
-        let verdict = judge(rule, &wave, if is_settled { WavePhase::Settled } else { WavePhase::Settling });
+        let verdict = if row.wave == 0 && wave.twins() == 0 && row.twins > 0 {
+            RolloutDecision::Pause(
+                "the first wave has no twins, so nothing has been tried before the others".to_owned(),
+            )
+        } else {
+            judge(rule, &wave, if is_settled { WavePhase::Settled } else { WavePhase::Settling })
+        };
         // No wave follows the last one, so only `halt` pauses it.
         let is_waived = row.is_overruled || row.is_at_last_wave() && halt_reason(rule, &wave).is_none();
         if !is_waived || !matches!(verdict, RolloutDecision::Pause(_)) {

@@ -6,7 +6,7 @@ import { counted, enable, h, link, many, notice, section, table, to, when } from
 import { priceListForm } from './price-list.js';
 import { fault } from './rules.js';
 
-/** A change in waves goes on where so many of the devices that answered have it, and stops where more refuse it. */
+/** A change in waves goes on where so many of the connected devices have it, and stops where more refuse it. */
 const APPLIED_PERCENT = 98, REJECTED_PERCENT = 2;
 const PREVIEW_TIMEOUT_MS = 120_000;
 const RULE = { next: { appliedPercent: APPLIED_PERCENT }, halt: { rejectedPercent: REJECTED_PERCENT } };
@@ -74,5 +74,5 @@ function beginning(where) {
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: back },
     h('label', { for: 'where' }, 'Which devices'), condition, h('label', { for: 'set' }, 'What they get'), patch, h('label', { for: 'change-id' }, 'Its name'), id,
     h('label', { for: 'pace' }, 'How'), pace, wrong, found, h('div', { class: 'buttons' }, look, begin),
-    h('p', { class: 'soft' }, `In waves it goes on once ${APPLIED_PERCENT} % of the devices that answered have it, and pauses where more than ${REJECTED_PERCENT} % refuse it.`));
+    h('p', { class: 'soft' }, `In waves it goes on once ${APPLIED_PERCENT} % of the connected devices have applied it, and pauses where more than ${REJECTED_PERCENT} % refuse it.`));
 }

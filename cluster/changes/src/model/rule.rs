@@ -23,8 +23,8 @@ pub(crate) enum RolloutDecision {
     Pause(String),
 }
 
-/// Decides by the twins of the present wave. Only devices that answered count, and only where enough did: one label of a thousand that refuses
-/// first must not stop all, and a store whose gateway is off must not pass for one that is well.
+/// Decides by the twins of the present wave. Enough devices must have answered: one label of a thousand that rejects first must not stop all, and
+/// a store whose gateway is off must not pass for one that is well. `next` also counts connected devices that stayed silent.
 pub(crate) fn judge(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts, moment: WavePhase) -> RolloutDecision {
     if let Some(why) = halt_reason(rule, wave) {
         return RolloutDecision::Pause(why);
@@ -37,6 +37,12 @@ pub(crate) fn judge(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts, moment: Wav
     if !is_over {
         return RolloutDecision::Wait;
     }
+    if concerned == 0 && wave.twins() > 0 && rule.next_applied.is_some() {
+        let ChangeTwinCounts { superseded, gone, .. } = wave;
+        return RolloutDecision::Pause(format!(
+            "no device of the wave has confirmed it: {superseded} twins were overwritten, and {gone} are gone"
+        ));
+    }
     if concerned == 0 || rule.next_applied.or(rule.halt_rejected).is_none() {
         return RolloutDecision::Next;
     }
@@ -46,15 +52,16 @@ pub(crate) fn judge(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts, moment: Wav
             "{answered} of {concerned} devices answered in time, and {needed} are needed"
         ));
     }
+    let silent = wave.open().saturating_sub(wave.away);
+    let reached = answered + silent;
     if let Some(least) = rule.next_applied
-        && wave.applied * u64::from(WHOLE) < u64::from(least) * answered
+        && wave.applied * u64::from(WHOLE) < u64::from(least) * reached
     {
-        let why = format!(
-            "{} of {answered} devices that answered applied it, which is less than {} %",
-            wave.applied,
-            shown(least)
-        );
-        return RolloutDecision::Pause(why);
+        let silent = if silent == 0 { String::new() } else { format!("; {silent} are connected, but did not answer") };
+        let (applied, least) = (wave.applied, shown(least));
+        return RolloutDecision::Pause(format!(
+            "{applied} of {reached} devices applied it, which is less than {least} %{silent}"
+        ));
     }
     RolloutDecision::Next
 }
@@ -83,8 +90,9 @@ mod tests {
     const RULE: WaveAdvanceRule =
         WaveAdvanceRule { next_applied: Some(9_800), halt_rejected: Some(200), at_least: 50, settle_ms: 0 };
 
+    /// A wave whose pending devices are offline.
     fn wave(applied: u64, rejected: u64, pending: u64) -> ChangeTwinCounts {
-        ChangeTwinCounts { pending, applied, rejected, ..ChangeTwinCounts::default() }
+        ChangeTwinCounts { pending, away: pending, applied, rejected, ..ChangeTwinCounts::default() }
     }
 
     fn is_pause(verdict: &RolloutDecision, why: &str) -> bool {
@@ -131,8 +139,26 @@ mod tests {
     fn without_a_rule_or_devices_it_goes_on() {
         let none = WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
         assert_eq!(judge(&none, &wave(0, 7, 3), WavePhase::Settled), RolloutDecision::Next);
-        let all_gone = ChangeTwinCounts { gone: 5, superseded: 3, ..ChangeTwinCounts::default() };
-        assert_eq!(judge(&RULE, &all_gone, WavePhase::Settling), RolloutDecision::Next);
+        assert_eq!(judge(&RULE, &wave(0, 0, 0), WavePhase::Settling), RolloutDecision::Next);
+    }
+
+    #[test]
+    fn a_wave_that_was_overwritten_or_deleted_does_not_pass_next() {
+        let undone = ChangeTwinCounts { gone: 5, superseded: 3, ..ChangeTwinCounts::default() };
+        assert!(is_pause(&judge(&RULE, &undone, WavePhase::Settling), "3 twins were overwritten, and 5 are gone"));
+        assert_eq!(
+            judge(&WaveAdvanceRule { next_applied: None, ..RULE }, &undone, WavePhase::Settling),
+            RolloutDecision::Next
+        );
+    }
+
+    #[test]
+    fn silent_devices_count_against_next_unless_they_are_offline() {
+        let rule = WaveAdvanceRule { at_least: 1, ..RULE };
+        let silent = ChangeTwinCounts { applied: 2, delivered: 8, ..ChangeTwinCounts::default() };
+        assert_eq!(judge(&rule, &silent, WavePhase::Settling), RolloutDecision::Wait);
+        assert!(is_pause(&judge(&rule, &silent, WavePhase::Settled), "2 of 10 devices applied it"));
+        assert_eq!(judge(&rule, &ChangeTwinCounts { away: 8, ..silent }, WavePhase::Settled), RolloutDecision::Next);
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub struct ChangePlan {
     pub start_at: Option<String>,
     /// The waves in their order. Empty: one wave has all.
     pub waves: Vec<Wave>,
-    /// Percent of a wave's answers that must be `applied` for the next wave to begin.
+    /// Percent of a wave's answers and silent connected devices that must be `applied` for the next wave to begin.
     pub next_applied_percent: Option<f64>,
     /// Percent of a wave's answers that may be `rejected` before the change pauses.
     pub halt_rejected_percent: Option<f64>,

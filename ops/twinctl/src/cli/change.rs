@@ -88,7 +88,7 @@ pub(crate) struct ChangeStartArgs {
     /// Sites with commas between them, or a part of all twins such as 10%: changed together, in the order given. What is left comes last.
     #[arg(long = "wave", value_name = "WAVE")]
     pub(crate) waves: Vec<String>,
-    /// Begin the next wave only if so many percent of the devices that answered have applied it.
+    /// Begin the next wave only if so many percent of the devices have applied it. Offline devices that have not answered do not count.
     #[arg(long, value_name = "PERCENT")]
     pub(crate) next: Option<f64>,
     /// Stop if more than so many percent of the devices that answered refuse it.

@@ -75,7 +75,7 @@ pub(crate) struct WaveBody {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = ChangeNext)]
 pub(crate) struct NextBody {
-    /// So many of the devices that answered must have applied it.
+    /// So many of the devices must have applied it. Offline devices that have not answered do not count.
     #[schema(minimum = 0.01, maximum = 100)]
     applied_percent: f64,
 }
