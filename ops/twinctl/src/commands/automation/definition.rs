@@ -13,21 +13,22 @@ use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
 
 /// A kind of definition, as the command line shows it.
-struct Kind {
+struct Collection {
     kind: DefinitionKind,
     noun: &'static str,
     /// What a deletion does besides.
     on_delete: &'static str,
 }
 
-const RULE: Kind = Kind {
+const RULE: Collection = Collection {
     kind: DefinitionKind::Rule,
     noun: "rule",
     on_delete: "; it ends wherever it is active, and its alarms clear",
 };
-const FILTER: Kind = Kind { kind: DefinitionKind::Filter, noun: "filter", on_delete: "" };
-const SERIES: Kind = Kind { kind: DefinitionKind::Series, noun: "series", on_delete: ", with its points" };
-const SINK: Kind = Kind { kind: DefinitionKind::Sink, noun: "sink", on_delete: ", with its undelivered items" };
+const FILTER: Collection = Collection { kind: DefinitionKind::Filter, noun: "filter", on_delete: "" };
+const SERIES: Collection = Collection { kind: DefinitionKind::Series, noun: "series", on_delete: ", with its points" };
+const SINK: Collection =
+    Collection { kind: DefinitionKind::Sink, noun: "sink", on_delete: ", with its undelivered items" };
 
 /// Carries out `twinctl rule ...`.
 pub(in crate::commands) fn rule(
@@ -122,7 +123,7 @@ pub(in crate::commands) fn sink(
     }
 }
 
-impl Kind {
+impl Collection {
     fn path(&self, name: &str) -> Result<ApiPath, twin_client::Error> {
         self.kind.path().segment(name)
     }
