@@ -25,7 +25,12 @@ use crate::limits::{JOINED_FAMILIES_MAX, JOINED_STEPS_PER_ROW, SCAN_BYTES_MAX, S
 pub struct RowBytes(RowBytesSource);
 
 enum RowBytesSource {
-    File { guard: AccessGuard<'static, &'static [u8]>, from: usize },
+    /// `_base` keeps the read transaction open, and is dropped last: a checkpoint must not free a page that a guard refers to.
+    File {
+        guard: AccessGuard<'static, &'static [u8]>,
+        from: usize,
+        _base: Arc<CheckpointView>,
+    },
     Memory(Bytes),
 }
 
@@ -34,7 +39,7 @@ impl Deref for RowBytes {
 
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            RowBytesSource::File { guard, from } => &guard.value()[*from..],
+            RowBytesSource::File { guard, from, .. } => &guard.value()[*from..],
             RowBytesSource::Memory(bytes) => bytes,
         }
     }
@@ -168,7 +173,8 @@ impl GroupReader {
                     *place = Some(opened(base, *family, key.value(), value)?);
                 }
             }
-            rows.push(SameKeyRows { key: RowBytes(RowBytesSource::File { guard: key, from: GROUP_BYTES }), values });
+            let key = RowBytes(RowBytesSource::File { guard: key, from: GROUP_BYTES, _base: Arc::clone(base) });
+            rows.push(SameKeyRows { key, values });
             if rows.len() == limit || bytes >= SCAN_BYTES_MAX {
                 let last = rows.last().map(|row| Bytes::copy_from_slice(&row.key));
                 return Ok(FilePage { rows, last });
@@ -183,9 +189,9 @@ const GROUP_BYTES: usize = 4;
 
 type FileValue = AccessGuard<'static, &'static [u8]>;
 
-fn opened(base: &CheckpointView, family: Family, key: &[u8], value: FileValue) -> Result<RowBytes, ReadError> {
+fn opened(base: &Arc<CheckpointView>, family: Family, key: &[u8], value: FileValue) -> Result<RowBytes, ReadError> {
     if !base.is_sealed() {
-        return Ok(RowBytes(RowBytesSource::File { guard: value, from: 0 }));
+        return Ok(RowBytes(RowBytesSource::File { guard: value, from: 0, _base: Arc::clone(base) }));
     }
     let opened = base.value(family, key, value.value())?.into_owned();
     Ok(Bytes::from(opened).into())

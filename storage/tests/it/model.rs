@@ -185,7 +185,7 @@ fn a_read_never_sees_half_an_entry() {
             });
         }
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        runtime.block_on(async {
+        let write = async {
             apply(&mut state_machine, vec![barrier(1, 0, 0)]).await;
             for n in 1..600_u64 {
                 let value = Bytes::copy_from_slice(&n.to_be_bytes());
@@ -200,7 +200,26 @@ fn a_read_never_sees_half_an_entry() {
                     storage.checkpoint().await.expect("the disk works");
                 }
             }
-        });
+        };
+        // The readers must also end if the writer fails.
+        let written = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runtime.block_on(write)));
         done.store(true, std::sync::atomic::Ordering::Relaxed);
+        written.expect("the writer succeeds");
     });
+}
+
+#[tokio::test]
+async fn joined_rows_may_be_held_across_checkpoints() {
+    let (_directory, storage) = fresh();
+    let GroupStores { mut state_machine, .. } = storage.group(CELL);
+    let reader = storage.reader().group(CELL).expect("open");
+    apply(&mut state_machine, vec![barrier(1, 0, 0)]).await;
+    let mut held = Vec::new();
+    for n in 1..6_u64 {
+        let row = RowChange::put(Family::SiteTwin, key(0), Bytes::copy_from_slice(&n.to_be_bytes()));
+        apply(&mut state_machine, vec![batch(1, n, n, vec![row])]).await;
+        storage.checkpoint().await.expect("no page that is held is freed");
+        held.extend(reader.join(&[Family::SiteTwin], b"", None, 1).expect("readable").rows);
+    }
+    assert_eq!(held[0].value(0), Some(&1_u64.to_be_bytes()[..]));
 }
