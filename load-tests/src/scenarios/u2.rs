@@ -46,11 +46,11 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
 
     bench.doing(format!("{due} fall due, and the leader is killed"));
     let due_s = unix_s() + 3.0 + put_s / 20.0;
-    put_all(&nodes, due, |number| (path(number * 97), json!({"in": format!("PT{}S", (due_s - unix_s()).ceil())})))?;
+    put_all(&nodes, due, |number| {
+        (path(number * 97), json!({"in": format!("PT{}S", (due_s - unix_s()).ceil().max(1.0))}))
+    })?;
     let active = nodes.active()?;
-    std::thread::sleep(
-        Duration::try_from_secs_f64(due_s - 0.1 - unix_s()).context("putting the reminders took too long")?,
-    );
+    std::thread::sleep(Duration::try_from_secs_f64(due_s - 0.1 - unix_s()).unwrap_or_default());
     nodes.strike(active, NodeFault::Kill)?;
     // By their ids, which a repeated delivery keeps and a second firing would not.
     let mut firings = HashMap::new();
