@@ -18,7 +18,7 @@ use twin_core::will::Will;
 use twin_storage::ClusterFeature;
 use twin_storage::RowChange;
 use twin_storage::families::{RowOwner, RowType, SiteLocator};
-use twin_testkit::until;
+use twin_testkit::wait_for;
 
 const SITE: &str = "store";
 const TWIN: &str = "label";
@@ -40,7 +40,10 @@ fn present(cell: &CellHandle) -> Vec<&'static str> {
 /// Gives the site and its twin a row of every owned type: by real operations, and else a sample made from the declaration.
 async fn fill(cell: &CellHandle) -> Result<(), Refusal> {
     let (site, twin) = (SiteId::new(SITE).unwrap(), twin(TWIN));
-    if let Err(FeatureError::Refusal(refusal)) = cell.registry().require_feature(ClusterFeature::AUTOMATION).await {
+    // A node that has just joined announces its features a moment later.
+    let require = async || cell.registry().require_feature(ClusterFeature::AUTOMATION).await;
+    let is_announced = |result: &Result<(), FeatureError>| !matches!(result, Err(FeatureError::NodesTooOld { .. }));
+    if let Err(FeatureError::Refusal(refusal)) = wait_for("all nodes support automation", require, is_announced).await {
         return Err(refusal);
     }
     cell.sites().put_site(&site, EnrolmentPolicy::Open).await?;
@@ -102,10 +105,8 @@ async fn a_move_takes_rows_of_every_owned_type_along() {
     let before = led(&cells.first, async |first| fill(first).await.map(|()| all_rows(first))).await;
     cells.move_to(&SiteId::new(SITE).unwrap(), "berlin").await;
     assert_eq!(all_rows(&cells.berlin[leader(&cells.berlin, |_| true).await]), before);
-    until("the old cell keeps only the stub of the certificate", || {
-        present(&cells.first[0]) == [RowType::AWS_CERTIFICATE.name]
-    })
-    .await;
+    let left = async || present(&cells.first[0]);
+    wait_for("the old cell keeps only the stub of the certificate", left, |left| *left == [RowType::AWS_CERTIFICATE.name]).await;
     drop(cells);
     three.stop().await;
 }
