@@ -118,7 +118,7 @@ pub(crate) fn login(
     // Azure's SDKs let firmware set one, which goes nowhere there and must not lock it out.
     let will = connect.will.clone().filter(|_| dialect == TopicDialect::Plain);
     if let Some(MqttWill { qos, topic, .. }) = &will {
-        if plain::said(topic, &device).is_none() {
+        if !plain::said(topic, &device).is_some_and(|kind| kind.can_be_will()) {
             let topic = &**topic;
             return Err(unauthorized(format!("its will is for {topic:?}, and the device may not publish to that")));
         }

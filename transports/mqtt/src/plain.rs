@@ -1,10 +1,12 @@
-//! Our own topics, for any MQTT client: `twins/{id}/reported`, `twins/{id}/events/{name}`, `twins/{id}/alarms/{name}`, `twins/{id}/desired`,
-//! `twins/{id}/refused`.
+//! Our own topics below `twins/{id}/`, for any MQTT client. A device publishes to `reported`, `events/{name}`, `alarms/{name}`, `rejected`
+//! and `answers/{call}`, and subscribes to `desired`, `methods/#` and `refused`.
 
 use twin_core::alarm::{Alarm, Severity};
 use twin_core::ids::TwinId;
 use twin_core::json::to_compact;
+use twin_core::numbers::CallNo;
 use twin_core::numbers::WallTime;
+use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
 
@@ -15,6 +17,45 @@ pub(crate) enum PlainMessageKind<'a> {
     Report,
     Event(&'a str),
     Alarm(&'a str),
+    /// The rejection of a desired value.
+    Rejection,
+    /// The answer to a method call.
+    Answer {
+        call: CallNo,
+        status: i32,
+    },
+}
+
+impl PlainMessageKind<'_> {
+    pub(crate) const fn can_be_will(&self) -> bool {
+        matches!(self, Self::Report | Self::Event(_) | Self::Alarm(_))
+    }
+}
+
+/// A device's rejection of a desired property.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Rejection {
+    pub(crate) path: Path,
+    /// The value that the device means; `None`: the one that it was sent last.
+    pub(crate) value: Option<Value>,
+    pub(crate) reason: String,
+}
+
+/// Reads a rejection: an object with `path`, and optionally `value` and `reason`.
+pub(crate) fn rejection(message: Value) -> Result<Rejection, Refusal> {
+    let invalid = || Refusal::Invalid {
+        message:
+            r#"a rejection looks like {"path": "/price", "value": -1, "reason": "negative"}; only path is required"#
+                .to_owned(),
+    };
+    let Value::Object(mut members) = message else { return Err(invalid()) };
+    let path = members.remove("path").and_then(|path| Path::from_pointer(path.as_str()?).ok()).ok_or_else(invalid)?;
+    let reason = members
+        .remove("reason")
+        .map_or(Some(String::new()), |reason| reason.as_str().map(str::to_owned))
+        .ok_or_else(invalid)?;
+    let value = members.remove("value");
+    if members.is_empty() { Ok(Rejection { path, value, reason }) } else { Err(invalid()) }
 }
 
 /// The part of a topic after `twins/{id}/`, if the id is this device's.
@@ -26,11 +67,16 @@ pub(crate) fn own<'a>(topic: &'a str, device: &TwinId) -> Option<&'a str> {
 pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<PlainMessageKind<'a>> {
     let (what, name) = match own(topic, device)? {
         "reported" => return Some(PlainMessageKind::Report),
+        "rejected" => return Some(PlainMessageKind::Rejection),
         other => other.split_once('/').filter(|(_, name)| !name.is_empty())?,
     };
     match what {
         "events" => Some(PlainMessageKind::Event(name)),
         "alarms" => Some(PlainMessageKind::Alarm(name)),
+        "answers" => {
+            let (call, status) = name.split_once('/').unwrap_or((name, "200"));
+            Some(PlainMessageKind::Answer { call: CallNo::new(call.parse().ok()?), status: status.parse().ok()? })
+        }
         _ => None,
     }
 }

@@ -7,6 +7,7 @@ use twin_core::alarm::Alarm;
 use twin_core::command::{StateBody, TwinCommand};
 use twin_core::json::{compact_len, parse};
 use twin_core::merge::ops_of_patch;
+use twin_core::numbers::{CallNo, Version};
 use twin_core::payload::Payload;
 use twin_core::recovery::short_version;
 use twin_core::refusal::Refusal;
@@ -60,17 +61,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
                     }
                 }
                 Some(azure::AzureMessageKind::Answer { status, call }) => {
-                    let answered = payload.and_then(|payload| azure::call_answer(&payload));
-                    let outcome = match answered {
-                        Ok(payload) => CallOutcome::Answered { status, payload },
-                        // As a gateway says it of an answer that the node would not take.
-                        Err(refusal) => {
-                            let payload = refusal.to_string().as_str().into();
-                            CallOutcome::Answered { status: ANSWER_REFUSED, payload }
-                        }
-                    };
-                    let result = CallResult { twin: device, call, outcome };
-                    self.asking.backend.call_answered(&self.asking.sender.gateway, result);
+                    self.answer_call(call, status, payload);
                     self.acknowledge(packet, None).await
                 }
                 Some(azure::AzureMessageKind::Telemetry { properties }) => {
@@ -95,6 +86,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
                             Ok(alarm) => self.alarm(alarm).await?,
                             Err(refusal) => Err(refusal),
                         }
+                    }
+                    Some(plain::PlainMessageKind::Rejection) => {
+                        match payload.and_then(|payload| plain::rejection(json(&payload)?)) {
+                            Ok(rejection) => self.reject(rejection).await?,
+                            Err(refusal) => Err(refusal),
+                        }
+                    }
+                    Some(plain::PlainMessageKind::Answer { call, status }) => {
+                        self.answer_call(call, status, payload);
+                        Ok(())
                     }
                     None => return Err(foreign(&topic)),
                 };
@@ -136,13 +137,47 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         if let Err(broken) = check_ops(&ops, SectionKind::Reported) {
             return Ok(Err(broken.into()));
         }
+        self.commit_state(StateBody::Report(ops), bytes).await
+    }
+
+    /// Rejects a desired property, unless it has another value by now.
+    async fn reject(
+        &mut self,
+        plain::Rejection { path, value, reason }: plain::Rejection,
+    ) -> Result<Result<(), Refusal>, DisconnectReason> {
+        let view = self.asking.view().await?;
+        let current = view.desired_version().map_err(unreadable)?;
+        let Some(desired) = view.desired_value(&path).map_err(unreadable)? else {
+            return Ok(Err(Refusal::PathNotFound { pointer: format!("/desired{path}") }));
+        };
+        let version = match value {
+            Some(value) if value != desired => return Ok(Ok(())),
+            None if self.known != Version::default() && self.listening.desired.is_some() => self.known,
+            _ => current,
+        };
+        let bytes = reason.len();
+        self.commit_state(StateBody::DesiredRejected { path, version, reason }, bytes).await
+    }
+
+    async fn commit_state(&mut self, body: StateBody, bytes: usize) -> Result<Result<(), Refusal>, DisconnectReason> {
         let (sender, number) = (self.asking.sender.clone(), self.reports.next());
-        let body = StateBody::Report(ops);
         let taken = self.number(TwinCommand::State { sender, first: number, last: number, body }, bytes).await?;
         if taken.is_ok() {
             self.reports = number;
         }
         Ok(taken)
+    }
+
+    fn answer_call(&self, call: CallNo, status: i32, payload: Result<Bytes, Refusal>) {
+        let outcome = match payload.and_then(|payload| azure::call_answer(&payload)) {
+            Ok(payload) => CallOutcome::Answered { status, payload },
+            // A gateway reports an answer that the node would not take in the same way.
+            Err(refusal) => {
+                CallOutcome::Answered { status: ANSWER_REFUSED, payload: refusal.to_string().as_str().into() }
+            }
+        };
+        let result = CallResult { twin: self.login.device.clone(), call, outcome };
+        self.asking.backend.call_answered(&self.asking.sender.gateway, result);
     }
 
     /// Commits an event.

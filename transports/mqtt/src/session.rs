@@ -218,6 +218,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             TopicDialect::Azure if azure::is_for_messages(filter, &self.login.device) => return true,
             TopicDialect::Azure => filter == azure::DESIRED,
             TopicDialect::Plain => match plain::own(filter, &self.login.device) {
+                Some("methods/#") => {
+                    self.listening.calls = qos.is_some();
+                    self.asking.link.takes_calls(qos.is_some());
+                    return true;
+                }
                 Some("refused") => {
                     self.listening.refusals = qos.is_some();
                     return true;
@@ -250,7 +255,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             self.asking.backend.call_answered(&self.asking.sender.gateway, result);
             return Ok(());
         }
-        let topic = format!("$iothub/methods/POST/{}/?$rid={}", call.method, call.call);
+        let topic = match self.login.dialect {
+            TopicDialect::Azure => format!("$iothub/methods/POST/{}/?$rid={}", call.method, call.call),
+            TopicDialect::Plain => plain::topic(&self.login.device, &format!("methods/{}/{}", call.method, call.call)),
+        };
         let payload = if call.payload.is_empty() { String::new() } else { call.payload.to_text() };
         self.send_publish(&topic, payload.into_bytes()).await
     }

@@ -43,7 +43,7 @@ pub(crate) fn last_message(
             Ok(WillMessage::Event { name: name.to_owned(), payload: message.into() })
         }
         Some(PlainMessageKind::Alarm(name)) => Ok(WillMessage::Alarm(Box::new(plain::alarm(name, message, now)?))),
-        None => Err(Refusal::Invalid { message: format!("the device may not publish to {topic:?}") }),
+        _ => Err(Refusal::Invalid { message: format!("the device may not publish to {topic:?}") }),
     }
 }
 

@@ -215,3 +215,30 @@ fn an_event_may_fill_a_packet_of_272_kib() {
     client.publish(topic, &json!("x".repeat(room + 1)).to_string());
     node.is_told("the limit is 278528");
 }
+
+#[test]
+fn a_plain_client_rejects_a_value_and_answers_a_method_call() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    let key = node.register("lamp-7");
+    node.desire("lamp-7", json!({ "price": -1 }));
+    let mut client = Client::signed_in(&node, "lamp-7", &key, true);
+    let price = || node.twin("lamp-7")["convergence"]["/price"].clone();
+    client.publish("twins/lamp-7/rejected", r#"{"path":"/price","value":-2}"#);
+    assert_eq!(price()["state"], "pending", "the rejection of an earlier value is ignored");
+    client.publish("twins/lamp-7/rejected", r#"{"path":"/price","value":-1,"reason":"negative"}"#);
+    assert_eq!((&price()["state"], &price()["reason"]), (&json!("rejected"), &json!("negative")));
+
+    assert_eq!(client.subscribe("twins/lamp-7/methods/#"), 1);
+    std::thread::scope(|scope| {
+        let call = scope.spawn(|| {
+            node.twind.request("POST", "twins/lamp-7/methods/blink", Some(json!({ "payload": { "times": 2 } })))
+        });
+        let (topic, payload, _) = client.hear();
+        assert_eq!(payload, json!({ "times": 2 }));
+        let number = topic.strip_prefix("twins/lamp-7/methods/blink/").unwrap();
+        client.publish(&format!("twins/lamp-7/answers/{number}/202"), r#"{"ok":true}"#);
+        let (status, answer) = call.join().unwrap();
+        assert_eq!((status, &answer["status"], &answer["payload"]), (200, &json!(202), &json!({ "ok": true })));
+    });
+}
