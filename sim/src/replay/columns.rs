@@ -22,6 +22,8 @@ pub const TIMESTAMP: &str = "timestamp";
 pub(crate) struct RecordingColumns {
     names: Vec<Box<str>>,
     timestamp: usize,
+    /// Headers that are no property names, each with the property that it became.
+    pub(super) renamed: Vec<(String, String)>,
     /// Kind of each column.
     pub(super) kinds: Vec<ColumnKind>,
 }
@@ -41,6 +43,13 @@ impl RecordingColumns {
         let written = header.get(timestamp).unwrap_or_default().trim();
         let mut names: Vec<Box<str>> = header.iter().map(|name| small(name.trim(), written).into()).collect();
         names[timestamp] = TIMESTAMP.into();
+        let mut renamed = Vec::new();
+        for (name, written) in names.iter_mut().zip(header) {
+            if let Some(property) = without_unit(name) {
+                renamed.push((written.trim().to_owned(), property.clone()));
+                *name = property.into();
+            }
+        }
         for (index, name) in names.iter().enumerate().filter(|(_, name)| !is_unnamed(name)) {
             if names[..index].contains(name) {
                 return Err(Wrong::ColumnTwice { name: name.to_string() });
@@ -54,7 +63,7 @@ impl RecordingColumns {
             }
         }
         let kinds = vec![ColumnKind::Numbers(DecimalSeparator::Point); names.len()];
-        Ok(Self { names, timestamp, kinds })
+        Ok(Self { names, timestamp, renamed, kinds })
     }
 
     /// Does the first row say what its columns are measured in, such as `m/s`? It has no time and no number, and the row below it has a time.
@@ -159,6 +168,27 @@ fn small(name: &str, timestamp: &str) -> String {
         }
         _ => name.to_owned(),
     }
+}
+
+/// The property for a header with a unit after a space, such as `Temp °C` or `Wind speed (m/s)`; `None`: it has no unit.
+fn without_unit(name: &str) -> Option<String> {
+    const UNITS: [&str; 24] = [
+        "V", "mV", "A", "mA", "W", "kW", "Wh", "kWh", "Hz", "Pa", "hPa", "kPa", "bar", "mbar", "ppm", "dB", "dBm",
+        "lux", "rpm", "kg", "mm", "cm", "ms", "K",
+    ];
+    let bracketed = || {
+        [(" (", ')'), (" [", ']')]
+            .into_iter()
+            .find_map(|(open, close)| Some(name.strip_suffix(close)?.rsplit_once(open)?.0))
+    };
+    let is_unit = |word: &str| {
+        word.contains(['°', '%', '/', 'µ', '²', '³', '℃'])
+            || UNITS.iter().any(|unit| unit.eq_ignore_ascii_case(word) && (unit.len() > 1 || *unit == word))
+    };
+    let words =
+        bracketed().or_else(|| name.rsplit_once(' ').filter(|(_, last)| is_unit(last)).map(|(words, _)| words))?;
+    Some(words.trim_end_matches(" in").split_whitespace().collect::<Vec<_>>().join("_"))
+        .filter(|property| !property.is_empty())
 }
 
 /// As pandas writes the index of a table, and names it when it reads that again.

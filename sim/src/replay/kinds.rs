@@ -15,9 +15,6 @@ pub(super) enum ColumnKind {
     Numbers(DecimalSeparator),
 }
 
-/// From so many numbers to a word on, a column that begins with a word is one of numbers.
-const NUMBERS_A_WORD: u64 = 10;
-
 /// Evidence of the kinds of a recording's columns, gathered row by row.
 #[derive(Debug)]
 pub(super) struct ColumnKindEvidence(Vec<ColumnCellStats>);
@@ -100,7 +97,7 @@ impl ColumnCellStats {
     /// Are the words so few among numbers that they stand there by mistake? They are refused where they stand, rather than all numbers reported
     /// as texts.
     fn has_stray_words(&self) -> bool {
-        self.numbers >= NUMBERS_A_WORD * self.words
+        self.numbers > self.words
     }
 
     fn add(&mut self, text: &str, line: u64) {

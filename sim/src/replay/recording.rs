@@ -21,6 +21,7 @@ pub struct Recording {
     /// Rows in which nothing was measured.
     skipped: u64,
     has_unnamed_column: bool,
+    renamed_columns: Vec<(String, String)>,
     /// Why its last line is left to the next run.
     left: Option<String>,
     /// The marks of no row, of the first, of the first two, and so on.
@@ -59,6 +60,7 @@ impl Recording {
             rows: rows.numbered(),
             skipped: rows.skipped(),
             has_unnamed_column: rows.has_unnamed_column(),
+            renamed_columns: rows.renamed_columns().to_vec(),
             left: rows.left().map(Wrong::to_string),
             beginnings,
             first_mark: rows.first_mark(),
@@ -107,6 +109,11 @@ impl Recording {
     /// Is there a column without a name? It is left out.
     pub fn has_unnamed_column(&self) -> bool {
         self.has_unnamed_column
+    }
+
+    /// Headers with a unit, each with the property that it became.
+    pub fn renamed_columns(&self) -> &[(String, String)] {
+        &self.renamed_columns
     }
 
     /// Why its last line is left to the next run, if it is: it has no line end, and what is there of it is no row.

@@ -89,6 +89,11 @@ impl Rows {
         self.columns.has_unnamed()
     }
 
+    /// Headers with a unit, each with the property that it became.
+    pub(super) fn renamed_columns(&self) -> &[(String, String)] {
+        &self.columns.renamed
+    }
+
     /// The reported part of a recording that was left at this position; `None` if the rows up to it do not match.
     pub(super) fn reported_at(&self, position: ReplayPosition) -> Option<ReportedRows> {
         let (before, with) = self.marks;

@@ -69,7 +69,11 @@ impl Replay {
         let left = of(|recording| recording.left().is_some()).map(|files| {
             format!("the last line has no line end and is no row yet, so it is left to the next run, in {files}: {why}")
         });
-        skipped.into_iter().chain(unnamed).chain(left).collect()
+        let renamed: std::collections::BTreeSet<_> =
+            self.recordings.iter().flat_map(Recording::renamed_columns).collect();
+        let renamed =
+            renamed.into_iter().map(|(header, property)| format!("column {header:?} is reported as {property:?}"));
+        skipped.into_iter().chain(unnamed).chain(renamed).chain(left).collect()
     }
 
     /// Reports what was not reported yet and waits until all is acked, for as long as the node is away. Call it within a tokio

@@ -255,3 +255,13 @@ fn a_recording_that_shrank_is_refused_rather_than_miscounted() {
     assert!(matches!(rows.last().unwrap().as_ref().unwrap_err().wrong(), Wrong::Changed { rows: 2 }));
     assert!(recording.rows_after(2).is_err());
 }
+
+#[test]
+fn a_header_loses_its_unit_and_a_word_in_the_first_row_does_not_turn_numbers_into_text() {
+    let folder = Folder::new();
+    let path = folder.file("s1.csv", "timestamp,Temp °C,Wind speed (m/s)\n2026-01-01,4.5,3\n");
+    assert_eq!(rows(&path), [json!({"timestamp": "2026-01-01", "Temp": 4.5, "Wind_speed": 3})]);
+    assert_eq!(Recording::check(&path, None).unwrap().renamed_columns()[0], ("Temp °C".to_owned(), "Temp".to_owned()));
+    let error = refused("s1.csv", "timestamp,speed\n2026-01-01,about 12\n2026-01-02,13.5\n2026-01-03,14.5\n");
+    assert!(matches!(error.wrong(), Wrong::NotANumber { line: 2, .. }), "{error}");
+}
