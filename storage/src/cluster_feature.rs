@@ -24,6 +24,8 @@ impl ClusterFeature {
 
     /// Rules, filters, series, reminders and sinks.
     pub const AUTOMATION: Self = Self::named("automation");
+    /// Price lists that find their twins by tags when they start, not when they are sent.
+    pub const LIST_KEYS: Self = Self::named("list-keys");
 
     /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
     pub const fn named(name: &'static str) -> Self {

@@ -401,6 +401,20 @@ impl TwinCommand {
         )
     }
 
+    /// May the command write `tags` or `desired`?
+    pub fn may_steer(&self) -> bool {
+        matches!(
+            self.bare(),
+            Self::Put { .. }
+                | Self::PutBriefly { .. }
+                | Self::Steer { .. }
+                | Self::SteerBriefly { .. }
+                | Self::ChangeBoth { desired: Some(_), .. }
+                | Self::FleetStep(_)
+                | Self::Once(_)
+        )
+    }
+
     /// Does the command say what lets the device in?
     pub fn registers(&self) -> bool {
         match self.bare() {

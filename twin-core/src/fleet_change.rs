@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ids::SiteId;
+use crate::numbers::ChangeOrder;
 use crate::numbers::Version;
 use crate::op::Op;
 use crate::path::Path;
@@ -18,6 +19,8 @@ use crate::value::Value;
 pub struct FleetChangeStep {
     /// Number of the change.
     pub change: u64,
+    /// The order of its start; `None`: an earlier release started it.
+    pub order: Option<ChangeOrder>,
     /// Site at which the change found the twin. One that is elsewhere now is not changed.
     pub site: SiteId,
     /// Work to do.
@@ -36,6 +39,13 @@ pub enum FleetChangeAction {
     },
     /// Sets back what an earlier change set, where nothing else was set since.
     Undo(Vec<FleetChangedProperty>),
+    /// A merge patch for a twin that a price list selected by its tags. It is skipped if they have changed since.
+    MergeIfTagged {
+        /// The tags and their values.
+        tags: Vec<(Path, Value)>,
+        /// Merge patch of `desired`.
+        desired: Option<Value>,
+    },
 }
 
 /// Record of a step that was carried out, to be committed together with it.
@@ -85,6 +95,11 @@ crate::record! {
 }
 
 impl FleetChangedProperty {
+    /// A property that the change has skipped. No property has version 0, so it counts as superseded, also in earlier releases.
+    pub(crate) fn skipped(path: Path) -> Self {
+        Self { path, left: PropertyAfterChange::Desired(Version::new(0)), before: None }
+    }
+
     /// Raises the recorded version into a later lineage.
     pub fn raise(&mut self, raise: CounterRaise) {
         if let PropertyAfterChange::Desired(version) | PropertyAfterChange::Undesired(version) = &mut self.left {
@@ -99,6 +114,7 @@ impl FleetChangeAction {
         let value = |value: &Option<Value>| value.as_ref().map_or(0, crate::json::compact_len);
         match self {
             Self::Merge { tags, desired } => value(tags) + value(desired),
+            Self::MergeIfTagged { tags, desired } => 64 * tags.len() + value(desired),
             Self::Undo(touched) => touched
                 .iter()
                 .map(|touched| 32 + touched.before.as_ref().map_or(0, |before| value(&before.value)))
@@ -143,6 +159,29 @@ pub(crate) fn undoing<S: PropertyMetadata>(
         combine(patch.get_or_insert_with(Value::empty_object), nested);
     }
     patch
+}
+
+/// Moves the leaves for which `is_skipped` holds from a merge patch to `skipped`. `None`: nothing is left of the patch.
+pub(crate) fn without_skipped(
+    patch: Value,
+    at: &Path,
+    is_skipped: &impl Fn(&Path) -> bool,
+    skipped: &mut Vec<Path>,
+) -> Option<Value> {
+    match patch {
+        Value::Object(members) if !members.is_empty() => {
+            let kept = members.into_iter().filter_map(|(key, value)| {
+                let value = without_skipped(value, &at.child(&key), is_skipped, skipped)?;
+                Some((key, value))
+            });
+            Some(Value::Object(kept.collect())).filter(|kept| *kept != Value::empty_object())
+        }
+        _ if !at.is_root() && is_skipped(at) => {
+            skipped.push(at.clone());
+            None
+        }
+        leaf => Some(leaf),
+    }
 }
 
 /// Joins two merge patches, of which the first keeps its nulls.

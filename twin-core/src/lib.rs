@@ -19,6 +19,7 @@ pub mod grain;
 pub mod history;
 pub mod ids;
 pub mod json;
+pub mod later_writes;
 pub mod limits;
 pub mod mark;
 pub mod merge;

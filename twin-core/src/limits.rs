@@ -117,3 +117,6 @@ pub const ADMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const TURNS_MAX: usize = 64;
 /// Bytes of changed rows after which it goes at once, however few turns.
 pub const TURNS_BYTES_MAX: usize = 128 * 1024;
+
+/// Most bytes of a twin's record of the properties that were written while changes were open: several hundred paths.
+pub const LATER_WRITES_BYTES_MAX: usize = 8 * 1024;

@@ -80,6 +80,11 @@ number!(
     u64
 );
 number!(
+    /// Orders changes of many twins by their start.
+    ChangeOrder,
+    u64
+);
+number!(
     /// A Raft group that stores the twins of some sites. Group 0 is the directory.
     CellId,
     u32

@@ -15,6 +15,7 @@ pub use hot::HotRow;
 
 use crate::convergence::DesiredRejection;
 use crate::ids::{GatewayId, SiteId};
+use crate::later_writes::LaterWrites;
 use crate::numbers::{CallNo, Incarnation, Version, WallTime};
 use crate::once::KeyRecord;
 use crate::record;
@@ -216,6 +217,8 @@ record! {
         pub model_id: String = String::new(),
         /// Why the back office enabled or disabled the device, in its words.
         pub status_reason: String = String::new(),
+        /// The properties that were written while changes of many twins were open.
+        pub later_writes: LaterWrites = LaterWrites::default(),
     }
 }
 

@@ -28,6 +28,7 @@ use crate::event::{TwinEvent, TwinEventKind};
 use crate::fleet_change::FleetStepDone;
 use crate::history::{Author, HistoryEntry, NewHistoryEntry};
 use crate::ids::{GatewayId, SiteId, TwinId};
+use crate::later_writes::OpenChanges;
 use crate::numbers::{Floor, WallTime};
 use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
@@ -60,6 +61,8 @@ pub struct StepContext {
     /// The gateway that serves the device has had no session for [`TAKEOVER_AFTER`](crate::limits::TAKEOVER_AFTER). Asked for an
     /// attach only.
     pub gateway_away: bool,
+    /// The open changes of many twins. Needed only where `tags` or `desired` are written.
+    pub open_changes: OpenChanges,
 }
 
 /// The result of a step: the answer, the changed rows and the events.
@@ -229,13 +232,13 @@ impl Twin {
             }
             TwinCommand::Steer { tags, desired, precondition } => {
                 self.check_precondition(&precondition)?;
-                let effect = self.life_mut()?.steer(tags, desired, context.now)?;
+                let effect = self.life_mut()?.steer(tags, desired, context, None)?;
                 Ok(CommandEffect { answer: self.document_answer(false)?, ..effect })
             }
             TwinCommand::SteerBriefly { tags, desired, precondition } => {
                 self.check_precondition(&precondition)?;
                 let life = self.life_mut()?;
-                let effect = life.steer(tags, desired, context.now)?;
+                let effect = life.steer(tags, desired, context, None)?;
                 Ok(CommandEffect { answer: life.steered(false), ..effect })
             }
             TwinCommand::ChangeBoth { site, may_create, desired, reported, state_version } => {

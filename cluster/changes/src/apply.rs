@@ -97,7 +97,7 @@ impl Changes {
         let batch = waiting.iter().zip(0..).map(|((twin, own), index)| {
             let work = own.clone().unwrap_or_else(of_plan);
             let bytes = work.size_bytes();
-            let step = FleetChangeStep { change: change.number, site: site.clone(), work };
+            let step = FleetChangeStep { change: change.number, order: change.order, site: site.clone(), work };
             SubmittedMessage {
                 twin: twin.clone(),
                 bytes,

@@ -2,7 +2,6 @@
 
 use ring::digest::{SHA256, digest};
 use twin_cluster::FIRST_CELL;
-use twin_cluster::rows::encode;
 use twin_consensus::WriteGuard;
 use twin_core::command::{ChangeKind, SectionChange};
 use twin_core::ids::ChangeId;
@@ -13,8 +12,7 @@ use twin_core::payload::Payload;
 use twin_core::refusal::Refusal;
 use twin_core::section::{NoMetadata, PropertyMetadata, Section, Versioned};
 use twin_core::value::Value;
-use twin_storage::families::{Family, cluster as cluster_family};
-use twin_storage::{ClusterFeature, RowChange};
+use twin_storage::ClusterFeature;
 
 use crate::feature::Changes;
 use crate::find::question;
@@ -32,7 +30,7 @@ impl Changes {
     pub async fn start(&self, id: &ChangeId, plan: ChangePlan, by: &str) -> Result<(ChangeView, bool), ChangeError> {
         self.cell.require(ClusterFeature::CHANGES).await?;
         let now = self.cell.clock().wall();
-        check_plan(&plan, now)?;
+        check_plan(&plan)?;
         let lead = self.cell.lead()?;
         let writing = WriteGuard::new(lead.clone(), self.state.writing.lock().await)?;
         let rows = self.change_rows()?;
@@ -63,7 +61,7 @@ impl Changes {
                 }
             }
         }
-        let row = ChangeRow {
+        let mut row = ChangeRow {
             number: next_number(&rows),
             stage: if plan.targets == ChangeTargets::List {
                 ChangeStage::Listing
@@ -83,13 +81,16 @@ impl Changes {
             is_archived: false,
             is_restored: false,
             first_watched_wave: 0,
+            order: None,
+            list_keys: None,
         };
-        let mut written = vec![RowChange::put(Family::Cluster, cluster_family::change(id), encode(&row))];
+        self.start_if_due(&mut row)?;
+        let mut written = vec![(id, &row)];
         if let Some((other, reverted)) = &mut ended {
             cancel(reverted, now);
-            written.push(RowChange::put(Family::Cluster, cluster_family::change(other), encode(&*reverted)));
+            written.push((other, reverted));
         }
-        writing.commit(written).await?;
+        self.commit_change_rows(writing.lead(), &written).await?;
         drop(writing);
         if let Some((other, reverted)) = &ended {
             self.audit(other, reverted, "cancelled");
@@ -253,9 +254,8 @@ fn cancel(row: &mut ChangeRow, now: WallTime) {
 }
 
 /// Refuses a plan whose patches, payload or condition are invalid.
-pub(crate) fn check_plan(plan: &ChangePlan, now: WallTime) -> Result<(), Refusal> {
-    check::<NoMetadata>(plan.tags.as_ref(), now)?;
-    check::<Versioned>(plan.desired.as_ref(), now)?;
+pub(crate) fn check_plan(plan: &ChangePlan) -> Result<(), Refusal> {
+    check_patches(plan.tags.as_ref(), plan.desired.as_ref())?;
     if let Some(payload) = plan.method.as_ref().and_then(|method| method.payload.clone()) {
         Payload::Value(payload).check_within("method call", CALL_BYTES_MAX)?;
     }
@@ -265,8 +265,13 @@ pub(crate) fn check_plan(plan: &ChangePlan, now: WallTime) -> Result<(), Refusal
     Ok(())
 }
 
-/// Refuses a patch that no twin could take.
-pub(crate) fn check<S: PropertyMetadata>(patch: Option<&Value>, now: WallTime) -> Result<(), Refusal> {
+/// Refuses patches that no twin could take.
+pub(crate) fn check_patches(tags: Option<&Value>, desired: Option<&Value>) -> Result<(), Refusal> {
+    check::<NoMetadata>(tags).and_then(|()| check::<Versioned>(desired))
+}
+
+fn check<S: PropertyMetadata>(patch: Option<&Value>) -> Result<(), Refusal> {
+    let now = WallTime::default();
     let Some(patch) = patch else { return Ok(()) };
     let mut section = Section::<S>::new(Version::new(1), now);
     let ops = section.ops_of(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch.clone()) })?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use tokio::time::timeout;
 use twin_cluster::limits::QUESTION_PAGE_TWINS;
 use twin_cluster::rows::unreadable;
 use twin_consensus::LeaderHandle;
@@ -17,10 +18,12 @@ use twin_core::refusal::Refusal;
 use twin_core::view::{StoredTwin, ViewError};
 use twin_storage::families::{Family, cluster as cluster_family, twin_head};
 
+use crate::ChangeView;
 use crate::feature::Changes;
 use crate::limits::{
     CHANGE_COUNT_PAUSE_TIMES, CHANGE_COUNTS_AGE_MAX, CHANGE_LATE_SHOWN_MAX, CHANGES_ENDED_MAX, CHANGES_OPEN_MAX,
 };
+use crate::limits::{LISTED_COUNT_PAUSE_TIMES, LISTED_COUNTS_MAX, LISTED_COUNTS_WAIT};
 use crate::model::{ChangeRow, ChangeSample, ChangeTwinCounts, ChangeTwinRow, SiteChangeShare, TwinRolloutState};
 use crate::stored::{CachedChangeCounts, about};
 use crate::tasks::{ChangeTask, ChangeTaskDone};
@@ -42,7 +45,7 @@ impl Changes {
         let row = self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
         let clock = self.cell.clock();
         let known = self.state.counted.lock().get(id).cloned();
-        if let Some(known) = known.filter(|known| known.number == row.number) {
+        if let Some(known) = known.filter(|known| (known.number, known.is_over) == (row.number, row.is_over())) {
             let age = clock.monotonic().saturating_sub(known.at);
             if age < (known.took * CHANGE_COUNT_PAUSE_TIMES).min(CHANGE_COUNTS_AGE_MAX) {
                 return Ok(known.counts);
@@ -51,10 +54,38 @@ impl Changes {
         let begun = clock.monotonic();
         let counts = Arc::new(self.count_change(id, &row, None).await?);
         let at = clock.monotonic();
-        let counted =
-            CachedChangeCounts { at, took: at.saturating_sub(begun), number: row.number, counts: counts.clone() };
+        let counted = CachedChangeCounts {
+            at,
+            took: at.saturating_sub(begun),
+            number: row.number,
+            is_over: row.is_over(),
+            counts: counts.clone(),
+        };
         self.state.counted.lock().insert(id.clone(), counted);
         Ok(counts)
+    }
+
+    /// The total counts of the newest of these changes, as far as they are known within [`LISTED_COUNTS_WAIT`].
+    pub async fn recent_counts(&self, changes: &[ChangeView]) -> BTreeMap<ChangeId, ChangeTwinCounts> {
+        let begun = changes.iter().filter(|change| change.begun_at.is_some()).take(LISTED_COUNTS_MAX);
+        let wanted: Vec<_> = begun.map(|change| (change.id.clone(), change.state.is_over())).collect();
+        let cached = |this: &Self, (id, is_over): &(ChangeId, bool)| {
+            this.state.counted.lock().get(id).filter(|known| known.is_over == *is_over).cloned()
+        };
+        let (this, outdated) = (self.clone(), wanted.clone());
+        let recount = self.cell.spawn(async move {
+            let Ok(_recounting) = timeout(LISTED_COUNTS_WAIT, this.state.recounting.lock()).await else { return };
+            for change in &outdated {
+                let age = |known: &CachedChangeCounts| this.cell.clock().monotonic().saturating_sub(known.at);
+                let is_outdated =
+                    cached(&this, change).is_none_or(|known| age(&known) >= known.took * LISTED_COUNT_PAUSE_TIMES);
+                if is_outdated && this.counts(&change.0).await.is_err() {
+                    return;
+                }
+            }
+        });
+        drop(timeout(LISTED_COUNTS_WAIT, recount).await);
+        wanted.iter().filter_map(|change| Some((change.0.clone(), cached(self, change)?.counts.total))).collect()
     }
 
     /// Counts the twins of a wave, or all, each site in its cell.

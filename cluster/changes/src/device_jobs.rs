@@ -7,6 +7,7 @@ use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_core::view::Scalar;
+use twin_query::JobField;
 use twin_query::{FieldSource, ParsedQuery, ScanScope, TwinField};
 use twin_query_engine::QueryRequest;
 
@@ -58,20 +59,50 @@ impl DeviceJobsCursor {
     }
 }
 
-/// The fields by which `devices.jobs` is asked.
+/// The fields by which `devices.jobs` is queried.
 struct DeviceJobRecord<'a> {
-    job: &'a ChangeId,
+    job: &'a ChangeView,
     /// `None`: any device of the job.
-    twin: Option<&'a TwinId>,
+    device: Option<(&'a TwinId, &'a DeviceOutcome)>,
+}
+
+impl ChangeView {
+    /// Azure's name for the type of a job.
+    pub const fn job_type(&self) -> &'static str {
+        if self.plan.method.is_some() { "scheduleDeviceMethod" } else { "scheduleUpdateTwin" }
+    }
+}
+
+impl DeviceOutcome {
+    /// Azure's name for a device's status in a job.
+    pub const fn job_status(&self, job: &ChangeView) -> &'static str {
+        match self {
+            Self::Waiting if job.state.is_over() => "cancelled",
+            Self::Waiting => "pending",
+            Self::Calling => "running",
+            Self::Changed | Self::Answered { .. } => "completed",
+            Self::Failed(_) => "failed",
+        }
+    }
 }
 
 impl FieldSource for DeviceJobRecord<'_> {
     type Error = Refusal;
 
     fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Refusal> {
-        Ok(match field {
-            TwinField::JobId => Some(Scalar::Text(self.job.as_str())),
-            TwinField::DeviceId => self.twin.map(|twin| Scalar::Text(twin.as_str())),
+        let job = self.job;
+        Ok(match (field, self.device) {
+            (TwinField::Job(JobField::Id), _) => Some(Scalar::Text(job.id.as_str())),
+            (TwinField::Job(JobField::Type), _) => Some(Scalar::Text(job.job_type())),
+            (TwinField::Job(JobField::CreatedAt), _) => Some(Scalar::Time(job.made_at)),
+            (TwinField::Job(JobField::StartedAt), _) => job.begun_at.map(Scalar::Time),
+            (TwinField::Job(JobField::EndedAt), _) => job.ended_at.map(Scalar::Time),
+            (TwinField::Job(JobField::UpdatedAt), _) => job.ended_at.or(job.begun_at).map(Scalar::Time),
+            (TwinField::DeviceId, Some((twin, _))) => Some(Scalar::Text(twin.as_str())),
+            (TwinField::Job(JobField::Status), Some((_, outcome))) => Some(Scalar::Text(outcome.job_status(job))),
+            (TwinField::Job(JobField::MethodStatus), Some((_, DeviceOutcome::Answered { status, .. }))) => {
+                Some(Scalar::Integer((*status).into()))
+            }
             _ => None,
         })
     }
@@ -93,7 +124,10 @@ impl Changes {
         let mut jobs = self.read_blocking(Self::change_rows).await?;
         jobs.retain(|(job, row)| {
             let is_ahead = cursor.as_ref().is_none_or(|cursor| cursor.job <= *job);
-            row.plan.job.is_some() && row.has_shares() && is_ahead && may_hold(&ask.question, job)
+            row.plan.job.is_some()
+                && row.has_shares()
+                && is_ahead
+                && may_hold(&ask.question, &ChangeView::new(job.clone(), row.clone()))
         });
         if jobs.is_empty() { Ok(DeviceJobsPage::default()) } else { self.page_of_jobs(ask, jobs, cursor).await }
     }
@@ -118,7 +152,7 @@ impl Changes {
         let end = given.saturating_add(ask.limit).min(top);
         for (job, row) in jobs {
             let (number, cursor) = (row.number, cursor.as_ref().filter(|cursor| cursor.job == job));
-            let mut devices = Vec::new();
+            let (view, mut devices) = (ChangeView::new(job.clone(), row), Vec::new());
             'sites: for (site, _) in self.read_blocking(move |this| this.change_shares(number)).await? {
                 let is_passed = cursor.is_some_and(|cursor| site < cursor.site);
                 let is_foreign = ask.site.as_ref().is_some_and(|own| *own != site);
@@ -138,7 +172,7 @@ impl Changes {
                         self.cell.ask::<Self>(self.cell_with_rows_of(&site)?, ChangeTask::Outcomes(asked)).await?;
                     let ChangeTaskDone::Outcomes(outcomes, next) = done else { return Err(owner_changed()) };
                     for (twin, outcome) in outcomes {
-                        if ask.question.holds(&DeviceJobRecord { job: &job, twin: Some(&twin) })? {
+                        if ask.question.holds(&DeviceJobRecord { job: &view, device: Some((&twin, &outcome)) })? {
                             devices.push((twin, outcome));
                             given += 1;
                         }
@@ -149,7 +183,7 @@ impl Changes {
                     }
                 }
             }
-            page.jobs.push((ChangeView::new(job, row), devices));
+            page.jobs.push((view, devices));
             if page.next.is_some() {
                 break;
             }
@@ -175,7 +209,14 @@ impl Changes {
     }
 }
 
-/// Can the condition hold for any device of a job? One that looks at devices is decided for each of them.
-fn may_hold(question: &ParsedQuery, job: &ChangeId) -> bool {
-    question.fields().contains(&TwinField::DeviceId) || question.holds(&DeviceJobRecord { job, twin: None }) == Ok(true)
+/// Can the condition hold for any device of a job?
+fn may_hold(question: &ParsedQuery, job: &ChangeView) -> bool {
+    let is_of_device = |field: &TwinField| {
+        matches!(field, TwinField::DeviceId | TwinField::Job(JobField::Status | JobField::MethodStatus))
+    };
+    match question.truth(&DeviceJobRecord { job, device: None }) {
+        Ok(Some(true)) => true,
+        // `IS_DEFINED` of a device's field is false here, whatever it is for a device.
+        _ => question.fields().iter().any(is_of_device),
+    }
 }

@@ -38,7 +38,11 @@ impl Driver for ChangeDriver {
         let rows = self.changes.read_blocking(Changes::change_rows).await?;
         let to_archive = crate::retention::due(&rows, self.changes.cell.clock().wall());
         let is_running = |row: &ChangeRow| !row.is_over() && row.hold.is_none() && row.stage != ChangeStage::Listing;
-        Ok(rows.into_iter().filter(|(id, row)| is_running(row) || to_archive.contains(id)).map(|(id, _)| id).collect())
+        Ok(rows
+            .into_iter()
+            .filter(|(id, row)| is_running(row) || row.is_over() && row.list_keys.is_some() || to_archive.contains(id))
+            .map(|(id, _)| id)
+            .collect())
     }
 
     async fn drive(&self, id: &ChangeId) {
@@ -67,7 +71,11 @@ impl Changes {
         // What was under way is applied, or never will be: the rows say which twins are changed.
         lead.confirmed().await?;
         let Some(row) = self.change_row(id)? else { return Ok(ChangeDriverStep::Over) };
-        if row.is_over() {
+        if row.is_over() && row.list_keys.is_some() {
+            self.delete_list_lines(lead, row.number).await?;
+            self.update_change(lead, id, Vec::new(), |row| row.list_keys.take().is_some()).await?;
+            return Ok(ChangeDriverStep::Next);
+        } else if row.is_over() {
             return self.archive(lead, id, &row).await;
         }
         if row.hold.is_some() {
@@ -79,6 +87,14 @@ impl Changes {
                     && let Some(step) = self.wait_for_start(lead, id, &row).await?
                 {
                     return Ok(step);
+                }
+                if row.needs_order() {
+                    let start = |row: &mut ChangeRow| {
+                        row.order = row.order.or_else(|| self.next_order().ok().filter(|_| row.needs_order()));
+                        true
+                    };
+                    self.update_change(lead, id, Vec::new(), start).await?;
+                    return Ok(ChangeDriverStep::Next);
                 }
                 self.gather_twins(lead, id, &row, cursor.clone()).await
             }

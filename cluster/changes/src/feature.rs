@@ -29,6 +29,7 @@ pub struct Changes {
 
 impl Feature for Changes {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::CHANGES;
+    const ADDED_FEATURES: &'static [ClusterFeature] = &[ClusterFeature::LIST_KEYS];
     const REQUEST_NAME: &'static str = "ChangeTask";
     const REQUEST_TIMEOUT: Duration = CHANGE_TASK_TIMEOUT;
 

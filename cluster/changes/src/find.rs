@@ -38,7 +38,7 @@ impl Changes {
         after: Option<String>,
     ) -> Result<(Vec<(SiteId, TwinId)>, Option<String>), Refusal> {
         let question = Arc::new(question(condition)?);
-        let ask = QueryRequest { question, site: None, after, are_versions_short: false, limit: CHANGE_GATHERED_TWINS };
+        let ask = QueryRequest { question, site: None, after, is_azure_form: false, limit: CHANGE_GATHERED_TWINS };
         let answer = QueryEngine::new(self.cell.clone()).query(ask).await.map_err(|error| match error {
             QueryError::Refusal(refusal) => refusal,
             QueryError::Answer(error) => Refusal::Invalid { message: error.to_string() },

@@ -34,13 +34,19 @@ impl Changes {
         let cells = self.cell.cell_ids()?;
         let cursor = cursor.filter(|cursor| cursor.placement == placement && cells.contains(&cursor.cell));
         let (cell, after) = cursor.map_or((FIRST_CELL, None), |cursor| (cursor.cell, cursor.after));
-        let Some(task) = self.finding_task(row, after)? else {
+        // A list's twins were counted when it was sent.
+        let known = if row.stage == ChangeStage::Gathering(None) && row.list_keys.is_some() { 0 } else { row.twins };
+        let (added, next) = if let Some(keys) = &row.list_keys {
+            self.find_listed_twins(row.number, keys, cell, after).await?
+        } else if let Some(task) = self.finding_task(row, after)? {
+            let ChangeTaskDone::Found { added, next } = self.cell.ask::<Self>(cell, task).await? else {
+                return Err(owner_changed());
+            };
+            (added, next)
+        } else {
             return self.begin_waves(lead, id, row, placement).await;
         };
-        let ChangeTaskDone::Found { added, next } = self.cell.ask::<Self>(cell, task).await? else {
-            return Err(owner_changed());
-        };
-        if row.twins + added > CHANGE_TWINS_MAX {
+        if known + added > CHANGE_TWINS_MAX {
             let why = format!(
                 "it is about more than {CHANGE_TWINS_MAX} twins, which is the limit: cancel it, and begin several"
             );
@@ -51,7 +57,7 @@ impl Changes {
         let further = |now: &mut ChangeRow| {
             let goes = now.stage == row.stage;
             now.stage = ChangeStage::Gathering(Some(TargetSearchCursor { placement, cell, after: next }));
-            now.twins += added;
+            now.twins = known + added;
             goes
         };
         self.update_change(lead, id, Vec::new(), further).await?;
@@ -67,7 +73,7 @@ impl Changes {
                 let other = self.change_row(other)?.filter(|other| !other.is_archived);
                 other.map(|other| ChangeTask::FindChanged { number, reverted: other.number, after })
             }
-            // Found when the list came.
+            // A list of ids has its twins already.
             ChangeTargets::List => None,
         })
     }

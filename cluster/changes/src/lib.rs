@@ -8,6 +8,7 @@
 //! - `control` starts, pauses, resumes, cancels and reverts a change, `list` takes its list, and `preview` tries it;
 //! - `driver` carries one change from stage to stage: `schedule`, `gather`, `wave`, and at last `retention`;
 //! - `tasks` are the driver's requests to cells: `find`, `apply` or `calls` (within `call_slots`), `count` and `outcomes`;
+//! - `open_changes` orders changes, so that none overwrites a later write;
 //! - `site_rows` keeps a site's rows consistent while the site moves;
 //! - `device_jobs` lists the devices of Azure's jobs.
 //!
@@ -27,6 +28,7 @@ mod gather;
 pub mod limits;
 mod list;
 mod model;
+mod open_changes;
 mod outcomes;
 mod preview;
 mod retention;
@@ -39,11 +41,11 @@ mod wave;
 
 pub use device_jobs::DeviceJobsPage;
 pub use feature::Changes;
-pub use list::{ChangeList, ListFault, ListedTwin};
+pub use list::{ChangeList, ListFault, ListReport, ListedTwin};
 pub use model::{
     AzureJobFields, ChangeMethod, ChangePlan, ChangeSample, ChangeTargets, ChangeTwinCounts, PauseReason, RolloutWave,
     SiteChangeShare, WaveAdvanceRule,
 };
 pub use outcomes::DeviceOutcome;
-pub use preview::{ChangePreview, PreviewedWave};
+pub use preview::{ChangePreview, PreviewedWave, wave_sizes};
 pub use view::{ChangeCounts, ChangeError, ChangeState, ChangeView, LateTwin};

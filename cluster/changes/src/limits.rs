@@ -60,3 +60,13 @@ pub const PREVIEW_EXAMPLES_MAX: usize = 5;
 
 /// Twins that a preview loads at once: at most some 50 MiB of documents.
 pub const PREVIEW_LOADED_TWINS: usize = 256;
+
+/// Twins of a list file that are checked or stored at a time: at most 32 MiB of values.
+pub const LIST_PART_TWINS: usize = 512;
+
+/// The newest changes that the list of all changes shows with their counts.
+pub const LISTED_COUNTS_MAX: usize = 20;
+/// A count for that list is reused for this many times as long as it took, so that polling costs little.
+pub const LISTED_COUNT_PAUSE_TIMES: u32 = 100;
+/// Longest wait for these counts. Those that take longer appear in a later list.
+pub const LISTED_COUNTS_WAIT: Duration = Duration::from_secs(2);

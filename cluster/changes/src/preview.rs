@@ -3,16 +3,23 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use twin_cluster::rows::unreadable;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::{ChangeKind, Precondition, SectionChange, TwinCommand};
+use twin_core::fleet_change::FleetChangeAction;
 use twin_core::history::HistoryEntry;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
+use twin_core::value::{Number, Value};
+use twin_storage::Family;
+use twin_storage::families::twin_head;
 
+use crate::RolloutWave;
 use crate::control::check_plan;
 use crate::feature::Changes;
 use crate::limits::{PREVIEW_EXAMPLES_MAX, PREVIEW_LOADED_TWINS};
+use crate::list::TwinLocation;
 use crate::model::{ChangePlan, ChangeTargets, assign};
 use crate::tasks::{ChangeTask, ChangeTaskDone};
 
@@ -30,6 +37,10 @@ pub struct ChangePreview {
     pub refusals: Vec<(TwinId, String)>,
     /// Some twins that would change, with their old and new values.
     pub examples: Vec<(TwinId, HistoryEntry)>,
+    /// The twins in which a desired number would change by the largest factor, the largest first.
+    pub largest: Vec<(TwinId, HistoryEntry)>,
+    /// For a condition that matches nothing: one with other types of constants that matches, and the number of its twins.
+    pub suggestion: Option<(String, u64)>,
 }
 
 /// The size of a wave.
@@ -42,34 +53,103 @@ pub struct PreviewedWave {
     pub twins: u64,
 }
 
-impl ChangePreview {
-    /// Divides the twins into a plan's waves.
-    pub fn waves(&self, plan: &ChangePlan) -> Vec<PreviewedWave> {
-        let mut waves = vec![PreviewedWave::default(); plan.waves.len().max(1)];
-        for (site, wave) in assign(&plan.waves, &self.sites) {
-            let wave = &mut waves[wave as usize];
-            (wave.sites, wave.twins) = (wave.sites + 1, wave.twins + self.sites[&site]);
-        }
-        waves
+/// Divides the twins of sites into waves.
+pub fn wave_sizes(waves: &[RolloutWave], sites: &BTreeMap<SiteId, u64>) -> Vec<PreviewedWave> {
+    let mut sizes = vec![PreviewedWave::default(); waves.len().max(1)];
+    for (site, wave) in assign(waves, sites) {
+        let wave = &mut sizes[wave as usize];
+        (wave.sites, wave.twins) = (wave.sites + 1, wave.twins + sites[&site]);
     }
+    sizes
+}
 
-    fn add(&mut self, other: Self) {
+impl ChangePreview {
+    pub(crate) fn add(&mut self, other: Self) {
         for (site, twins) in other.sites {
             *self.sites.entry(site).or_default() += twins;
         }
         (self.unchanged, self.refused) = (self.unchanged + other.unchanged, self.refused + other.refused);
         self.refusals.extend(other.refusals.into_iter().take(PREVIEW_EXAMPLES_MAX - self.refusals.len()));
         self.examples.extend(other.examples.into_iter().take(PREVIEW_EXAMPLES_MAX - self.examples.len()));
+        other.largest.into_iter().for_each(|(twin, entry)| self.rank(twin, entry));
+    }
+
+    fn add_outcome(&mut self, twin: TwinId, outcome: Result<Option<HistoryEntry>, Refusal>) {
+        match outcome {
+            Ok(Some(entry)) => {
+                if self.examples.len() < PREVIEW_EXAMPLES_MAX {
+                    self.examples.push((twin.clone(), entry.clone()));
+                }
+                self.rank(twin, entry);
+            }
+            Ok(None) => self.unchanged += 1,
+            Err(why) => self.add(Self { refused: 1, refusals: vec![(twin, why.to_string())], ..Self::default() }),
+        }
+    }
+
+    fn rank(&mut self, twin: TwinId, entry: HistoryEntry) {
+        let factor =
+            |entry: &HistoryEntry| entry.desired.as_ref().map_or(1.0, |diff| largest_factor(&diff.before, &diff.patch));
+        let own = factor(&entry);
+        if own > 1.0 {
+            self.largest.insert(self.largest.partition_point(|(_, other)| factor(other) >= own), (twin, entry));
+            self.largest.truncate(PREVIEW_EXAMPLES_MAX);
+        }
     }
 }
 
+/// The largest factor by which a number rises or falls. It is infinite from or to zero, and for a change of sign.
+fn largest_factor(before: &Value, after: &Value) -> f64 {
+    let float = |number: &Number| match *number {
+        Number::Integer(number) => number as f64,
+        Number::Float(number) => number,
+    };
+    match (before, after) {
+        (Value::Number(old), Value::Number(new)) if old != new => {
+            let ratio = float(new) / float(old);
+            if ratio > 0.0 { ratio.max(ratio.recip()) } else { f64::INFINITY }
+        }
+        (Value::Object(old), Value::Object(new)) => {
+            old.iter().filter_map(|(key, old)| Some(largest_factor(old, new.get(key)?))).fold(1.0, f64::max)
+        }
+        _ => 1.0,
+    }
+}
+
+fn write_of(tags: Option<&Value>, desired: Option<&Value>) -> TwinCommand {
+    let merge = |patch: &Value| SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch.clone()) };
+    TwinCommand::SteerBriefly { tags: tags.map(merge), desired: desired.map(merge), precondition: Precondition::None }
+}
+
 impl Changes {
-    /// Tries a plan with a condition on the committed twins of all cells.
+    /// Tries a plan with a condition on the committed twins of all cells. One without patches only counts them.
     ///
     /// # Errors
     /// The plan is invalid or has a list; or a site moved meanwhile, so that a retry is needed.
     pub async fn preview(&self, plan: &ChangePlan) -> Result<ChangePreview, Refusal> {
-        check_plan(plan, self.cell.clock().wall())?;
+        check_plan(plan)?;
+        let mut preview = self.preview_in_all_cells(plan).await?;
+        if let ChangeTargets::Where(condition) = &plan.targets
+            && preview.sites.is_empty()
+        {
+            for retyped in twin_query::retyped_conditions(condition) {
+                let other = ChangePlan {
+                    targets: ChangeTargets::Where(retyped.clone()),
+                    tags: None,
+                    desired: None,
+                    ..plan.clone()
+                };
+                let twins = self.preview_in_all_cells(&other).await?.sites.values().sum();
+                if twins > 0 {
+                    preview.suggestion = Some((retyped, twins));
+                    break;
+                }
+            }
+        }
+        Ok(preview)
+    }
+
+    async fn preview_in_all_cells(&self, plan: &ChangePlan) -> Result<ChangePreview, Refusal> {
         let (placement, mut preview) = (self.cell.proven_placement().await?, ChangePreview::default());
         for cell in self.cell.cell_ids()? {
             let mut after = None;
@@ -98,37 +178,61 @@ impl Changes {
             return Err(Refusal::Invalid { message: "only a change with `where` can be previewed".to_owned() });
         };
         let (found, next) = self.matching_twins(condition, after).await?;
-        let (sites, mut twins): (Vec<SiteId>, Vec<TwinId>) = found.into_iter().unzip();
+        let (sites, twins): (Vec<SiteId>, Vec<TwinId>) = found.into_iter().unzip();
         let mut preview = ChangePreview::default();
         for site in sites {
             *preview.sites.entry(site).or_default() += 1;
         }
-        if plan.method.is_some() {
-            twins.clear();
+        if plan.tags.is_none() && plan.desired.is_none() {
+            return Ok(ChangeTaskDone::Previewed(Box::new(preview), next));
         }
-        let merge = |patch| SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) };
-        let write = TwinCommand::SteerBriefly {
-            tags: plan.tags.map(merge),
-            desired: plan.desired.map(merge),
-            precondition: Precondition::None,
-        };
         let _permit = self.cell.scan_permit().await?;
         let try_all = move |this: &Self| {
-            for twins in twins.chunks(PREVIEW_LOADED_TWINS) {
-                for (twin, outcome) in twins.iter().cloned().zip(this.cell.try_write(twins, &write)?) {
-                    preview.add(match outcome {
-                        Ok(Some(entry)) => ChangePreview { examples: vec![(twin, entry)], ..ChangePreview::default() },
-                        Ok(None) => ChangePreview { unchanged: 1, ..ChangePreview::default() },
-                        Err(why) => ChangePreview {
-                            refused: 1,
-                            refusals: vec![(twin, why.to_string())],
-                            ..ChangePreview::default()
-                        },
-                    });
-                }
-            }
+            this.try_writes(&twins, |_| write_of(plan.tags.as_ref(), plan.desired.as_ref()), &mut preview)?;
             Ok(ChangeTaskDone::Previewed(Box::new(preview), next))
         };
         self.read_blocking(try_all).await
+    }
+
+    /// Answers [`ChangeTask::PreviewListed`].
+    pub(crate) async fn preview_listed(
+        &self,
+        listed: Vec<(TwinId, FleetChangeAction)>,
+    ) -> Result<ChangeTaskDone, Refusal> {
+        let try_all = move |this: &Self| {
+            let (mut preview, mut locations, mut twins, mut writes) =
+                (ChangePreview::default(), Vec::new(), Vec::new(), Vec::new());
+            for (twin, work) in listed {
+                let head = this
+                    .cell
+                    .reader()
+                    .get(Family::TwinHead, &twin_head::key(&twin))
+                    .map_err(|error| unreadable(&twin, error))?;
+                let location = this.locate(&twin, head.as_deref())?;
+                if let (TwinLocation::Site(site), FleetChangeAction::Merge { tags, desired }) = (&location, work) {
+                    *preview.sites.entry(site.clone()).or_default() += 1;
+                    twins.push(twin);
+                    writes.push(write_of(tags.as_ref(), desired.as_ref()));
+                }
+                locations.push(location);
+            }
+            this.try_writes(&twins, |index| writes[index].clone(), &mut preview)?;
+            Ok(ChangeTaskDone::PreviewedListed(locations, Box::new(preview)))
+        };
+        self.read_blocking(try_all).await
+    }
+
+    /// Blocks.
+    fn try_writes(
+        &self,
+        twins: &[TwinId],
+        write_of: impl Fn(usize) -> TwinCommand,
+        preview: &mut ChangePreview,
+    ) -> Result<(), Refusal> {
+        for (part, twins) in twins.chunks(PREVIEW_LOADED_TWINS).enumerate() {
+            let outcomes = self.cell.try_write(twins, |index| write_of(part * PREVIEW_LOADED_TWINS + index))?;
+            twins.iter().zip(outcomes).for_each(|(twin, outcome)| preview.add_outcome(twin.clone(), outcome));
+        }
+        Ok(())
     }
 }

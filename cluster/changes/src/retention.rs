@@ -100,8 +100,17 @@ impl Changes {
         Ok(())
     }
 
-    /// Deletes this cell's rows of twins of all changes up to a number, but for the `kept` ones. No number is used twice, so it may be done late.
+    /// Deletes this cell's rows of twins and list lines of all changes up to a number, but for the `kept` ones. No number is used twice, so it may be done late.
     pub(crate) async fn sweep(&self, lead: &LeaderHandle, up_to: u64, kept: &BTreeSet<u64>) -> Result<(), Refusal> {
+        let mut from = 0;
+        while let Some(number) =
+            self.read_blocking(move |this| this.next_listed_number(from)).await?.filter(|number| *number <= up_to)
+        {
+            if !kept.contains(&number) {
+                self.delete_list_lines(lead, number).await?;
+            }
+            from = number + 1;
+        }
         let mut from = 0;
         loop {
             let next = self

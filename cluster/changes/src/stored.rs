@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use twin_cluster::rows::{decode, encode, unreadable};
+use twin_cluster::rows::{decode, unreadable};
 use twin_cluster::security::SecurityEvent;
 use twin_consensus::limits::{ENTRY_FILL_BYTES, ENTRY_ROWS_MAX};
 use twin_consensus::{LeaderHandle, WriteGuard};
@@ -36,6 +36,8 @@ pub struct ChangesState {
     pub(crate) listed: Mutex<BTreeSet<ChangeId>>,
     /// Latest counts of each change.
     pub(crate) counted: Mutex<HashMap<ChangeId, CachedChangeCounts>>,
+    /// Held while counts are renewed for the list of all changes.
+    pub(crate) recounting: tokio::sync::Mutex<()>,
     /// Earlier counts, by the number of the change.
     pub(crate) timelines: Mutex<BTreeMap<u64, ChangeProgressTimeline>>,
 }
@@ -48,6 +50,8 @@ pub(crate) struct CachedChangeCounts {
     pub(crate) took: Duration,
     /// Number of the change.
     pub(crate) number: u64,
+    /// Had the change ended before the count?
+    pub(crate) is_over: bool,
     pub(crate) counts: Arc<ChangeCounts>,
 }
 
@@ -134,8 +138,9 @@ impl Changes {
         if !update(&mut row) {
             return Ok(None);
         }
-        let change = RowChange::put(Family::Cluster, cluster_family::change(id), encode(&row));
-        commit_in_parts(writing.lead(), rows.into_iter().chain([change])).await?;
+        self.start_if_due(&mut row)?;
+        commit_in_parts(writing.lead(), rows).await?;
+        self.commit_change_rows(writing.lead(), &[(id, &row)]).await?;
         drop(writing);
         if row.is_over() && !was_over {
             let how = if row.stage == crate::model::ChangeStage::Cancelled { "cancelled" } else { "completed" };

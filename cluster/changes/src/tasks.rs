@@ -8,13 +8,17 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twin_cluster::FIRST_CELL;
 use twin_consensus::refusals::owner_changed;
+use twin_core::fleet_change::FleetChangeAction;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
+use twin_core::path::Path;
 use twin_core::refusal::Refusal;
+use twin_price_list::{HeldValues, ListField};
 
 use crate::apply::SiteChangeOrder;
 use crate::feature::Changes;
 use crate::list::{ListedTwin, ListedTwinOutcome};
+use crate::list::{TaggedTwin, TwinLocation};
 use crate::model::ChangePlan;
 use crate::model::ChangeTwinCounts;
 use crate::outcomes::{DeviceOutcome, OutcomesRequest};
@@ -44,6 +48,14 @@ pub enum ChangeTask {
     Sweep { up_to: u64, kept: BTreeSet<u64> },
     /// Try a plan on some more twins, and change nothing.
     Preview { plan: Box<ChangePlan>, after: Option<String> },
+    /// Keep rows of these twins of a list file, whose types are already checked.
+    Enlist { number: u64, twins: Vec<(TwinId, FleetChangeAction)> },
+    /// Try the work for these twins of a list file, and change nothing.
+    PreviewListed(Vec<(TwinId, FleetChangeAction)>),
+    /// Read these tags of some more twins that have them all.
+    ReadKeys { tags: Vec<Path>, after: Option<String> },
+    /// Find these twins, and summarise their values in these properties.
+    Inspect { twins: Vec<TwinId>, fields: Vec<ListField> },
 }
 
 /// Outcome of a [`ChangeTask`].
@@ -65,6 +77,12 @@ pub enum ChangeTaskDone {
     Swept,
     /// What a plan would do to some twins, and the cursor of the following ones.
     Previewed(Box<ChangePreview>, Option<String>),
+    /// Twins with their tags, and the cursor of the following ones.
+    Keys(Vec<TaggedTwin>, Option<String>),
+    /// The location of each twin, and the summary of each property.
+    Inspected(Vec<TwinLocation>, Vec<HeldValues>),
+    /// The location of each twin, and what the work would do to those that were found.
+    PreviewedListed(Vec<TwinLocation>, Box<ChangePreview>),
 }
 
 impl Changes {
@@ -82,8 +100,17 @@ impl Changes {
                 self.find_changed(lead, number, reverted, after).await
             }
             ChangeTask::List { number, twins } => {
-                self.commit_listed(lead, number, twins).await.map(ChangeTaskDone::Listed)
+                let work = |ListedTwin { twin, tags, desired }| (twin, FleetChangeAction::Merge { tags, desired });
+                self.commit_listed(lead, number, twins.into_iter().map(work).collect(), true)
+                    .await
+                    .map(ChangeTaskDone::Listed)
             }
+            ChangeTask::Enlist { number, twins } => {
+                self.commit_listed(lead, number, twins, false).await.map(ChangeTaskDone::Listed)
+            }
+            ChangeTask::PreviewListed(twins) => self.preview_listed(twins).await,
+            ChangeTask::ReadKeys { tags, after } => self.read_keys(&tags, after).await,
+            ChangeTask::Inspect { twins, fields } => self.inspect(twins, fields).await,
             ChangeTask::Preview { plan, after } => self.preview_page(*plan, after).await,
             ChangeTask::Sites { number } => self.twins_by_site(lead, number).await.map(ChangeTaskDone::Sites),
             ChangeTask::Step(step) => self.step_site(lead, *step).await.map(ChangeTaskDone::Stepped),

@@ -24,8 +24,8 @@ pub struct QueryRequest {
     pub site: Option<SiteId>,
     /// Cursor of the page before.
     pub after: Option<String>,
-    /// Versions are those that Azure's SDKs know, which are below 2^31.
-    pub are_versions_short: bool,
+    /// Fields are as Azure's port shows them: short versions, and placeholders for missing values.
+    pub is_azure_form: bool,
     /// Most rows of the page. Groups, and what has an order, come whole all the same.
     pub limit: usize,
 }

@@ -44,7 +44,7 @@ impl QueryEngine {
         let Some(rows) = rows.first().filter(|rows| rows.value(0).is_some()) else {
             return condition.truth(&DeletedTwinRecord { twin, site }) != Ok(Some(false));
         };
-        let beside = TwinRecordContext { cell: &self.cell, is_active: true, are_versions_short: false };
+        let beside = TwinRecordContext { cell: &self.cell, is_active: true, is_azure_form: false };
         condition.holds(&TwinRecord::new(twin.as_str(), needs.stored(rows), beside)).unwrap_or(true)
     }
 }

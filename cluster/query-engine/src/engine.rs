@@ -64,7 +64,7 @@ impl QueryEngine {
         // Dropped with the caller's future.
         let _cancelled = cancel.clone().drop_guard();
         let answered = tokio::task::spawn_blocking(move || {
-            let context = TwinRecordContext { cell: &cell, is_active, are_versions_short: request.are_versions_short };
+            let context = TwinRecordContext { cell: &cell, is_active, is_azure_form: request.is_azure_form };
             let answered = answer(cell.reader(), &request, context, &cancel);
             drop(permit);
             answered

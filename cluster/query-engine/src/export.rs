@@ -71,7 +71,7 @@ impl QueryEngine {
     pub async fn export_on(&self, query: ExportQuery) -> Result<ExportPage, Refusal> {
         let (cell, is_active) = (self.cell.clone(), self.cell.is_leader());
         let site = query.site.clone().filter(|_| is_active && self.cell.has_further_cells());
-        let read = move || page(TwinRecordContext { cell: &cell, is_active, are_versions_short: false }, &query);
+        let read = move || page(TwinRecordContext { cell: &cell, is_active, is_azure_form: false }, &query);
         let page = tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))?;
         // A site that moved away meanwhile leaves an empty page, which must not pass for the end.
         site.map_or(Ok(()), |site| self.cell.check_site(&site))?;

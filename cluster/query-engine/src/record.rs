@@ -8,6 +8,7 @@ use twin_cluster::{FIRST_CELL, FIRST_CELL_NAME};
 use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::Version;
+use twin_core::numbers::WallTime;
 use twin_core::recovery::short_version;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
@@ -15,6 +16,9 @@ use twin_core::value::Value;
 use twin_core::view::{Scalar, StoredTwin, ViewError};
 use twin_query::{FieldSource, SectionPart, TwinField};
 use twin_transports::auth::hex;
+
+/// 0001-01-01T00:00:00Z, Azure's time for a device that was never heard.
+const YEAR_ONE: WallTime = WallTime::new(-62_135_596_800_000);
 
 /// Credentials of a device, as Azure's users know them.
 struct DeviceRegistration {
@@ -30,8 +34,8 @@ pub(crate) struct TwinRecordContext<'a> {
     pub(crate) cell: &'a FeatureContext,
     /// This node has the gateways' sessions.
     pub(crate) is_active: bool,
-    /// Versions are shown as Azure's SDKs know them: see [`short_version`].
-    pub(crate) are_versions_short: bool,
+    /// Fields are as Azure's port shows them: [short versions](short_version), and placeholders for missing values.
+    pub(crate) is_azure_form: bool,
 }
 
 impl TwinRecordContext<'_> {
@@ -51,8 +55,12 @@ impl TwinRecordContext<'_> {
         })
     }
 
+    fn note<'t>(&self, text: &'t str) -> Option<Scalar<'t>> {
+        (self.is_azure_form || !text.is_empty()).then_some(Scalar::Text(text))
+    }
+
     fn version(&self, version: u64) -> Scalar<'static> {
-        let shown = if self.are_versions_short { u64::from(short_version(version)) } else { version };
+        let shown = if self.is_azure_form { u64::from(short_version(version)) } else { version };
         Scalar::Integer(i64::try_from(shown).unwrap_or(i64::MAX))
     }
 }
@@ -142,7 +150,11 @@ impl FieldSource for TwinRecord<'_> {
             TwinField::Gateway => self.readable(stored.gateway())?.map(|(_, name)| Scalar::Text(name)),
             TwinField::Cell => Some(Scalar::Text(self.cell()?)),
             TwinField::ConnectionState => Some(Scalar::Text(self.connection_state()?)),
-            TwinField::LastActivityTime => self.readable(stored.heard_at())?.map(Scalar::Time),
+            TwinField::LastActivityTime => {
+                self.readable(stored.heard_at())?.or(self.beside.is_azure_form.then_some(YEAR_ONE)).map(Scalar::Time)
+            }
+            TwinField::ModelId => self.beside.note(self.readable(stored.notes())?.0),
+            TwinField::StatusReason => self.beside.note(self.readable(stored.notes())?.1),
             TwinField::Version => {
                 let versions = self.versions()?;
                 // Each begins at 1, and so does the twin's.
@@ -171,7 +183,7 @@ impl FieldSource for TwinRecord<'_> {
             TwinField::Convergence(path) => {
                 self.readable(stored.convergence(path))?.map(|state| Scalar::Text(state.name()))
             }
-            TwinField::JobId | TwinField::Missing => None,
+            TwinField::Job(_) | TwinField::Missing => None,
         })
     }
 

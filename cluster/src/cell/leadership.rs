@@ -13,6 +13,7 @@ use twin_core::fleet_change::{FleetChangedProperty, FleetStepDone};
 use twin_core::grain::TurnHook;
 use twin_core::grain::{CommitCompletion, CommitTicket, OwningCell, TwinCommit};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{Floor, OwnerClock, WallTime};
 use twin_core::once::OwnerTime;
 use twin_core::refusal::Refusal;
@@ -128,6 +129,11 @@ impl OwningCell for CellLeadership {
         let Some((directory, site)) = self.cell.directory.get().zip(twin.site()) else { return Ok(None) };
         let own = if deregisters { None } else { directory.credential_row(twin.id(), latest)? };
         directory.credentials_to_reserve(site, twin.last_gateway(), own)
+    }
+
+    fn open_changes(&self) -> OpenChanges {
+        let cluster = self.cell.directory.get().and_then(|directory| directory.registry().cluster().ok());
+        cluster.map_or(OpenChanges::NONE, |cluster| cluster.open_changes)
     }
 
     fn hook(&self) -> Option<&dyn TurnHook> {

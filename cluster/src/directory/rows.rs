@@ -3,6 +3,7 @@
 use std::fmt;
 
 use twin_consensus::FOUNDING_REPLICA;
+use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::record;
 use twin_core::used_keys::UsedIdempotencyKeys;
@@ -51,6 +52,8 @@ record! {
         pub last_cell: u32 = 0,
         /// Highest [span](twin_core::recovery::LINEAGE_SPAN) of numbers into which the recovery of a further cell has raised any.
         pub highest_span: u64 = 0,
+        /// The changes of many twins that have started and not ended. Every cell reads this when a twin is written.
+        pub open_changes: OpenChanges = OpenChanges::NONE,
     }
 }
 

@@ -15,11 +15,13 @@ use twin_core::credentials::DeviceCredentials;
 use twin_core::history::HistoryEntry;
 use twin_core::history::{Author, History};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::later_writes::OpenChanges;
 use twin_core::limits::TAKEOVER_AFTER;
 use twin_core::numbers::Floor;
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::refusal::Refusal;
 use twin_core::twin::{StepContext, Twin};
+use twin_storage::RowChange;
 use twin_storage::{ClusterFeature, GroupReader};
 use twin_transports::server::SubmittedMessage;
 
@@ -28,6 +30,7 @@ use super::hook::CellHook;
 use super::supervisor::{Driver, supervise};
 use crate::FIRST_CELL;
 use crate::directory::in_another_cell;
+use crate::directory::{ClusterRow, Directory};
 use crate::events::SecurityEvent;
 use crate::gateways::MethodAnswer;
 use crate::grains::load_many;
@@ -136,6 +139,23 @@ impl FeatureContext {
         self.cell.committed_before().await
     }
 
+    /// The open changes of many twins, by this node's copy of the registry.
+    pub fn open_changes(&self) -> Result<OpenChanges, Refusal> {
+        Ok(self.cell.directory.registry().cluster()?.open_changes)
+    }
+
+    /// Commits rows of the first cell, in one entry with a new range of open changes.
+    pub async fn commit_open_changes(
+        &self,
+        lead: &LeaderHandle,
+        open_changes: OpenChanges,
+        mut rows: Vec<RowChange>,
+    ) -> Result<(), Refusal> {
+        let writing = self.cell.directory.writing_under(lead).await?;
+        rows.push(Directory::cluster_change(&ClusterRow { open_changes, ..self.cell.directory.cluster()? }));
+        writing.commit(rows).await
+    }
+
     /// Waits for one of the node's permits to scan all twins.
     ///
     /// # Errors
@@ -156,25 +176,30 @@ impl FeatureContext {
         self.cell.store.submit_all_under(lead, commands);
     }
 
-    /// Tries a write on copies of committed twins, and changes nothing. Gives each twin's history entry, `None` if the write would change nothing,
+    /// Tries writes on copies of committed twins, and changes nothing. Gives each twin's history entry, `None` if the write would change nothing,
     /// or the refusal. Blocks.
     pub fn try_write(
         &self,
         twins: &[TwinId],
-        write: &TwinCommand,
+        write_of: impl Fn(usize) -> TwinCommand,
     ) -> Result<Vec<Result<Option<HistoryEntry>, Refusal>>, Refusal> {
         let hook = self.cell.store.hook();
-        let context =
-            StepContext { now: self.clock().wall(), floor: Floor::new(0), observed: false, gateway_away: false };
-        let try_on = |before: Twin| {
+        let context = StepContext {
+            now: self.clock().wall(),
+            floor: Floor::new(0),
+            observed: false,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        };
+        let try_on = |index, before: Twin| {
             let mut after = before.clone();
-            let step = after.step(write.clone(), context);
+            let step = after.step(write_of(index), context);
             step.answer?;
             let Some(history) = step.history else { return Ok(None) };
             hook.iter().try_for_each(|hook| hook.check_write(&before, &after))?;
             Ok(Some(history.entry))
         };
-        Ok(load_many(self.reader(), twins)?.into_iter().map(|twin| try_on(twin?)).collect())
+        Ok(load_many(self.reader(), twins)?.into_iter().enumerate().map(|(index, twin)| try_on(index, twin?)).collect())
     }
 
     /// Carries out a command on a twin. With a `limit`, twins of other sites do not exist.

@@ -30,6 +30,8 @@ use crate::rows::RowError;
 pub trait Feature: Sized + Send + 'static {
     /// The cluster feature that nodes with this feature announce, and that its [row types](RowType) name.
     const CLUSTER_FEATURE: ClusterFeature;
+    /// The cluster features that later releases have added to this feature.
+    const ADDED_FEATURES: &'static [ClusterFeature] = &[];
     /// The name under which [`Self::Request`] travels between nodes. Unique, and never changed.
     const REQUEST_NAME: &'static str;
     /// Longest wait for the response of another node.
@@ -92,7 +94,7 @@ type CreateHook = fn(&HookContext, &LeaderHandle) -> Result<Option<Arc<dyn CellH
 /// A [`Feature`] with its type erased.
 #[derive(Clone, Debug)]
 pub(crate) struct FeatureHooks {
-    pub(crate) cluster_feature: ClusterFeature,
+    pub(crate) cluster_features: Vec<ClusterFeature>,
     pub(crate) request_name: &'static str,
     pub(crate) lead: fn(FeatureContext, LeaderHandle) -> BoxFuture<'static, ()>,
     pub(crate) hook: CreateHook,
@@ -108,7 +110,7 @@ impl Features {
     /// Adds a feature.
     pub fn with<F: Feature>(mut self) -> Self {
         self.hooks.push(FeatureHooks {
-            cluster_feature: F::CLUSTER_FEATURE,
+            cluster_features: [&[F::CLUSTER_FEATURE], F::ADDED_FEATURES].concat(),
             request_name: F::REQUEST_NAME,
             lead: |cell, lead| Box::pin(cell.feature::<F>().lead(lead)),
             answer: |cell, request| Box::pin(answer_encoded::<F>(cell, request)),
@@ -134,7 +136,7 @@ impl Features {
 
     /// The names that a node with these features announces.
     pub fn names(&self) -> Vec<String> {
-        let named = self.iter().map(|hooks| hooks.cluster_feature).filter(|feature| feature.is_named());
+        let named = self.iter().flat_map(|hooks| &hooks.cluster_features).filter(|feature| feature.is_named());
         named.map(|feature| feature.name().to_owned()).collect()
     }
 
@@ -145,7 +147,7 @@ impl Features {
 
     /// The feature that a type of row belongs to.
     pub(crate) fn owner_of(&self, row_type: &RowType) -> Option<&FeatureHooks> {
-        self.iter().find(|hooks| Some(hooks.cluster_feature) == row_type.feature)
+        self.iter().find(|hooks| row_type.feature.is_some_and(|feature| hooks.cluster_features.contains(&feature)))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &FeatureHooks> {

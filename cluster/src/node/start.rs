@@ -13,6 +13,7 @@ use twin_consensus::limits::DISK_FULL_ANSWER_AFTER;
 use twin_consensus::peers::PeerLinks;
 use twin_consensus::{FOUNDING_REPLICA, is_sole_voter};
 use twin_core::clock::Clock;
+use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::UsedIdempotencyKeys;
@@ -314,6 +315,7 @@ fn new_cluster(random: &dyn SecureRandom) -> ClusterRow {
         sites_arrived: 0,
         last_cell: 0,
         highest_span: 0,
+        open_changes: OpenChanges::NONE,
     }
 }
 

@@ -3,6 +3,7 @@
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
+use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::Floor;
 use twin_core::refusal::Refusal;
 use twin_core::twin::StepContext;
@@ -23,7 +24,13 @@ impl CellHandle {
         }
         let mut loaded = load(self.store.reader(), twin).await?;
         let now = self.node.clock.wall();
-        let context = StepContext { now, floor: Floor::default(), observed: false, gateway_away: false };
+        let context = StepContext {
+            now,
+            floor: Floor::default(),
+            observed: false,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        };
         loaded.step(command, context).answer
     }
 

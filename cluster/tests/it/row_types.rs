@@ -106,7 +106,10 @@ async fn a_move_takes_rows_of_every_owned_type_along() {
     cells.move_to(&SiteId::new(SITE).unwrap(), "berlin").await;
     assert_eq!(all_rows(&cells.berlin[leader(&cells.berlin, |_| true).await]), before);
     let left = async || present(&cells.first[0]);
-    wait_for("the old cell keeps only the stub of the certificate", left, |left| *left == [RowType::AWS_CERTIFICATE.name]).await;
+    wait_for("the old cell keeps only the stub of the certificate", left, |left| {
+        *left == [RowType::AWS_CERTIFICATE.name]
+    })
+    .await;
     drop(cells);
     three.stop().await;
 }

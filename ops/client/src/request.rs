@@ -1,6 +1,7 @@
 //! A request to any route.
 
 use std::fmt::Display;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use ureq::http::Method;
@@ -17,6 +18,8 @@ pub struct Request {
     pub(crate) path: ApiPath,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
+    /// Sent in place of `body`, and opened anew for each attempt.
+    pub(crate) file: Option<PathBuf>,
     pub(crate) safety: RetrySafety,
     /// Replaces the client's timeout for answers.
     pub(crate) timeout: Option<Duration>,
@@ -28,7 +31,16 @@ impl Request {
     /// A request without a body.
     pub fn new(method: Method, path: ApiPath) -> Self {
         let safety = if method == Method::GET { RetrySafety::Reads } else { RetrySafety::Unsafe };
-        Self { method, path, headers: Vec::new(), body: Vec::new(), safety, timeout: None, longer: Duration::ZERO }
+        Self {
+            method,
+            path,
+            headers: Vec::new(),
+            body: Vec::new(),
+            file: None,
+            safety,
+            timeout: None,
+            longer: Duration::ZERO,
+        }
     }
 
     /// A GET.
@@ -44,6 +56,12 @@ impl Request {
     /// Sends a body of this media type.
     pub fn body(mut self, media_type: &str, body: impl Into<Vec<u8>>) -> Self {
         self.body = body.into();
+        self.header("content-type", media_type)
+    }
+
+    /// Sends a regular file as the body of a POST or PUT, without holding it in memory.
+    pub fn file(mut self, media_type: &str, path: impl Into<PathBuf>) -> Self {
+        self.file = Some(path.into());
         self.header("content-type", media_type)
     }
 

@@ -87,7 +87,11 @@ impl Transport {
         }
         let unsendable = |reason: &dyn std::fmt::Display| Error::Invalid(format!("{url} can't be asked: {reason}"));
         let timeout = request.timeout.unwrap_or(self.options.answer_timeout).saturating_add(request.longer);
-        let result = if !matches!(request.method, Method::GET | Method::HEAD | Method::DELETE) {
+        let result = if let Some(path) = &request.file {
+            let file =
+                std::fs::File::open(path).map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?;
+            self.run_within(builder.body(file).map_err(|error| unsendable(&error))?, timeout, silence)
+        } else if !matches!(request.method, Method::GET | Method::HEAD | Method::DELETE) {
             self.run_within(builder.body(&request.body[..]).map_err(|error| unsendable(&error))?, timeout, silence)
         } else if request.body.is_empty() {
             self.run_within(builder.body(()).map_err(|error| unsendable(&error))?, timeout, silence)

@@ -181,7 +181,7 @@ const given = ({ desired = {}, tags = {}, where, method }) => [
 /** What can be done with it now. @param {import('./types.d.ts').Change} change @param {() => void} again */
 function buttons(change, again) {
   if (!may('steer')) return null;
-  const { id, counts } = change, over = isOver(change);
+  const { id, counts, nextWave: next } = change, over = isOver(change);
   const act = async (/** @type {string} */ verb, /** @type {string} */ done) => {
     try {
       const made = await ask('POST', path`/changes/${id}/` + verb);
@@ -195,9 +195,10 @@ function buttons(change, again) {
   };
   return [
     !over && change.state !== 'paused' && h('button', { onclick: () => act('pause', 'Paused. What is out stays out, and no further device gets it.') }, 'Pause'),
-    change.state === 'paused' && h('button', { class: 'main', onclick: () => act('resume', 'It goes on.') }, 'Resume'),
+    change.state === 'paused' && h('button', { onclick: () => confirm(`Resume ${id}?`, [`It paused because ${change.why}.`,
+      next ? `Next: ${many(next.twins, 'device')} in ${many(next.sites, 'store')} (wave ${next.wave}).` : 'No device is waiting for it.'], 'Resume change', () => act('resume', 'Resumed.')) }, 'Resume'),
     !over && h('button', { onclick: () => confirm(`Cancel ${id}?`, ['Devices that have it keep it, and no further one gets it. It cannot go on afterwards.'], 'Cancel it', () => act('cancel', 'Cancelled. What is out stays out.')) }, 'Cancel'),
-    change.begunAt && !change.reverts && !change.method && h('button', { onclick: () => confirm(`Revert ${id}?`, [
+    change.begunAt && !change.reverts && !change.method && h('button', { class: change.state === 'paused' && 'main', onclick: () => confirm(`Revert ${id}?`, [
       `Devices get back what they had before${counts.superseded ? `, but for ${many(counts.superseded, 'device')} that somebody changed since` : ''}.`,
       'The way back is a change as well: it can be watched and paused.'], 'Revert it', () => act('revert', `${id} is being set back.`)) }, 'Revert'),
   ];

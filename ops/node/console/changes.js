@@ -2,7 +2,8 @@
 import { Refusal, ask, get, may } from './node.js';
 import { bySite } from './ask.js';
 import { states } from './change.js';
-import { counted, enable, h, link, many, notice, section, table, to, when } from './parts.js';
+import { counted, enable, h, link, many, notice, percent, section, table, to, when } from './parts.js';
+import { previewParts } from './preview.js';
 import { priceListForm } from './price-list.js';
 import { fault } from './rules.js';
 
@@ -19,7 +20,7 @@ export const changes = {
     const open = all.filter(one => !one.endedAt);
     return [h('h1', open.length ? `${many(open.length, 'change')} under way` : all.length ? 'No change is under way' : 'No change yet'), h('div', { class: 'split' },
       section('Latest first', all.length ? table('Changes', [['Change'], ['State'], ['Devices', 'n'], ['Made', 'n wide']], all.map(one =>
-        [[link(to('change', one.id), one.id), h('small', `by ${one.by}`)], states[one.state], counted(one.twins, `${to('change', one.id)}?only=all`), when(one.madeAt)]))
+        [[link(to('change', one.id), one.id), h('small', `by ${one.by}`)], [states[one.state], one.counts && one.twins > 0 && h('small', `${percent(one.counts.applied, one.twins)} applied`)], counted(one.twins, `${to('change', one.id)}?only=all`), when(one.madeAt)]))
         : notice('Begin with one store', 'A change brings a price, a template or a setting to many devices, store by store, and stops by itself when devices refuse it.')),
       may('steer') && h('div', section('A new one, from a question', beginning(query.get('where') ?? '')), section('A new one, from a price list', priceListForm(RULE))))];
   },
@@ -27,16 +28,13 @@ export const changes = {
 
 /** Asks for a change, says whom it would reach, and begins it when that is right. @param {string} where */
 function beginning(where) {
-  const wrong = h('p', { id: 'change-wrong', class: 'wrong', role: 'alert' }), found = h('p', { id: 'change-found', role: 'status' });
+  const wrong = h('p', { id: 'change-wrong', class: 'wrong', role: 'alert' }), found = h('div', { id: 'change-found', role: 'status' });
   const condition = h('textarea', { id: 'where', rows: 2, required: true, spellcheck: 'false', placeholder: "tags.sku = '4711'" }, where);
   const patch = h('input', { id: 'set', required: true, spellcheck: 'false', autocomplete: 'off', placeholder: '{"price": 2.49}' });
   const id = h('input', { id: 'change-id', required: true, spellcheck: 'false', autocomplete: 'off', maxlength: 64, pattern: '[A-Za-z0-9._\\-]+', placeholder: 'prices-1223', title: 'Letters, digits, dots, dashes and underscores' });
   const pace = h('select', { id: 'pace' }, h('option', { value: 'waves' }, 'One store first, then a tenth, then all'), h('option', { value: 'all' }, 'All at once'));
   const look = h('button', 'See whom it reaches'), begin = h('button', { class: 'main', hidden: true }, 'Begin');
-  /** @type {{ site: string, devices: number }[]} */
-  let sites = [];
-  /** The store with the fewest of them that are connected: one that answers, and where little can go wrong. @type {string | undefined} */
-  let first;
+  let plan = {};
   const back = () => {
     begin.hidden = true;
     found.textContent = wrong.textContent = '';
@@ -49,20 +47,18 @@ function beginning(where) {
     look.disabled = begin.disabled = true;
     try {
       if (event.submitter !== begin) {
-        sites = await bySite(condition.value);
-        first = (await bySite(`(${condition.value}) AND connectionState = 'Connected'`)).at(-1)?.site ?? sites.at(-1)?.site;
-        const devices = sites.reduce((all, one) => all + one.devices, 0);
-        begin.hidden = devices === 0;
-        found.textContent = devices ? `${many(devices, 'device')} in ${many(sites.length, 'store')} would get it.` : 'No device fits. Look at how its tags are written.';
-        const { refused, refusals } = await ask('POST', '/changes:preview', { id: id.value, where: condition.value, desired: JSON.parse(patch.value) }, PREVIEW_TIMEOUT_MS);
-        if (refused) wrong.textContent = `${many(refused, 'device')} would be refused, such as ${refusals[0].deviceId}: ${refusals[0].reason}`;
-        return;
+        const sites = await bySite(condition.value);
+        // The pilot is the store with the fewest connected devices: it answers, and little can go wrong there.
+        const first = (await bySite(`(${condition.value}) AND connectionState = 'Connected'`)).at(-1)?.site ?? sites.at(-1)?.site;
+        plan = {
+          id: id.value, where: condition.value, desired: JSON.parse(patch.value),
+          ...pace.value === 'waves' && sites.length > 1 && { waves: [{ sites: [first] }, { percent: 10 }, { percent: 100 }], ...RULE },
+        };
+        const preview = await ask('POST', '/changes:preview', plan, PREVIEW_TIMEOUT_MS);
+        begin.hidden = !preview.twins;
+        return found.replaceChildren(h('div', previewParts(preview)));
       }
-      const inWaves = pace.value === 'waves' && first && sites.length > 1;
-      await ask('POST', '/changes', {
-        id: id.value, where: condition.value, desired: JSON.parse(patch.value),
-        ...(inWaves && { waves: [{ sites: [first] }, { percent: 10 }, { percent: 100 }], ...RULE }),
-      });
+      await ask('POST', '/changes', plan);
       location.hash = to('change', id.value);
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;

@@ -1,102 +1,82 @@
-// A new change from a price list: each device gets values of its own.
+// A new change from a price list. The node reads the file.
 import { Refusal, ask, path } from './node.js';
-import { h, many, to } from './parts.js';
-import { ListError, readPriceTable } from './price-table.js';
+import { h, many, table, to } from './parts.js';
+import { previewParts } from './preview.js';
 
-/** The page holds the list in memory several times over. */
-const FILE_MIB_MAX = 16;
+const FILE_MIB_MAX = 128;
 const FAULTS_SHOWN = 10;
-const UPLOAD_TIMEOUT_MS = 10 * 60_000;
+const UPLOAD_TIMEOUT_MS = 20 * 60_000;
+const WAVES = [{ percent: 0.01 }, { percent: 10 }, { percent: 100 }];
 
-/** @typedef {{ line: number, item: Record<string, any> }} Listed @typedef {{ line: number, why: string }} Fault */
+/** @typedef {import('./types.d.ts').ListReport} ListReport */
 
-/** Finds the devices of each row: by its id, or by asking for all that have its tags. @param {ReturnType<typeof readPriceTable>} table */
-async function resolve({ keys, rows }) {
-  /** @type {Listed[]} */
-  const listed = [];
-  /** @type {Fault[]} */
-  const faults = [];
-  if (keys[0] === 'deviceId') return { listed: rows.map(({ line, key: [id], values }) => ({ line, item: { id, ...values } })), faults };
-  const byKey = new Map(), found = new Set();
-  for (const row of rows) {
-    const key = JSON.stringify(row.key);
-    if (byKey.has(key)) faults.push({ line: row.line, why: `line ${byKey.get(key).line} has the same ${row.key.join(' ')}` });
-    else byKey.set(key, row);
-  }
-  const query = `SELECT deviceId, ${keys.map((key, at) => `${key} AS key${at}`).join(', ')} FROM devices WHERE ${keys.map(key => `IS_DEFINED(${key})`).join(' AND ')}`;
-  let cursor = null;
-  do {
-    /** @type {{ items: Record<string, any>[], next: string | null }} */
-    const page = await ask('POST', '/query', { query, cursor });
-    for (const twin of page.items) {
-      const row = byKey.get(JSON.stringify(keys.map((_, at) => String(twin[`key${at}`]))));
-      if (row) listed.push({ line: row.line, item: { id: twin.deviceId, ...row.values } });
-      found.add(row);
-    }
-    cursor = page.next;
-  } while (cursor);
-  for (const row of byKey.values()) if (!found.has(row)) faults.push({ line: row.line, why: `no device has ${row.key.join(' ')}` });
-  return { listed, faults };
-}
-
-/** Asks for a list, says whom it would reach, and begins it when that is right. @param {object} rule When waves go on, and when they stop. */
+/** Previews a list, and starts it once the user agrees. @param {object} rule When waves go on, and when they stop. */
 export function priceListForm(rule) {
   const wrong = h('p', { id: 'list-wrong', class: 'wrong', role: 'alert' }), found = h('div', { id: 'list-found', role: 'status' });
-  const file = h('input', { id: 'list', type: 'file', required: true, accept: '.csv,.tsv,.txt', 'aria-describedby': 'list-wrong columns' });
-  const decimal = h('select', { id: 'decimal' }, h('option', { value: '' }, 'As the numbers tell'), h('option', { value: '.' }, 'A point: 2.49'), h('option', { value: ',' }, 'A comma: 2,49'));
+  const file = h('input', { id: 'list', type: 'file', required: true, accept: '.csv,.tsv,.txt,.xlsx', 'aria-describedby': 'list-wrong columns' });
   const id = h('input', { id: 'list-id', required: true, spellcheck: 'false', autocomplete: 'off', maxlength: 64, pattern: '[A-Za-z0-9._\\-]+', placeholder: 'prices-1224', title: 'Letters, digits, dots, dashes and underscores' });
-  const pace = h('select', { id: 'list-pace' }, h('option', { value: 'waves' }, 'Few stores first, then a tenth, then all'), h('option', { value: 'all' }, 'All at once'));
-  const look = h('button', 'Read the list'), begin = h('button', { class: 'main', hidden: true }, 'Send the list'), without = h('button', { class: 'main', hidden: true }, 'Begin without these lines');
-  /** @type {Listed[]} */
-  let listed = [];
+  const pace = h('select', { id: 'list-pace' }, h('option', { value: 'waves' }, 'One store first, then a tenth, then all'), h('option', { value: 'all' }, 'All at once'));
+  const options = h('textarea', { id: 'list-options', rows: 2, spellcheck: 'false', placeholder: 'column Notes=ignore\nremoveMarker DELETE' });
+  const look = h('button', 'Read the list'), begin = h('button', { class: 'main', hidden: true });
+  /** The bytes that were previewed, and the number of their faulty lines. */
+  let content = new Blob(), skipped = 0;
   const back = () => {
-    begin.hidden = without.hidden = true;
+    begin.hidden = true;
     found.textContent = wrong.textContent = '';
   };
-  const tell = (/** @type {string} */ text, /** @type {Fault[]} */ faults, all = faults.length) => found.replaceChildren(h('p', text, all > 0 && ` ${many(all, 'line changes', 'lines change')} no device:`),
-    ...faults.sort((a, b) => a.line - b.line).slice(0, FAULTS_SHOWN).map(({ line, why }) => h('p', { class: 'wrong' }, `Line ${line}: ${why}`)));
+  /** The options as query parameters. @param {string[][]} more */
+  const query = (...more) => `?${new URLSearchParams([...options.value.split('\n').filter((/** @type {string} */ line) => line.trim()).map((/** @type {string} */ line) => {
+    const [name, ...value] = line.trim().split(' ');
+    return [name, value.join(' ')];
+  }), ...more])}`;
+  const problem = (/** @type {ListReport['faults'][0]} */ { line, column, detail, options: choices }) => h('p',
+    h('span', { class: 'wrong' }, line && `Line ${line}${column ? `, column ${column}` : ''}: `, detail),
+    choices.map(({ name, value }) => [' ', h('button', { type: 'button', onclick: () => {
+      options.value = `${options.value.trim()}\n${name} ${value}`.trim();
+      // A placeholder is for the user to replace.
+      /HEADER=|\.NAME$/.test(value) ? options.focus() : look.click();
+    } }, `${name} ${value}`)]));
+  const faults = (/** @type {ListReport} */ { problems, refused, faults }) => problems.length ? [h('p', 'The list is ambiguous. Correct the file, or choose an option:'), problems.map(problem)]
+    : refused > 0 && [h('p', `${many(refused, 'line')} would change no device:`), faults.slice(0, FAULTS_SHOWN).map(problem)];
   const read = async () => {
-    if (file.files[0].size > FILE_MIB_MAX << 20) throw new ListError(`The file has more than ${FILE_MIB_MAX} MiB. Take twinctl change start NAME --from FILE for it.`);
-    const bytes = await file.files[0].arrayBuffer().catch(() => { throw new ListError('The file was changed or moved. Choose it again.'); });
-    const resolved = await resolve(readPriceTable(new Uint8Array(bytes), decimal.value));
-    listed = resolved.listed;
-    const [{ id: first, ...values } = { id: '' }] = listed.slice(0, 1).map(one => /** @type {any} */ (one.item));
-    tell(listed.length ? `It has values for ${many(listed.length, 'device')}. ${first} would get ${JSON.stringify(values)}.` : 'It has values for no device.', resolved.faults);
-    begin.hidden = listed.length === 0;
+    if (file.files[0].size > FILE_MIB_MAX << 20) throw new Refusal(413, 'too-large', `The file is larger than ${FILE_MIB_MAX} MiB. Split it.`);
+    const bytes = await file.files[0].arrayBuffer().catch(() => { throw new Refusal(400, 'unreadable', 'The file was changed or moved. Choose it again.'); });
+    content = new Blob([bytes], { type: 'application/octet-stream' });
+    /** @type {ListReport & { preview: import('./types.d.ts').ChangePreview }} */
+    const report = await ask('POST', `/lists:preview${pace.value === 'waves' ? query(['waves', JSON.stringify(WAVES)]) : query()}`, content, UPLOAD_TIMEOUT_MS);
+    const columns = report.columns.map(({ header, role, property, type }) => [header, role === 'key' ? `selects by ${property}` : property ?? role, type]);
+    found.replaceChildren(h('div', columns.length > 0 && [table('Columns', [['Column'], ['Read as'], ['Type']], columns), previewParts(report.preview)], faults(report)));
+    skipped = report.refused;
+    begin.textContent = skipped ? 'Start without these lines' : 'Send the list';
+    begin.hidden = !report.preview.twins;
   };
   const send = async () => {
-    const waves = pace.value === 'waves' && { waves: [{ percent: 0.01 }, { percent: 10 }, { percent: 100 }], ...rule };
-    await ask('POST', '/changes', { id: id.value, list: true, ...waves });
-    const lines = new Blob(listed.map(({ item }) => `${JSON.stringify(item)}\n`), { type: 'application/x-ndjson' });
-    /** @type {{ refused: number, faults: { line: number, deviceId: string | null, detail: string }[] }} */
-    const { refused, faults } = await ask('PUT', path`/changes/${id.value}/twins`, lines, UPLOAD_TIMEOUT_MS);
-    if (!refused) return void (location.hash = to('change', id.value));
-    tell('Nothing is changed yet: send a better list, or begin all the same.', faults.map(({ line, detail }) => ({ line: listed[line - 1].line, why: detail })), refused);
-    without.hidden = false;
-  };
-  const resume = async () => {
-    await ask('POST', path`/changes/${id.value}/resume`);
+    await ask('POST', '/changes', { id: id.value, list: true, ...pace.value === 'waves' && { waves: WAVES, ...rule } });
+    /** @type {ListReport} */
+    const report = await ask('PUT', path`/changes/${id.value}/list` + query(), content, UPLOAD_TIMEOUT_MS);
+    if (report.problems.length || report.refused > skipped) return found.replaceChildren(h('div', h('p', 'Devices have changed since the preview. Nothing was started.'), faults(report)));
+    if (report.refused) await ask('POST', path`/changes/${id.value}/resume`);
     location.hash = to('change', id.value);
   };
   const submit = async (/** @type {any} */ event) => {
     event.preventDefault();
     back();
     look.disabled = true;
-    found.textContent = 'One moment…';
+    found.textContent = 'Reading…';
     try {
-      await (event.submitter === begin ? send : event.submitter === without ? resume : read)();
+      await (event.submitter === begin ? send : read)();
     } catch (refusal) {
-      if (!(refusal instanceof Refusal || refusal instanceof ListError)) throw refusal;
+      if (!(refusal instanceof Refusal)) throw refusal;
       back();
       wrong.textContent = refusal.message;
     } finally {
       look.disabled = false;
     }
     // The button that had the focus is hidden now.
-    if (document.activeElement === document.body) [without, begin, look].find(button => !button.hidden)?.focus();
+    if (document.activeElement === document.body) look.focus();
   };
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: back },
-    h('label', { for: 'list' }, 'The list, saved as CSV'), file, h('label', { for: 'list-id' }, 'Its name'), id, h('label', { for: 'list-pace' }, 'How'), pace,
-    wrong, h('label', { for: 'decimal' }, 'Decimal mark'), decimal, found, h('div', { class: 'buttons' }, look, begin, without),
-    h('p', { id: 'columns', class: 'soft' }, 'The columns ', h('code', 'id'), ', or ', h('code', 'site'), ' and tags such as ', h('code', 'tags.sku'), ', find the devices. The others, such as ', h('code', 'price'), ', are what they get.'));
+    h('label', { for: 'list' }, 'File (CSV or xlsx)'), file, h('label', { for: 'list-id' }, 'Name'), id, h('label', { for: 'list-pace' }, 'Rollout'), pace,
+    h('label', { for: 'list-options' }, 'Options, one per line'), options, wrong, found, h('div', { class: 'buttons' }, look, begin),
+    h('p', { id: 'columns', class: 'soft' }, 'The column ', h('code', 'id'), ', or ', h('code', 'site'), ' and tags such as ', h('code', 'tags.sku'), ', select the devices. The others, such as ', h('code', 'price'), ', are desired properties.'));
 }

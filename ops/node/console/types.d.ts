@@ -76,9 +76,19 @@ export type Change = {
   id: string; state: string; why?: string; by: string; where?: string; reverts?: string; desired?: Section; tags?: Section; madeAt: string; startAt?: string;
   begunAt: string | null; endedAt: string | null; wave: number; waves: unknown[]; twins: number; counts: ChangeCounts;
   method?: { name: string; payload?: unknown; timeoutSeconds: number };
-  timeline?: ChangeSample[];
+  timeline?: ChangeSample[]; nextWave?: { wave: number; twins: number; sites: number };
   sites?: { site: string; wave: number; twins: number; counts: ChangeCounts }[];
   late?: { deviceId: string; site: string; gateway: string | null; state: string; reason?: string }[];
+};
+
+type PreviewedTwin = { deviceId: string } & Record<'tags' | 'desired', { before: Section; patch: Section } | null>;
+export type ChangePreview = {
+  twins: number; sites: number; waves: { twins: number; sites: number }[]; unchanged: number; refused: number; refusals: { deviceId: string; reason: string }[];
+  examples: PreviewedTwin[]; largest: PreviewedTwin[]; suggestion: { where: string; twins: number } | null;
+};
+type ListProblem = { line: number | null; column: string | null; detail: string; options: { name: string; value: string }[] };
+export type ListReport = {
+  problems: ListProblem[]; refused: number; faults: ListProblem[]; columns: { header: string; role: string; property: string | null; type: string | null }[];
 };
 
 /** An element, a text, or nothing; in lists of any depth. */

@@ -304,6 +304,10 @@ pub const CHANGE_WAVE_SITES_MAX: usize = 1000;
 pub const CHANGE_LINE_BYTES_MAX: usize = 64 * 1024;
 /// Lines of a list that are looked up and committed together.
 pub const CHANGE_LINES_AT_ONCE: usize = 512;
+/// List files that a node holds in memory at a time. The largest takes about 600 MB while it is read.
+pub const LIST_FILES_MAX: usize = 2;
+/// Longest upload of a list file: the largest one over a line of 2 Mbit/s.
+pub const LIST_FILE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longest `maxExecutionTimeInSeconds` of one of Azure's jobs. A longer one counts as this: programs give huge numbers for "no limit".
 pub const JOB_EXECUTION_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Faults of a list that are named. All are counted.

@@ -116,3 +116,8 @@ pub(crate) const KEYS_REFUSED_WITHIN_S: i64 = 3600;
 pub(crate) const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause between looks at whether a cell is recovered.
 pub(crate) const RECOVERY_LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Largest price list that a node takes. Checked here too, since a node that refuses an upload may close the connection before its answer is read.
+pub(crate) const LIST_FILE_BYTES_MAX: u64 = 128 << 20;
+/// Longest wait for a node to check a price list: millions of lines take minutes on a small machine.
+pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(900);

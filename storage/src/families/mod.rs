@@ -18,6 +18,7 @@ pub mod feature;
 pub mod gateway;
 pub mod home;
 pub mod home_slot;
+pub mod list_line;
 pub mod node;
 pub mod site;
 pub mod site_device;
@@ -41,7 +42,7 @@ use twin_core::ids::{SiteId, TwinId};
 use crate::open::{FORMAT_NAMED_FEATURES, FORMAT_VERSION};
 
 /// How many families there are.
-pub(crate) const FAMILY_COUNT: usize = 17;
+pub(crate) const FAMILY_COUNT: usize = 18;
 
 macro_rules! families {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $table:literal;)*) => {
@@ -101,6 +102,8 @@ families! {
     Feature = 16, "feature";
     /// Rules, alarms, reminders, series and the queues of sinks, see [`automation`].
     Automation = 17, "automation";
+    /// See [`list_line`].
+    ListLine = 18, "list_line";
 }
 
 impl Family {
@@ -213,7 +216,8 @@ mod tests {
         assert_eq!(Family::Cluster.number(), 12);
         assert_eq!(Family::from_number(0), None);
         assert_eq!(Family::Automation.number(), 17);
-        assert_eq!(Family::from_number(18), None);
+        assert_eq!(Family::ListLine.number(), 18);
+        assert_eq!(Family::from_number(19), None);
     }
 
     #[test]

@@ -128,6 +128,8 @@ row_types! {
     CHANGE = Self::shared("Change", &[CHANGE], RowOwner::Registry).needing(ClusterFeature::CHANGES);
     /// A site's share of a change.
     CHANGE_SITE = Self::shared("ChangeSite", &[CHANGE_SITE], RowOwner::Registry).needing(ClusterFeature::CHANGES);
+    /// A line of a price list that selects twins by tags.
+    LIST_LINE = Self::new("ListLine", Family::ListLine, RowOwner::Registry).needing(ClusterFeature::LIST_KEYS);
 
     /// A site's settings, or the registry's pointer to the site's cell.
     SITE = Self::new("Site", Family::Site, RowOwner::Placement);

@@ -10,7 +10,31 @@ pub fn is_missing(cell: &str) -> bool {
 /// Is this what a spreadsheet shows in the place of a result, such as `#DIV/0!`?
 pub fn is_error(cell: &str) -> bool {
     let cell = cell.trim();
-    cell.starts_with('#') && cell.ends_with(['!', '?'])
+    cell.starts_with('#') && cell.ends_with(['!', '?']) && !cell.contains(|c: char| c.is_lowercase() || c == ' ')
+}
+
+/// Like [`is_error`], but also a failed lookup in any language (`#N/A`, `#NV`), `Err:502`, and the `####` of a narrow column.
+pub fn is_error_value(cell: &str) -> bool {
+    const FAILED_LOOKUPS: [&str; 12] = [
+        "#N/A",
+        "#NV",
+        "#N/D",
+        "#N/B",
+        "#I/T",
+        "#YOK",
+        "#HIÁNYZIK",
+        "#NENÍ_K_DISPOZICI",
+        "#Н/Д",
+        "#Δ/Υ",
+        "#GETTING_DATA",
+        "#PUUTTUU",
+    ];
+    let cell = cell.trim();
+    let is_code = |code: &str| code.len() == 3 && code.bytes().all(|byte| byte.is_ascii_digit());
+    is_error(cell)
+        || FAILED_LOOKUPS.iter().any(|error| error.eq_ignore_ascii_case(cell))
+        || cell.len() >= 3 && cell.bytes().all(|byte| byte == b'#')
+        || cell.strip_prefix("Err:").is_some_and(is_code)
 }
 
 /// Is this what programs write for a number beyond all others, such as `inf`? No document holds one.

@@ -29,7 +29,7 @@ impl TextEncoding {
         if WORKBOOKS.iter().any(|workbook| begin.starts_with(workbook)) {
             return Ok(Self::Workbook);
         }
-        if let Some(utf_16) = utf_16(begin) {
+        if let Some(utf_16) = detect_utf_16(begin) {
             return Ok(Self::Other(utf_16));
         }
         let mark_bytes = if begin.starts_with(b"\xef\xbb\xbf") { 3 } else { 0 };
@@ -59,8 +59,8 @@ fn fill(text: &mut impl Read, buffer: &mut [u8], mut filled: usize) -> io::Resul
     Ok(filled)
 }
 
-/// Known by its mark, or by the zeros that stand beside each ASCII character.
-fn utf_16(begin: &[u8]) -> Option<&'static encoding_rs::Encoding> {
+/// Detects UTF-16 by its byte order mark, or by the zeros beside ASCII characters.
+pub fn detect_utf_16(begin: &[u8]) -> Option<&'static encoding_rs::Encoding> {
     match begin {
         [0xff, 0xfe, ..] => return Some(UTF_16LE),
         [0xfe, 0xff, ..] => return Some(UTF_16BE),

@@ -16,6 +16,7 @@ mod text;
 
 pub use backwards::{ReverseRowReader, RowBlockIndex};
 pub use decimal::{DecimalSeparator, NumberSpelling, is_of_accounts};
+pub use encoding::detect_utf_16;
 pub use rows::{RowError, RowPosition, RowProblem, TableRows};
 pub use start::TableStart;
 pub use text::{TableText, TextError};

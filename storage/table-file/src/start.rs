@@ -32,6 +32,11 @@ struct TableHead {
 }
 
 impl TableStart {
+    /// The offset of the first row in the decoded text.
+    pub fn byte(&self) -> u64 {
+        self.byte
+    }
+
     /// Finds the row that names the columns, below titles and comments, by what such a row looks like; `None`: there is none.
     ///
     /// # Errors

@@ -33,6 +33,12 @@ pub enum TextError {
     TooLarge,
 }
 
+impl From<&str> for TableText {
+    fn from(text: &str) -> Self {
+        Self(TextStorage::Memory(text.as_bytes().into()))
+    }
+}
+
 impl TableText {
     /// Looks through a file to find out its encoding.
     pub fn open(path: &Path) -> Result<Self, TextError> {

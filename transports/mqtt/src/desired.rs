@@ -142,6 +142,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
 mod tests {
     use std::sync::Arc;
     use std::time::Duration;
+    use twin_core::later_writes::OpenChanges;
 
     use parking_lot::Mutex;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
@@ -156,7 +157,13 @@ mod tests {
     use crate::scripted::session;
 
     fn step(twin: &Mutex<Twin>, command: TwinCommand) -> Result<CommandAnswer, twin_core::refusal::Refusal> {
-        let context = StepContext { now: WallTime::new(0), floor: Floor::new(0), observed: false, gateway_away: false };
+        let context = StepContext {
+            now: WallTime::new(0),
+            floor: Floor::new(0),
+            observed: false,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        };
         twin.lock().step(command, context).answer
     }
 

@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 use twin_core::command::{MessageSender, Precondition, StateBody, TwinCommand};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay, WallTime};
 use twin_core::op::Op;
 use twin_core::path::Path;
@@ -33,6 +34,7 @@ fn context(round: u64) -> StepContext {
         floor: Floor::default(),
         observed: false,
         gateway_away: false,
+        open_changes: OpenChanges::NONE,
     }
 }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::ids::{SiteId, TwinId};
+use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::twin::{StepContext, Twin};
@@ -39,6 +40,7 @@ fn server() -> TestServer {
             floor: twin_core::numbers::Floor::default(),
             observed: false,
             gateway_away: false,
+            open_changes: OpenChanges::NONE,
         };
         twin.step(put, context).answer.unwrap();
         twin.step(command.clone(), context).answer

@@ -53,7 +53,7 @@ impl Comparison {
 }
 
 impl StringPredicate {
-    fn holds(self, text: &str, part: &str) -> bool {
+    pub(crate) fn holds(self, text: &str, part: &str) -> bool {
         match self {
             Self::StartsWith => text.starts_with(part),
             Self::EndsWith => text.ends_with(part),

@@ -49,10 +49,35 @@ pub enum TwinField {
     Section(SectionKind, SectionPart),
     /// How far the device has followed a property of `desired`: the state's name. Missing where none is desired.
     Convergence(Path),
-    /// The id of a job of [`QueriedCollection::Jobs`].
-    JobId,
+    /// The model that the device has announced.
+    ModelId,
+    /// The back office's reason for enabling or disabling the device.
+    StatusReason,
+    /// A field of [`QueriedCollection::Jobs`], apart from the device's id.
+    Job(JobField),
     /// Azure has it, and no twin here does.
     Missing,
+}
+
+/// A field of a device's row in a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobField {
+    /// The job's id.
+    Id,
+    /// `scheduleUpdateTwin` or `scheduleDeviceMethod`.
+    Type,
+    /// The progress of the job for this device.
+    Status,
+    /// When the job was created.
+    CreatedAt,
+    /// When the job started.
+    StartedAt,
+    /// When the job ended.
+    EndedAt,
+    /// The later of its start and its end.
+    UpdatedAt,
+    /// The status with which the device answered a method call.
+    MethodStatus,
 }
 
 /// Part of a section.
@@ -69,16 +94,14 @@ pub enum SectionPart {
 }
 
 /// Members of Azure's documents that no twin has here, but under whose names questions may come.
-const MISSING: [&str; 12] = [
+const MISSING: [&str; 10] = [
     "configurations",
     "connectionStateUpdatedTime",
     "deviceEtag",
     "deviceScope",
     "generationId",
-    "modelId",
     "moduleId",
     "parentScopes",
-    "statusReason",
     "statusUpdateTime",
     "statusUpdatedTime",
     "capabilities",
@@ -94,11 +117,7 @@ pub(crate) fn field(
         return Err("a field has a name, such as deviceId or tags.kind".to_owned());
     };
     if collection == QueriedCollection::Jobs {
-        return match (first.to_ascii_lowercase().as_str(), below) {
-            ("jobid", []) => Ok((TwinField::JobId, "jobId".to_owned())),
-            ("deviceid", []) => Ok((TwinField::DeviceId, "deviceId".to_owned())),
-            _ => Err(format!("devices.jobs is asked by jobId and deviceId, not by {first:?}")),
-        };
+        return job_field(segments);
     }
     let single = |field: TwinField, name: &str| match below {
         [] => Ok((field, name.to_owned())),
@@ -106,6 +125,9 @@ pub(crate) fn field(
     };
     match first.to_ascii_lowercase().as_str() {
         "deviceid" => single(TwinField::DeviceId, "deviceId"),
+        "id" => single(TwinField::DeviceId, "id"),
+        "modelid" => single(TwinField::ModelId, "modelId"),
+        "statusreason" => single(TwinField::StatusReason, "statusReason"),
         "site" => single(TwinField::Site, "site"),
         "gateway" => single(TwinField::Gateway, "gateway"),
         "cell" => single(TwinField::Cell, "cell"),
@@ -138,10 +160,30 @@ pub(crate) fn field(
             Some(name) => Ok((TwinField::Missing, last_key(below).unwrap_or(name).to_owned())),
             None => Err(format!(
                 "there is no field {first:?}: there are deviceId, site, gateway, cell, status, connectionState, lastActivityTime, version, etag, \
-                 tags, properties.desired, properties.reported and convergence./property"
+                 tags, properties.desired, properties.reported and convergence./property. A string needs quotes: '{first}'"
             )),
         },
     }
+}
+
+fn job_field(segments: &[FieldPathSegment]) -> Result<(TwinField, String), String> {
+    const FIELDS: [(&str, TwinField); 10] = [
+        ("deviceId", TwinField::DeviceId),
+        ("jobId", TwinField::Job(JobField::Id)),
+        ("jobType", TwinField::Job(JobField::Type)),
+        ("status", TwinField::Job(JobField::Status)),
+        ("createdTimeUtc", TwinField::Job(JobField::CreatedAt)),
+        ("createdDateTimeUtc", TwinField::Job(JobField::CreatedAt)),
+        ("startTimeUtc", TwinField::Job(JobField::StartedAt)),
+        ("endTimeUtc", TwinField::Job(JobField::EndedAt)),
+        ("lastUpdatedDateTimeUtc", TwinField::Job(JobField::UpdatedAt)),
+        ("outcome.deviceMethodResponse.status", TwinField::Job(JobField::MethodStatus)),
+    ];
+    let written = keys(segments)?.keys().join(".");
+    let found = FIELDS.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(&written));
+    let unknown =
+        || format!("devices.jobs has no field {written:?}; it has {}", FIELDS.map(|(name, _)| name).join(", "));
+    found.map(|(name, field)| (field, name.to_owned())).ok_or_else(unknown)
 }
 
 /// Strips the collection's name from a path: `devices.deviceId` is `deviceId`.
@@ -224,6 +266,34 @@ fn convergence(below: &[FieldPathSegment]) -> Result<(TwinField, String), String
 impl TwinField {
     /// Is the field's value a time, as text?
     pub(crate) fn is_time(&self) -> bool {
-        matches!(self, Self::LastActivityTime | Self::Section(_, SectionPart::ChangedAt(_)))
+        matches!(
+            self,
+            Self::LastActivityTime
+                | Self::Section(_, SectionPart::ChangedAt(_))
+                | Self::Job(JobField::CreatedAt | JobField::StartedAt | JobField::EndedAt | JobField::UpdatedAt)
+        )
+    }
+
+    /// All values of a field that has a fixed set of them.
+    pub(crate) fn fixed_values(&self) -> Option<&'static [&'static str]> {
+        Some(match self {
+            Self::ConnectionState => &["Connected", "Disconnected", "Unknown"],
+            Self::Status => &["enabled", "disabled"],
+            Self::AuthenticationType => &["sas", "selfSigned", "certificateAuthority", "none"],
+            Self::Convergence(_) => &["pending", "delivered", "applied", "rejected", "superseded"],
+            Self::Job(JobField::Type) => &["scheduleUpdateTwin", "scheduleDeviceMethod"],
+            Self::Job(JobField::Status) => &["pending", "scheduled", "running", "completed", "failed", "cancelled"],
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn can_be_boolean(&self) -> bool {
+        matches!(self, Self::Section(_, SectionPart::Value(_)) | Self::IotEdge | Self::Missing)
+    }
+
+    pub(crate) fn can_be_number(&self) -> bool {
+        let is_number =
+            matches!(self, Self::Version | Self::CloudToDeviceMessageCount | Self::Job(JobField::MethodStatus));
+        is_number || matches!(self, Self::Section(..) | Self::Missing) && !self.is_time()
     }
 }

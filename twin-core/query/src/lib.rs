@@ -18,6 +18,7 @@
 //!
 //! [`ParsedQuery::reach`] says which twins have to be looked at at all.
 
+mod arithmetic;
 mod condition;
 mod error;
 mod field;
@@ -31,16 +32,18 @@ mod question;
 mod rank;
 mod reach;
 mod record;
+mod retype;
 mod size;
 mod token;
 pub mod truth;
 
 pub use error::{QueryParseError, QueryResultError};
-pub use field::{QueriedCollection, SectionPart, TwinField};
+pub use field::{JobField, QueriedCollection, SectionPart, TwinField};
 pub use group::GroupAggregator;
 pub use parts::{OptionalValue, PartialGroup};
 pub use question::{ParsedQuery, ResultShape};
 pub use rank::TopRows;
 pub use reach::ScanScope;
 pub use record::FieldSource;
+pub use retype::retyped_conditions;
 pub use size::{row_bytes, value_bytes};

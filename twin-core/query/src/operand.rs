@@ -5,6 +5,7 @@ use twin_core::numbers::WallTime;
 use twin_core::value::Value;
 use twin_core::view::Scalar;
 
+use crate::arithmetic::ArithmeticOperator;
 use crate::field::TwinField;
 use crate::record::FieldSource;
 
@@ -17,6 +18,8 @@ pub(crate) enum Operand {
     Field(FieldIndex),
     Literal(Value),
     Time(WallTime),
+    /// Operations of equal precedence, from left to right.
+    Arithmetic(Box<Operand>, Vec<(ArithmeticOperator, Operand)>),
 }
 
 /// A twin, with what was already read of it: a field is looked for once, however often it is named.
@@ -54,6 +57,13 @@ impl<'a, R: FieldSource> FieldCache<'a, R> {
             Operand::Field(slot) => self.field(*slot),
             Operand::Literal(value) => Ok(Some(Scalar::from(value))),
             Operand::Time(at) => Ok(Some(Scalar::Time(*at))),
+            Operand::Arithmetic(first, steps) => {
+                let mut result = self.operand(first)?;
+                for (operator, next) in steps {
+                    result = result.zip(self.operand(next)?).and_then(|(left, right)| operator.apply(left, right));
+                }
+                Ok(result)
+            }
         }
     }
 

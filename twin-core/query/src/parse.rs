@@ -2,6 +2,7 @@
 
 mod conditions;
 mod items;
+mod operands;
 
 use crate::error::QueryParseError;
 use crate::field::{QueriedCollection, TwinField, field};

@@ -12,7 +12,7 @@ pub(crate) enum QueryToken {
     Name(Vec<FieldPathSegment>),
     Number(Number),
     Text(String),
-    /// `= != <> < <= > >=` and `* , ( ) [ ]`
+    /// `= != <> < <= > >=` and `+ - * / % , ( ) [ ]`
     Symbol(&'static str),
     End,
 }
@@ -31,10 +31,14 @@ pub(crate) enum FieldPathSegment {
 pub(crate) struct PositionedToken {
     pub(crate) token: QueryToken,
     pub(crate) position: usize,
+    /// The number of characters up to its end.
+    pub(crate) end: usize,
+    /// Is it a number that begins with `+` or `-`?
+    pub(crate) is_signed: bool,
 }
 
 /// Longest first, as one may begin another.
-const SYMBOLS: [&str; 13] = ["!=", "<>", "<=", ">=", "=", "<", ">", "*", ",", "(", ")", "[", "]"];
+const SYMBOLS: [&str; 17] = ["!=", "<>", "<=", ">=", "=", "<", ">", "+", "-", "/", "%", "*", ",", "(", ")", "[", "]"];
 
 /// All tokens of a text, and [`QueryToken::End`].
 pub(crate) fn tokens(text: &str) -> Result<Vec<PositionedToken>, QueryParseError> {
@@ -48,7 +52,8 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<PositionedToken>, QueryParseError
         let position = scanner.at + 1;
         let token = scanner.token()?;
         let is_end = token == QueryToken::End;
-        found.push(PositionedToken { token, position });
+        let is_signed = matches!(token, QueryToken::Number(_)) && matches!(characters[position - 1], '+' | '-');
+        found.push(PositionedToken { token, position, end: scanner.at, is_signed });
         if is_end {
             return Ok(found);
         }
@@ -103,14 +108,16 @@ impl QueryLexer<'_> {
         if matches!(c, '\'' | '"') {
             return self.text(c);
         }
+        if self.begins("--") || self.begins("/*") {
+            return Err(self.wrong("comments are not supported"));
+        } else if self.begins("==") {
+            return Err(self.wrong("equality is written with a single ="));
+        }
         if let Some(symbol) = SYMBOLS.into_iter().find(|symbol| self.begins(symbol)) {
             self.at += symbol.len();
             return Ok(QueryToken::Symbol(symbol));
         }
         Err(self.wrong(match c {
-            '+' | '-' | '*' | '/' | '%' => {
-                format!("{c:?} is not served: there is no arithmetic, and there are no comments")
-            }
             '\u{2018}' | '\u{2019}' | '\u{201c}' | '\u{201d}' => format!("{c} is a typographic quote: write ' or \""),
             _ => format!("{c:?} means nothing here"),
         }))
@@ -134,9 +141,9 @@ impl QueryLexer<'_> {
             });
         }
         match self.peek() {
-            Some('-') if self.characters.get(self.at + 1).is_some_and(|c| continues_name(*c)) => {
-                Err(self.wrong("there is no arithmetic; a name with '-' in it stands in double brackets: tags.[[a-b]]"))
-            }
+            Some('-') if self.characters.get(self.at + 1).is_some_and(|c| continues_name(*c)) => Err(self.wrong(
+                "put a name that contains '-' in double brackets, as in tags.[[a-b]], or spaces around a subtraction",
+            )),
             Some('[') => Err(self.wrong("elements of arrays cannot be asked for")),
             _ => Ok(QueryToken::Name(segments)),
         }

@@ -7,6 +7,7 @@ use crate::event::TwinEvent;
 use crate::fleet_change::FleetStepDone;
 use crate::history::NewHistoryEntry;
 use crate::ids::{GatewayId, SiteId, TwinId};
+use crate::later_writes::OpenChanges;
 use crate::numbers::Floor;
 use crate::once::OwnerTime;
 use crate::refusal::Refusal;
@@ -85,6 +86,11 @@ pub trait OwningCell: Send + Sync + 'static {
         _latest: Option<&CredentialRegistration>,
     ) -> Result<Option<DeviceCredentials>, Refusal> {
         Ok(None)
+    }
+
+    /// The open changes of many twins. Asked only where `tags` or `desired` may be written.
+    fn open_changes(&self) -> OpenChanges {
+        OpenChanges::NONE
     }
 
     /// The hook that takes part in turns, if there is one.

@@ -9,6 +9,7 @@ use super::hook::HookState;
 use super::owner::{CommitTicket, OwningCell, TwinCommit};
 use crate::command::{CommandAnswer, MethodCallOutcome, TwinCommand};
 use crate::credentials::CredentialRegistration;
+use crate::later_writes::OpenChanges;
 use crate::numbers::{Floor, WallTime};
 use crate::refusal::Refusal;
 use crate::twin::{HookedTurn, StepContext, Twin};
@@ -95,7 +96,13 @@ impl Grain {
 fn close_stale_calls(twin: &mut Twin, now: WallTime) -> Vec<TwinCommit> {
     let stale: Vec<_> = twin.stale_calls().iter().map(|open| open.call).collect();
     let close = |call| {
-        let context = StepContext { now, floor: Floor::default(), observed: false, gateway_away: false };
+        let context = StepContext {
+            now,
+            floor: Floor::default(),
+            observed: false,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        };
         let step = twin.step(TwinCommand::CloseCall { call, end: MethodCallOutcome::Unknown }, context);
         let rows = twin.encode(step.changed);
         let (delete_floor, registered, fleet_step, will) = (None, None, None, None);
@@ -202,13 +209,17 @@ impl GrainState {
         // Asked with the seat held: an observer that began to watch and then read the twin did both before this turn.
         let gateway_away = matches!(command, TwinCommand::Attach { .. })
             && twin.gateway().is_some_and(|gateway| owner.is_away(gateway, twin.id()));
-        let context = StepContext { now, floor, observed: owner.observed(twin.id(), twin.site()), gateway_away };
+        let open_changes = if command.may_steer() { owner.open_changes() } else { OpenChanges::NONE };
+        let context =
+            StepContext { now, floor, observed: owner.observed(twin.id(), twin.site()), gateway_away, open_changes };
         let time = || owner.time();
         let (mut step, mut history, hook) =
             match owner.hook().filter(|hook| hook.is_active() || matches!(command, TwinCommand::Hook(_))) {
                 None => (twin.run(command, &time, context), Vec::new(), None),
                 Some(hook) => {
-                    let mut turn = HookedTurn::new(twin, context, &time, is_site_limited);
+                    let open_changes = || owner.open_changes();
+                    let mut turn =
+                        HookedTurn::new(twin, context, &time, is_site_limited).with_open_changes(&open_changes);
                     let effects = hook.turn(&mut turn, command, &mut self.hook_state);
                     let (step, history) = turn.finish();
                     (step, history, effects)

@@ -82,7 +82,7 @@ impl ExistingTwin {
             None => None,
         };
         // The last that can be refused.
-        let mut effect = self.steer(None, desired, context.now)?;
+        let mut effect = self.steer(None, desired, context, None)?;
         if let Some((next, ops)) = next {
             self.hot.reported = PackedReported::from(&next);
             effect.changed.insert(RowKind::Hot);

@@ -2,6 +2,7 @@
 
 use super::{StepContext, StepResult, Twin, refused};
 use crate::command::{ChangeKind, SectionChange};
+use crate::fleet_change::without_skipped;
 use crate::fleet_change::{
     FleetChangeAction, FleetChangeStep, FleetChangedProperty, FleetStepDone, PropertyAfterChange, before,
     is_left_in_desired, is_left_in_tags, undoing,
@@ -9,6 +10,7 @@ use crate::fleet_change::{
 use crate::op::Op;
 use crate::path::Path;
 use crate::refusal::Refusal;
+use crate::section::SectionKind;
 use crate::value::Value;
 
 impl Twin {
@@ -22,29 +24,39 @@ impl Twin {
 
     fn carried_out(
         &mut self,
-        FleetChangeStep { change, site, work }: FleetChangeStep,
+        FleetChangeStep { change, order, site, work }: FleetChangeStep,
         context: StepContext,
     ) -> Result<(super::CommandEffect, FleetStepDone), Refusal> {
         let life = self.life_mut()?;
         if life.head.site != site {
             return Err(Refusal::OtherSite { site: life.head.site.clone() });
         }
+        let mut is_selected = true;
         let (tags, desired) = match work {
+            FleetChangeAction::MergeIfTagged { tags, desired } => {
+                is_selected = tags.into_iter().all(|(path, value)| life.head.tags.get(&path) == Some(value));
+                (None, desired)
+            }
             FleetChangeAction::Merge { tags, desired } => (tags, desired),
             FleetChangeAction::Undo(touched) => (
                 undoing(&life.head.tags, &touched, is_left_in_tags),
                 undoing(life.desired.section(), &touched, is_left_in_desired),
             ),
         };
-        let whole = |patch: Option<Value>| {
-            patch.map(|patch| SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) })
+        let mut skipped = Vec::new();
+        let mut remaining = |kind, patch: Option<Value>| {
+            let is_skipped = |path: &Path| {
+                !is_selected || order.is_some_and(|order| life.head.later_writes.supersedes(kind, path, order))
+            };
+            let patch = without_skipped(patch?, &Path::root(), &is_skipped, &mut skipped)?;
+            Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) })
         };
-        let (tags, desired) = (whole(tags), whole(desired));
+        let (tags, desired) = (remaining(SectionKind::Tags, tags), remaining(SectionKind::Desired, desired));
         let tag_ops = tags.clone().map_or(Ok(Vec::new()), |tags| life.head.tags.ops_of(tags))?;
         let desired_ops = desired.clone().map_or(Ok(Vec::new()), |desired| life.desired.section().ops_of(desired))?;
         let tags_before: Vec<_> = tag_ops.iter().map(|op| before(&life.head.tags, op)).collect();
         let desired_before: Vec<_> = desired_ops.iter().map(|op| before(life.desired.section(), op)).collect();
-        let effect = life.steer(tags, desired, context.now)?;
+        let effect = life.steer(tags, desired, context, Some(order.unwrap_or_default()))?;
         let tag = |(op, before): (&Op, crate::fleet_change::ValueBeforeChange)| {
             let place = Path::from_keys(op.path().keys().iter().take(before.keys).cloned());
             let is_new = life.head.tags.get(&place) != before.value;
@@ -63,6 +75,7 @@ impl Twin {
         };
         let touched = (tag_ops.iter().zip(tags_before).map(tag))
             .chain(desired_ops.iter().zip(desired_before).map(property))
+            .chain(skipped.into_iter().map(FleetChangedProperty::skipped))
             .collect();
         Ok((effect, FleetStepDone { change, site, touched }))
     }
@@ -74,10 +87,16 @@ mod tests {
     use crate::command::{Precondition, TwinCommand};
     use crate::ids::{SiteId, TwinId};
     use crate::json::{parse, to_compact};
-    use crate::numbers::{Floor, WallTime};
+    use crate::later_writes::OpenChanges;
+    use crate::numbers::{ChangeOrder, Floor, WallTime};
 
-    const CONTEXT: StepContext =
-        StepContext { now: WallTime::new(1), floor: Floor::new(0), observed: false, gateway_away: false };
+    const CONTEXT: StepContext = StepContext {
+        now: WallTime::new(1),
+        floor: Floor::new(0),
+        observed: false,
+        gateway_away: false,
+        open_changes: OpenChanges::NONE,
+    };
 
     fn json(text: &str) -> Value {
         parse(text.as_bytes(), "test").unwrap()
@@ -92,7 +111,7 @@ mod tests {
     }
 
     fn change(twin: &mut Twin, work: FleetChangeAction) -> Vec<FleetChangedProperty> {
-        let step = FleetChangeStep { change: 1, site: SiteId::new("s").unwrap(), work };
+        let step = FleetChangeStep { change: 1, order: None, site: SiteId::new("s").unwrap(), work };
         let step = twin.step(TwinCommand::FleetStep(Box::new(step)), CONTEXT);
         step.answer.unwrap();
         step.fleet_step.unwrap().touched
@@ -146,8 +165,73 @@ mod tests {
     #[test]
     fn a_twin_that_went_to_another_site_is_not_changed() {
         let mut twin = twin("{}", "{}");
-        let step = FleetChangeStep { change: 1, site: SiteId::new("t").unwrap(), work: merge("{}", r#"{"price":2}"#) };
+        let step = FleetChangeStep {
+            change: 1,
+            order: None,
+            site: SiteId::new("t").unwrap(),
+            work: merge("{}", r#"{"price":2}"#),
+        };
         let step = twin.step(TwinCommand::FleetStep(Box::new(step)), CONTEXT);
         assert!(matches!(step.answer, Err(Refusal::OtherSite { .. })) && step.fleet_step.is_none());
+    }
+
+    /// Carries out a step of the change with this order, while the changes 1 and 2 are open.
+    fn ordered_change(twin: &mut Twin, order: u64, desired: &str) {
+        let step = FleetChangeStep {
+            change: order,
+            order: Some(ChangeOrder::new(order)),
+            site: SiteId::new("s").unwrap(),
+            work: merge("{}", desired),
+        };
+        twin.step(TwinCommand::FleetStep(Box::new(step)), with_open_changes(2)).answer.unwrap();
+    }
+
+    fn with_open_changes(latest: u64) -> StepContext {
+        StepContext {
+            open_changes: OpenChanges { oldest: Some(ChangeOrder::new(1)), latest: ChangeOrder::new(latest) },
+            ..CONTEXT
+        }
+    }
+
+    fn patch(desired: &str) -> TwinCommand {
+        let desired = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(desired)) });
+        TwinCommand::SteerBriefly { tags: None, desired, precondition: Precondition::None }
+    }
+
+    #[test]
+    fn the_newer_of_two_changes_wins_whichever_comes_first() {
+        for orders in [[1, 2], [2, 1]] {
+            let mut twin = twin("{}", r#"{"price":0}"#);
+            for order in orders {
+                ordered_change(&mut twin, order, &format!(r#"{{"price":{order}}}"#));
+            }
+            assert_eq!(sections(&twin).1, r#"{"price":2}"#, "{orders:?}");
+        }
+    }
+
+    #[test]
+    fn a_write_holds_back_only_its_properties_and_only_changes_that_started_before() {
+        let mut twin = twin("{}", r#"{"gone":0,"same":0,"unit":{"a":0}}"#);
+        let step = twin.step(patch(r#"{"same":0}"#), with_open_changes(1));
+        assert!(step.events.is_empty() && step.history.is_none() && !step.changed.is_empty());
+        twin.step(patch(r#"{"gone":null,"unit":{"a":5}}"#), with_open_changes(1));
+        ordered_change(&mut twin, 1, r#"{"gone":1,"same":1,"unit":{"a":1,"b":1}}"#);
+        assert_eq!(sections(&twin).1, r#"{"same":0,"unit":{"a":5,"b":1}}"#);
+        ordered_change(&mut twin, 2, r#"{"same":2}"#);
+        assert_eq!(sections(&twin).1, r#"{"same":2,"unit":{"a":5,"b":1}}"#);
+    }
+
+    #[test]
+    fn records_of_writes_are_bounded_and_forgotten_once_no_change_is_open() {
+        let mut twin = twin("{}", "{}");
+        for round in 0..2000 {
+            twin.step(patch(&format!(r#"{{"absent-{round}":null}}"#)), with_open_changes(1));
+        }
+        let head_bytes = |twin: &Twin| crate::rows::encode(&twin.life.as_ref().unwrap().head).len();
+        assert!(head_bytes(&twin) < 2 * crate::limits::LATER_WRITES_BYTES_MAX);
+        let ended = StepContext { open_changes: OpenChanges { oldest: None, latest: ChangeOrder::new(1) }, ..CONTEXT };
+        twin.step(patch(r#"{"a":1}"#), ended);
+        assert_eq!(twin.life.as_ref().unwrap().head.later_writes, crate::later_writes::LaterWrites::default());
+        assert!(twin.step(patch(r#"{"a":1}"#), ended).changed.is_empty());
     }
 }

@@ -8,6 +8,7 @@ use crate::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
 use crate::event::TwinEventKind;
 use crate::history::{Author, NewHistoryEntry};
 use crate::ids::{GatewayId, GatewayName};
+use crate::later_writes::OpenChanges;
 use crate::numbers::{AlarmNo, WallTime};
 use crate::once::OwnerTime;
 use crate::path::Path;
@@ -23,6 +24,7 @@ pub struct HookedTurn<'a> {
     twin: &'a mut Twin,
     context: StepContext,
     time: &'a dyn Fn() -> OwnerTime,
+    open_changes: &'a dyn Fn() -> OpenChanges,
     is_site_limited: bool,
     step: StepResult,
     /// History entries of the hook's own changes, which follow that of `step`.
@@ -38,7 +40,12 @@ impl<'a> HookedTurn<'a> {
         is_site_limited: bool,
     ) -> Self {
         let step = StepResult { answer: Ok(CommandAnswer::Done), ..refused(Refusal::Superseded) };
-        Self { twin, context, time, is_site_limited, step, history: Vec::new() }
+        Self { twin, context, time, open_changes: &|| OpenChanges::NONE, is_site_limited, step, history: Vec::new() }
+    }
+
+    /// Sets the source of the open changes, which is asked only if the hook writes `desired`.
+    pub fn with_open_changes(self, open_changes: &'a dyn Fn() -> OpenChanges) -> Self {
+        Self { open_changes, ..self }
     }
 
     /// The twin, with the turn's changes so far.
@@ -88,6 +95,7 @@ impl<'a> HookedTurn<'a> {
     ) -> Result<(), Refusal> {
         let desired = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) });
         let command = TwinCommand::SteerBriefly { tags: None, desired, precondition: <_>::default() };
+        self.context.open_changes = (self.open_changes)();
         let step = self.checked_step(command, check).by(&author);
         self.add(step)
     }

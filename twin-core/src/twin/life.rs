@@ -3,6 +3,7 @@
 use crate::alarm::Alarms;
 use crate::delta::Desired;
 use crate::ids::{GatewayId, SiteId};
+use crate::later_writes::LaterWrites;
 use crate::limits::HEARD_EVERY;
 use crate::mark::HighWaterMarks;
 use crate::numbers::{AttachmentNo, CallNo, Floor, Incarnation, Version, WallTime};
@@ -45,6 +46,7 @@ impl ExistingTwin {
                 heard_at: WallTime::default(),
                 model_id: String::new(),
                 status_reason: String::new(),
+                later_writes: LaterWrites::default(),
             },
             desired: Desired::new(version, now),
             marks: HighWaterMarks::default(),

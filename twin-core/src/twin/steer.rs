@@ -9,10 +9,14 @@ use crate::delta::Desired;
 use crate::event::TwinEventKind;
 use crate::history::{HistoryEntry, SectionDiff};
 use crate::ids::SiteId;
-use crate::numbers::{Floor, Version, WallTime};
+use crate::later_writes::WriteOrder;
+use crate::numbers::ChangeOrder;
+use crate::numbers::{Floor, Version};
+use crate::op::Op;
 use crate::path::Path;
 use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
+use crate::section::SectionKind;
 use crate::section::{PropertyMetadata, Section};
 use crate::value::Value;
 use crate::will::StoredWillUpdate;
@@ -60,7 +64,7 @@ impl Twin {
             if site.is_some_and(|site| site != life.head.site) {
                 return Err(Refusal::OtherSite { site: life.head.site.clone() });
             }
-            return Ok((life.steer(tags.map(whole), desired.map(whole), context.now)?, false));
+            return Ok((life.steer(tags.map(whole), desired.map(whole), context, None)?, false));
         }
         let site = site.unwrap_or_else(SiteId::default_site);
         let or_empty = |section: Option<Value>| section.unwrap_or_else(Value::empty_object);
@@ -118,6 +122,13 @@ impl ExistingTwin {
     /// A new life that begins with these sections.
     fn with_sections(site: SiteId, context: StepContext, tags: Value, desired: Value) -> Result<Self, Refusal> {
         let mut life = Self::begin(site, context.floor, context.now);
+        let write = WriteOrder { open: context.open_changes, change: None };
+        if write.open.oldest.is_some() {
+            for (kind, value) in [(SectionKind::Tags, &tags), (SectionKind::Desired, &desired)] {
+                let paths = write.paths(&[Op::Replace { path: Path::root(), value: value.clone() }]);
+                life.head.later_writes.record(kind, paths, write);
+            }
+        }
         if let Some(filled) = first_version(tags, context)? {
             life.head.tags = filled;
         }
@@ -146,18 +157,22 @@ impl ExistingTwin {
         }
     }
 
-    /// Changes `tags` and `desired`, both or neither; the answer is the caller's to fill in.
+    /// Changes `tags` and `desired`, both or neither; the answer is the caller's to fill in. `change` is the order of the change that writes.
     pub(super) fn steer(
         &mut self,
         tags: Option<SectionChange>,
         desired: Option<SectionChange>,
-        now: WallTime,
+        context: StepContext,
+        change: Option<ChangeOrder>,
     ) -> Result<CommandEffect, Refusal> {
+        let (now, write) = (context.now, WriteOrder { open: context.open_changes, change });
+        let (mut tag_paths, mut desired_paths) = (Vec::new(), Vec::new());
         let mut effect = CommandEffect::unchanged(CommandAnswer::Done);
         let next_tags = match tags {
             Some(change) => {
                 let mut next = self.head.tags.clone();
                 let ops = next.ops_of(change)?;
+                tag_paths = write.paths(&ops);
                 next.apply(ops, now)?.map(|effective| (next, effective))
             }
             None => None,
@@ -165,10 +180,13 @@ impl ExistingTwin {
         if let Some(change) = desired {
             let is_again = matches!(change.kind, ChangeKind::Again(_));
             let ops = self.desired.section().ops_of(change)?;
+            desired_paths = write.paths(&ops);
             let old = self.desired.section().clone();
             // The last that can be refused: from here on all is carried out.
             let applied = if is_again { self.desired.apply_again(ops, now) } else { self.desired.apply(ops, now) };
             if let Some(ops) = applied? {
+                // A replacement also removes properties that it does not name.
+                desired_paths.extend(write.paths(&ops));
                 let section = self.desired.section();
                 let rejections = self.head.rejections.len();
                 self.head.rejections.retain(|rejection| concerns(section, rejection));
@@ -182,11 +200,17 @@ impl ExistingTwin {
             }
         }
         if let Some((next, ops)) = next_tags {
+            tag_paths.extend(write.paths(&ops));
             let version = next.version();
             effect.history.get_or_insert_default().tags = Some(SectionDiff::of_ops(&self.head.tags, &ops, version));
             self.head.tags = next;
             effect.changed.insert(RowKind::Head);
             effect = effect.event(TwinEventKind::Tags { version, ops });
+        }
+        for (kind, paths) in [(SectionKind::Tags, tag_paths), (SectionKind::Desired, desired_paths)] {
+            if self.head.later_writes.record(kind, paths, write) {
+                effect.changed.insert(RowKind::Head);
+            }
         }
         Ok(effect)
     }

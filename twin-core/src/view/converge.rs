@@ -248,6 +248,7 @@ mod tests {
     use crate::command::{Precondition, TwinCommand};
     use crate::ids::{SiteId, TwinId};
     use crate::json::parse;
+    use crate::later_writes::OpenChanges;
     use crate::numbers::Floor;
     use crate::twin::{StepContext, Twin};
     use crate::view::ViewAudience;
@@ -260,8 +261,13 @@ mod tests {
             let site = Some(SiteId::new("s").unwrap());
             let put =
                 TwinCommand::Put { site, tags: json("{}"), desired: json(desired), precondition: Precondition::None };
-            let context =
-                StepContext { now: WallTime::new(at), floor: Floor::default(), observed: false, gateway_away: false };
+            let context = StepContext {
+                now: WallTime::new(at),
+                floor: Floor::default(),
+                observed: false,
+                gateway_away: false,
+                open_changes: OpenChanges::NONE,
+            };
             twin.step(put, context).answer.unwrap();
             twin.view(&ViewAudience::BackOffice).unwrap().unapplied().unwrap()
         };

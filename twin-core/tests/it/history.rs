@@ -7,6 +7,7 @@ use twin_core::command::{ChangeKind, Precondition, SectionChange, TwinCommand};
 use twin_core::history::{Author, History, HistoryEntry, NewHistoryEntry};
 use twin_core::ids::TwinId;
 use twin_core::json::{parse, to_compact};
+use twin_core::later_writes::OpenChanges;
 use twin_core::limits::HISTORY_BYTES_MAX;
 use twin_core::merge::merge_patch;
 use twin_core::numbers::{Floor, Incarnation, WallTime};
@@ -16,8 +17,13 @@ use twin_core::value::Value;
 
 use crate::arbitrary;
 
-const CONTEXT: StepContext =
-    StepContext { now: WallTime::new(7), floor: Floor::new(0), observed: false, gateway_away: false };
+const CONTEXT: StepContext = StepContext {
+    now: WallTime::new(7),
+    floor: Floor::new(0),
+    observed: false,
+    gateway_away: false,
+    open_changes: OpenChanges::NONE,
+};
 const LIFE: Incarnation = Incarnation::new(1);
 
 fn json(text: &str) -> Value {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::ids::{IdempotencyKey, TwinId};
+use twin_core::later_writes::OpenChanges;
 use twin_core::limits::{IDEMPOTENCY_KEPT_MIN, IDEMPOTENCY_KEYS_MAX};
 use twin_core::numbers::{CellId, Floor, OwnerClock, WallTime};
 use twin_core::once::{IdempotentAnswer, IdempotentChange, OwnerTime, RequestFingerprint};
@@ -57,7 +58,13 @@ impl Bench {
     }
 
     fn context(&self) -> StepContext {
-        StepContext { now: WallTime::new(7), floor: self.floor, observed: true, gateway_away: false }
+        StepContext {
+            now: WallTime::new(7),
+            floor: self.floor,
+            observed: true,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        }
     }
 
     fn stored(&mut self, before: &Twin, step: StepResult) -> Result<CommandAnswer, Refusal> {

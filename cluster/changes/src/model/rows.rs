@@ -2,10 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 use twin_core::fleet_change::{FleetChangeAction, FleetChangedProperty};
+use twin_core::numbers::ChangeOrder;
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::record;
 use twin_core::recovery::CounterRaise;
 use twin_core::value::Value;
+use twin_price_list::ListKeys;
 
 use super::plan::ChangePlan;
 use super::tally::ChangeTwinCounts;
@@ -44,6 +46,10 @@ record! {
         pub(crate) is_restored: bool = false,
         /// First wave whose rejections still stop the change: the operator went on in spite of the earlier ones.
         pub(crate) first_watched_wave: u32 = 0,
+        /// The order of its start; `None`: it has not started, calls a method, or was started by an earlier release.
+        pub(crate) order: Option<ChangeOrder> = None,
+        /// The fields by which its list selects twins, while the list's lines are stored.
+        pub(crate) list_keys: Option<ListKeys> = None,
     }
 }
 
@@ -146,12 +152,22 @@ impl ChangeRow {
             is_archived: false,
             is_restored: false,
             first_watched_wave: 0,
+            order: None,
+            list_keys: None,
         }
     }
 
     /// Will it never go on?
     pub(crate) fn is_over(&self) -> bool {
         matches!(self.stage, ChangeStage::Completed | ChangeStage::Cancelled)
+    }
+
+    /// Is the change about to look for its twins, without an order yet?
+    pub(crate) fn needs_order(&self) -> bool {
+        self.order.is_none()
+            && self.plan.method.is_none()
+            && self.hold.is_none()
+            && self.stage == ChangeStage::Gathering(None)
     }
 
     /// Does no wave follow the present one?

@@ -1,6 +1,7 @@
 //! Changes of many twins over several cells, while leads are lost and sites move.
 
 use futures_util::future::join_all;
+use twin_changes::ChangeTargets;
 use twin_changes::Changes;
 use twin_changes::{ChangeError, ChangeState, PauseReason, RolloutWave};
 use twin_cluster::{CellHandle, EnrolmentPolicy};
@@ -13,6 +14,8 @@ use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_price_list::{ListOptions, PriceList};
+use twin_testkit::until;
 use twin_testkit::wait_for;
 
 /// Labels of each store: more than one step changes.
@@ -130,4 +133,45 @@ async fn a_change_takes_effect_once_in_all_cells_while_sites_move_and_leads_are_
 /// Takes a change that is over for one that was resumed: the answer was lost.
 fn is_over(error: ChangeError) -> Result<(), ChangeError> {
     if matches!(error, ChangeError::Over(_)) { Ok(()) } else { Err(error) }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_list_file_reaches_twins_in_all_cells_and_yields_to_a_write_in_a_site_that_has_moved_since() {
+    let three = Three::start().await;
+    add_cell(&three, "berlin", (three.active(|_| true).await + 1) % 3).await;
+    let cells = Cells::of(&three).await;
+    let [a, b] = ["a", "b"].map(|name| SiteId::new(name).unwrap());
+    for site in [&a, &b] {
+        make_site(&cells.berlin, site).await;
+        put(&cells, site, &format!("{site}-0")).await;
+    }
+    let (change, mut plan) = (id("list"), plan("", "{}"));
+    (plan.targets, plan.desired, plan.rule.next_applied) = (ChangeTargets::List, None, Some(9_000));
+    plan.waves = vec![RolloutWave::Sites(vec![a.clone()]), RolloutWave::Percent(10_000)];
+    let send = async |first: &CellHandle| {
+        let changes = first.feature::<Changes>();
+        if changes.start(&change, plan.clone(), "t").await?.0.state == ChangeState::Listing {
+            let mut list = changes.start_list(&change).await?;
+            list.add_file(PriceList::read(b"tags.kind,price\nlabel,2", &ListOptions::default()).unwrap()).await?;
+            list.end(true).await?;
+        }
+        changes.get(&change).await
+    };
+    assert_eq!(ask_until(&cells, send, |view| view.state == ChangeState::Paused).await.twins, 2);
+    for part in &cells.berlin {
+        until("the copy of the registry has the start", || part.feature_context().open_changes().unwrap().oldest).await;
+    }
+    put(&cells, &b, "b-0").await;
+    cells.move_to(&b, "first").await;
+    let resume = async |first: &CellHandle| first.feature::<Changes>().resume(&change).await.map(drop).or_else(is_over);
+    ask_until(&cells, resume, |()| true).await;
+    let counts = ask_until(
+        &cells,
+        async |first| first.feature::<Changes>().counts(&change).await,
+        |counts| counts.total.waiting == 0,
+    )
+    .await;
+    assert_eq!((counts.total.pending, counts.total.superseded), (1, 1), "{:?}", counts.total);
+    drop(cells);
+    three.stop().await;
 }

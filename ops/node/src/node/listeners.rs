@@ -176,6 +176,7 @@ fn rest_state(
         answers: Arc::default(),
         long_lists: Arc::new(Semaphore::new(LONG_LISTS_MAX)),
         exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
+        list_files: Arc::new(Semaphore::new(crate::limits::LIST_FILES_MAX)),
         backups: Arc::new(BackupContext {
             source: backups.clone(),
             node: files.id.clone(),

@@ -80,6 +80,8 @@ pub(crate) struct RestState {
     pub(crate) long_lists: Arc<Semaphore>,
     /// Bounds the exports under way.
     pub(crate) exports: Arc<Semaphore>,
+    /// Permits to hold a price list in memory.
+    pub(crate) list_files: Arc<Semaphore>,
     /// Bounds the memory of answers to queries and lists.
     pub(crate) answers: Arc<AnswerMemory>,
     /// Bounds what all batches together have under way.

@@ -11,7 +11,7 @@ use crate::looks::until;
 use crate::world::World;
 
 /// Operations that are no GET and change nothing. A code for the console does nothing before it is used, and that is in the log.
-const READS: [&str; 5] = ["batchGetTwins", "previewChange", "testRule", "query", "inviteToConsole"];
+const READS: [&str; 6] = ["batchGetTwins", "previewChange", "previewList", "testRule", "query", "inviteToConsole"];
 
 /// The body to send to an operation, for those that refuse an empty object and can easily be made to succeed.
 fn body_of(operation: &str, receiver: SocketAddr) -> Value {

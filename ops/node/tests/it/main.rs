@@ -49,6 +49,7 @@ mod members;
 mod metrics;
 mod openapi;
 mod pki;
+mod price_lists;
 mod problems;
 mod questions;
 mod renewal;

@@ -177,3 +177,19 @@ async fn what_is_no_question_is_refused_with_its_position_and_changes_nothing() 
     assert_eq!((large.problem(422).as_str(), &large.json()["limit"]), ("answer-too-large", &json!(10_000)));
     world.node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_field_with_fixed_values_matches_in_any_case() {
+    let world = World::start().await;
+    let client = world.client();
+    client.put("twins/a", json!({"desired": {"price": 1}})).expect(201);
+    let count = |condition: &str| {
+        let query = format!("SELECT COUNT() AS n FROM devices WHERE {condition}");
+        client.post("query", json!({ "query": query })).expect(200).json()["items"][0]["n"].clone()
+    };
+    assert_eq!(
+        count("connectionState = 'disconnected' AND status IN ['Enabled'] AND STARTSWITH(connectionState, 'dis')"),
+        1
+    );
+    assert_eq!(count("convergence./price != 'PENDING'"), 0);
+}

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use twin_table_file::DecimalSeparator;
 
 use super::time::seconds;
 
@@ -32,10 +31,13 @@ pub(crate) enum ChangeCommand {
         /// The change.
         id: String,
     },
-    /// Have a change go on. Where its rule had stopped it, that no longer counts for the waves so far.
+    /// Resume a paused change, overriding its rule for the waves so far, or start a held list without its faulty lines.
     Resume {
         /// The change.
         id: String,
+        /// Ask before resuming.
+        #[arg(long)]
+        confirm: bool,
     },
     /// End a change where it is. What it has changed stays so.
     Cancel {
@@ -57,13 +59,26 @@ pub(crate) struct ChangeStartArgs {
     /// Condition for the twins, such as `tags.sku = '4711'`.
     #[arg(long = "where", value_name = "CONDITION", required_unless_present = "from")]
     pub(crate) condition: Option<String>,
-    /// Price list as a spreadsheet saves it (CSV). Its columns name what finds the twins: `id`, or `site` and a tag such as `tags.sku`. The others
-    /// are values of `desired`, such as `price`.
+    /// Price list, as CSV or xlsx. The column `id`, or `site` and tags such as `tags.sku`, select the twins. The others, such as `price`, are
+    /// desired properties.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["condition", "desired", "tags"])]
     pub(crate) from: Option<PathBuf>,
-    /// The mark before the fractions of the list's numbers, where it leaves open whether 1.250 is 1250.
-    #[arg(long, value_name = "MARK", requires = "from")]
+    /// How to read a column of the list: id, site, ignore, text, number, decimal-point, decimal-comma, boolean, desired.NAME or tags.NAME.
+    /// Repeatable; '*=ignore' ignores all other value columns.
+    #[arg(long = "column", value_name = "HEADER=SETTING", requires = "from", conflicts_with = "condition")]
+    pub(crate) columns: Vec<String>,
+    /// The sheet of an xlsx file.
+    #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "condition")]
+    pub(crate) sheet: Option<String>,
+    /// The encoding of a CSV file, such as windows-1250.
+    #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "condition")]
+    pub(crate) encoding: Option<String>,
+    /// The decimal mark of columns in which 1.250 could also mean 1250.
+    #[arg(long, value_name = "MARK", requires = "from", conflicts_with = "condition")]
     pub(crate) decimal: Option<DecimalMark>,
+    /// The cell text that removes a property, such as DELETE.
+    #[arg(long, value_name = "TEXT", requires = "from", conflicts_with = "condition", allow_hyphen_values = true)]
+    pub(crate) remove_marker: Option<String>,
     /// Merge patch of `desired`: JSON, or - for standard input, or @FILE.
     #[arg(long, value_name = "JSON", required_unless_present_any = ["tags", "from", "method"])]
     pub(crate) desired: Option<String>,
@@ -79,10 +94,13 @@ pub(crate) struct ChangeStartArgs {
     /// How long each device may take to answer the call, such as 10s or 5m.
     #[arg(long, value_name = "TIME", value_parser = seconds, requires = "method", conflicts_with_all = ["desired", "tags", "from"])]
     pub(crate) method_timeout: Option<u64>,
-    /// Show how many twins it would change in each wave, some old and new values, and what filters would refuse. Changes nothing.
-    #[arg(long, conflicts_with = "from")]
+    /// Show the twins of each wave, how a list is read, and old and new values. Changes nothing.
+    #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Not before this time, such as 2026-12-24T00:00:00+01:00.
+    /// Show the same as --dry-run, and ask before starting.
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) confirm: bool,
+    /// Not before this time, such as 2026-12-24T00:00:00+01:00. A time without a zone is UTC.
     #[arg(long, value_name = "TIME")]
     pub(crate) at: Option<String>,
     /// Sites with commas between them, or a part of all twins such as 10%: changed together, in the order given. What is left comes last.
@@ -109,13 +127,4 @@ pub(crate) enum DecimalMark {
     Point,
     /// As in 1.234,5
     Comma,
-}
-
-impl From<DecimalMark> for DecimalSeparator {
-    fn from(mark: DecimalMark) -> Self {
-        match mark {
-            DecimalMark::Point => Self::Point,
-            DecimalMark::Comma => Self::Comma,
-        }
-    }
 }

@@ -20,7 +20,7 @@ pub(crate) use automation::{
 pub(crate) use aws::AwsCommand;
 pub(crate) use azure::AzureCommand;
 pub(crate) use backup::{BackupArgs, BackupFetchArgs};
-pub(crate) use change::{ChangeCommand, ChangeStartArgs};
+pub(crate) use change::{ChangeCommand, ChangeStartArgs, DecimalMark};
 pub(crate) use gateway::{GatewayCertificate, GatewayCommand};
 pub(crate) use site::{EnrolmentMode, GatewayConflictPolicy, SiteCommand, SiteMoveArgs, UplinkMode};
 pub(crate) use token::{TokenCommand, TokenScope};

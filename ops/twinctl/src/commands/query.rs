@@ -26,7 +26,7 @@ struct QueryResultPage {
 /// Output of rows.
 enum QueryRowWriter {
     Json,
-    Csv(Box<csv::Writer<io::Stdout>>),
+    Csv(io::BufWriter<io::Stdout>),
     Table(TextTable),
 }
 
@@ -36,6 +36,7 @@ const TWIN_COLUMNS: [&str; 5] = ["deviceId", "site", "version", "connectionState
 /// Asks, and writes the answer as it comes.
 pub(crate) fn run(client: &Client, output: ResultPrinter, question: &str, csv: bool) -> Result<(), CommandError> {
     let mut sink: Option<QueryRowWriter> = None;
+    let is_terminal = io::IsTerminal::is_terminal(&io::stdout());
     let mut cursor: Option<String> = None;
     loop {
         let body = json!({ "query": question, "cursor": cursor }).to_string();
@@ -54,9 +55,9 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, question: &str, csv: b
                     let why = "--csv needs columns: name what you want of each twin, as in SELECT deviceId, site FROM devices";
                     return Err(CommandError::Usage(why.to_owned()));
                 }
-                let mut writer = csv::Writer::from_writer(io::stdout());
-                writer.write_record(columns.iter().map(|name| text_cell(name))).map_err(not_written)?;
-                sink.insert(QueryRowWriter::Csv(Box::new(writer)))
+                let mut writer = io::BufWriter::new(io::stdout());
+                write_csv_row(&mut writer, columns.iter().map(|name| text_cell(name)), is_terminal)?;
+                sink.insert(QueryRowWriter::Csv(writer))
             }
             None => sink.insert(QueryRowWriter::Table(TextTable::new(&columns))),
         };
@@ -69,7 +70,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, question: &str, csv: b
                 serde_json::from_str(row.get()).map_err(|error| answer.not_understood(error.to_string()))?;
             let cells = columns.iter().map(|name| members.get(*name));
             match sink {
-                QueryRowWriter::Csv(writer) => writer.write_record(cells.map(csv_cell)).map_err(not_written)?,
+                QueryRowWriter::Csv(writer) => write_csv_row(writer, cells.map(csv_cell), is_terminal)?,
                 QueryRowWriter::Table(table) => table.row(cells.map(|cell| shown(cell, "-"))),
                 QueryRowWriter::Json => {}
             }
@@ -87,11 +88,19 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, question: &str, csv: b
     }
 }
 
-fn not_written(error: csv::Error) -> CommandError {
-    match error.into_kind() {
-        csv::ErrorKind::Io(error) => error.into(),
-        other => io::Error::other(format!("{other:?}")).into(),
-    }
+/// Writes a row. A cell is also quoted if it contains a separator that spreadsheets of other locales split at.
+fn write_csv_row(writer: &mut impl Write, cells: impl Iterator<Item = String>, is_terminal: bool) -> io::Result<()> {
+    let quoted = |cell: String| {
+        let cell = if is_terminal { crate::table::printable(&cell) } else { cell };
+        if cell.contains([',', ';', '\t', '|', '"', '\r', '\n']) {
+            format!("\"{}\"", cell.replace('"', "\"\""))
+        } else {
+            cell
+        }
+    };
+    let line = cells.map(quoted).collect::<Vec<_>>().join(",");
+    // An empty line would be no row.
+    writeln!(writer, "{}", if line.is_empty() { "\"\"" } else { &line })
 }
 
 fn shown(value: Option<&Value>, missing: &str) -> String {
@@ -110,9 +119,13 @@ fn csv_cell(value: Option<&Value>) -> String {
     }
 }
 
-/// A text as a spreadsheet shows it: what would be a formula has an apostrophe before it.
+/// Puts an apostrophe before a text that a spreadsheet would take for a formula, or that already looks escaped. Price lists remove it again.
 fn text_cell(text: &str) -> String {
-    if text.starts_with(['=', '+', '-', '@', '\t', '\r']) { format!("'{text}") } else { text.to_owned() }
+    if text.trim_start_matches('\'').starts_with(['=', '+', '-', '@', '\t', '\r']) {
+        format!("'{text}")
+    } else {
+        text.to_owned()
+    }
 }
 
 #[cfg(test)]

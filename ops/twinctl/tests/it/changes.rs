@@ -9,12 +9,19 @@ fn change(state: &str, more: &str) -> String {
     )
 }
 
+fn preview(twins: u64, suggestion: &str) -> String {
+    let waves = format!(r#"[{{"sites":0,"twins":0}},{{"sites":1,"twins":{twins}}}]"#);
+    format!(
+        r#"{{"twins":{twins},"sites":1,"waves":{waves},"unchanged":0,"refused":0,"refusals":[],"examples":[],"largest":[],"suggestion":{suggestion}}}"#
+    )
+}
+
 const COUNTS: &str =
     r#","counts":{"waiting":0,"pending":1,"delivered":1,"applied":7,"rejected":1,"superseded":0,"gone":0,"away":1}"#;
 
 #[test]
 fn a_change_is_begun_as_it_was_typed() {
-    let server = Server::start([json("201 Created", &change("preparing", ""))]);
+    let server = Server::start([json("200 OK", &preview(10, "null")), json("201 Created", &change("preparing", ""))]);
     let operator = Operator::new();
     let start = [
         "change",
@@ -45,6 +52,8 @@ fn a_change_is_begun_as_it_was_typed() {
         (0, "change prices: preparing; `twinctl change watch prices` follows it\n"),
         "{ran:?}"
     );
+    assert_eq!(ran.stderr, "warning: wave 1 has no twins, so the change will pause there\n");
+    assert_eq!(server.asked().line, "POST /api/v1/changes:preview?values=false");
     let asked = server.asked();
     assert_eq!(asked.line, "POST /api/v1/changes");
     assert_eq!(
@@ -63,7 +72,7 @@ fn a_change_is_shown_with_its_sites_and_late_twins() {
     let more = format!(
         r#"{COUNTS},"sites":[{{"site":"s-1","wave":1,"twins":10,"counts":{{"applied":7}}}}],"late":[{{"deviceId":"l-1","site":"s-1","gateway":null,"state":"pending"}}]"#
     );
-    let list = format!(r#"{{"changes":[{}]}}"#, change("running", ""));
+    let list = format!(r#"{{"changes":[{}]}}"#, change("running", COUNTS));
     let server = Server::start([json("200 OK", &change("running", &more)), json("200 OK", &list)]);
     let operator = Operator::new();
     let shown = operator.run(&server.url(), &["change", "show", "prices", "--by-site"]).stdout;
@@ -71,7 +80,10 @@ fn a_change_is_shown_with_its_sites_and_late_twins() {
     assert!(shown.ends_with("LATE  SITE  GATEWAY  STATE    REASON\nl-1   s-1   -        pending\n"), "{shown}");
     assert_eq!(server.asked().line, "GET /api/v1/changes/prices?by=site");
     let listed = operator.run(&server.url(), &["change", "ls"]).stdout;
-    assert_eq!(listed, "CHANGE  STATE    WAVE  TWINS  BY     SINCE\nprices  running  2/2   10     admin  t1\n");
+    assert_eq!(
+        listed,
+        "CHANGE  STATE    WAVE  TWINS  BY     SINCE  APPLIED\nprices  running  2/2   10     admin  t1     7/10\n"
+    );
 }
 
 #[test]
@@ -96,65 +108,89 @@ fn a_change_is_followed_to_its_end_over_a_failover_and_a_pause_is_a_failure() {
 }
 
 #[test]
-fn a_price_list_finds_its_twins_by_site_and_tag_and_names_lines_that_find_none() {
+fn a_price_list_is_sent_as_it_is_with_its_options_and_a_held_one_is_a_failure() {
     let listing = change("listing", "");
-    let twins = r#"{"columns":[],"items":[{"deviceId":"l-1","site":"s-1","key0":4711},{"deviceId":"l-2","site":"s-1","key0":"4711"},{"deviceId":"l-3","site":"s-2","key0":"9"}],"next":null}"#;
-    let listed = format!(
-        r#"{{"change":{listing},"refused":1,"faults":[{{"line":2,"deviceId":"l-2","code":"text-for-number","detail":"/price is a number"}}]}}"#
-    );
-    let good = format!(r#"{{"change":{},"refused":0,"faults":[]}}"#, change("preparing", ""));
+    let doubt = r#"{"line":2,"column":"ean","detail":"unclear","options":[{"name":"column","value":"ean=text"}]}"#;
+    let outcome = |change: &str, problems: &str| {
+        json(
+            "200 OK",
+            &format!(
+                r#"{{"change":{change},"waves":[],"problems":[{problems}],"refused":0,"faults":[],"columns":[]}}"#
+            ),
+        )
+    };
     let server = Server::start([
         json("201 Created", &listing),
-        json("200 OK", twins),
-        json("200 OK", &listed),
+        outcome(&listing, doubt),
         json("200 OK", &listing),
-        json("200 OK", &good),
+        outcome(&change("preparing", ""), ""),
     ]);
-    let operator = Operator::new();
-    std::fs::write(operator.path("prices.csv"), "site;tags.sku;price;unit.per\ns-1;4711;2,49;kg\ns-2;0815;3;\n")
-        .unwrap();
-    let ran = operator.run(&server.url(), &["change", "start", "prices", "--from", "prices.csv"]);
-    assert_eq!(ran.code, 1, "{ran:?}");
+    let (operator, list) = (Operator::new(), "id;ean\nl-1;1\n");
+    std::fs::write(operator.path("prices.csv"), list).unwrap();
+    let start = ["change", "start", "prices", "--from", "prices.csv"];
+    let ran = operator.run(&server.url(), &start);
     assert!(
-        ran.stderr.contains("line 2: l-2: /price is a number")
-            && ran.stderr.contains("line 3: there is no twin with s-2 0815"),
+        ran.code == 1 && ran.stderr.starts_with("line 2, column \"ean\": unclear\n  decide with --column 'ean=text'\n"),
         "{ran:?}"
     );
-    assert!(ran.stderr.contains("2 lines change no twin") && ran.stderr.contains("change resume prices"), "{ran:?}");
     assert_eq!(server.asked().body, r#"{"id":"prices","list":true}"#);
-    assert!(
-        server.asked().body.contains("SELECT deviceId, site, tags.sku AS key0 FROM devices WHERE IS_DEFINED(tags.sku)")
-    );
-    let asked = server.asked();
-    assert_eq!(asked.line, "PUT /api/v1/changes/prices/twins?begin=false");
-    let lines: Vec<serde_json::Value> = asked.body.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let item = |id: &str| serde_json::json!({"id": id, "desired": {"price": 2.49, "unit": {"per": "kg"}}});
-    assert_eq!(lines, [item("l-1"), item("l-2")]);
-
-    std::fs::write(operator.path("ids.csv"), "id,price,tags.row\nl-1,2.49,7\n").unwrap();
-    let ran = operator.run(&server.url(), &["change", "start", "prices", "--from", "ids.csv"]);
+    assert_eq!(server.asked().body, list);
+    let ran = operator.run(&server.url(), &[&start[..], &["--column", "ean=text", "--decimal", "comma"]].concat());
     assert_eq!(
         (ran.code, ran.stdout.as_str()),
         (0, "change prices: preparing; `twinctl change watch prices` follows it\n"),
         "{ran:?}"
     );
     server.asked();
-    let asked = server.asked();
-    assert_eq!(asked.line, "PUT /api/v1/changes/prices/twins?begin=true");
-    let line: serde_json::Value = serde_json::from_str(asked.body.trim()).unwrap();
-    assert_eq!(line, serde_json::json!({"id": "l-1", "desired": {"price": 2.49}, "tags": {"row": 7}}));
+    assert_eq!(server.asked().line, "PUT /api/v1/changes/prices/list?column=ean%3Dtext&decimal=comma");
+}
+
+#[test]
+fn a_condition_without_twins_is_a_failure_unless_the_change_is_scheduled() {
+    let empty = || json("200 OK", &preview(0, r#"{"where":"tags.sku = '4703'","twins":3}"#));
+    let absent = problem("404 Not Found", "", r#"{"title":"Not found","code":"change-not-found"}"#);
+    let scheduled = change("scheduled", r#","startAt":"2099-01-05T06:00:00.000Z""#);
+    let server = Server::start([empty(), absent, empty(), json("201 Created", &scheduled)]);
+    let (operator, start) =
+        (Operator::new(), ["change", "start", "prices", "--where", "tags.sku = 4703", "--desired", "{}"]);
+    let ran = operator.run(&server.url(), &start);
+    assert!(ran.code == 1 && ran.stderr.contains(r#""tags.sku = '4703'" matches 3 twins"#), "{ran:?}");
+    let ran = operator.run(&server.url(), &[&start[..], &["--at", "2099-01-05 06:00"]].concat());
+    assert!(ran.code == 0 && ran.stderr.contains("no time zone") && ran.stderr.contains("matches no twin"), "{ran:?}");
+    assert!(ran.stdout.contains("2099-01-05 06:00:00 UTC, local time"), "{ran:?}");
+}
+
+#[test]
+fn resume_says_what_comes_next_and_does_nothing_unless_it_is_confirmed() {
+    let paused = || json("200 OK", &change("paused", r#","nextWave":{"wave":2,"twins":9,"sites":1}"#));
+    let server = Server::start([paused(), paused(), json("200 OK", &change("running", ""))]);
+    let operator = Operator::new();
+    let ran = operator.run(&server.url(), &["change", "resume", "prices", "--confirm"]);
+    assert!(
+        ran.code == 1
+            && ran.stderr.contains("next: 9 twins in 1 site (wave 2)")
+            && ran.stderr.contains("not confirmed"),
+        "{ran:?}"
+    );
+    assert_eq!(operator.run(&server.url(), &["change", "resume", "prices"]).stdout, "change prices: running\n");
 }
 
 #[test]
 fn a_change_calls_a_method_and_says_what_failed_and_what_is_unknown() {
     let counts = r#","counts":{"applied":6,"rejected":1,"failed":2,"unknown":1}"#;
     let ended = || json("200 OK", &change("completed", counts));
-    let server = Server::start([json("201 Created", &change("preparing", "")), ended(), ended()]);
+    let server = Server::start([
+        json("200 OK", &preview(10, "null")),
+        json("201 Created", &change("preparing", "")),
+        ended(),
+        ended(),
+    ]);
     let operator = Operator::new();
     let start = ["change", "start", "prices", "--where", "tags.a = 1", "--method", "reboot"];
     let ran = operator.run(&server.url(), &[&start[..], &["--payload", "[1]", "--method-timeout", "1m"]].concat());
     assert_eq!(ran.code, 0, "{ran:?}");
     let body = r#"{"id":"prices","where":"tags.a = 1","method":{"name":"reboot","payload":[1],"timeoutSeconds":60}}"#;
+    server.asked();
     assert_eq!(server.asked().body, body);
     let ran = operator.run(&server.url(), &["change", "watch", "prices"]);
     assert!(ran.stdout.ends_with("6 applied, 1 rejected, 2 failed, 1 unknown\n"), "{ran:?}");

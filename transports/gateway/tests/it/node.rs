@@ -14,6 +14,7 @@ use twin_core::event::TwinEventKind;
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::json::to_compact;
+use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{Boot, CallNo, Floor, OutboxId, OwnerOrder, WallTime};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -87,7 +88,13 @@ impl World {
         let entry = state.twins.entry(twin.clone()).or_insert_with(|| Twin::absent(twin.clone()));
         let step = entry.step(
             command.clone(),
-            StepContext { now: WallTime::new(1_000), floor: Floor::new(0), observed: true, gateway_away: false },
+            StepContext {
+                now: WallTime::new(1_000),
+                floor: Floor::new(0),
+                observed: true,
+                gateway_away: false,
+                open_changes: OpenChanges::NONE,
+            },
         );
         let told: Vec<Arc<dyn Downlink>> = step
             .events

@@ -181,6 +181,7 @@ mod tests {
     use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
     use twin_core::ids::{SiteId, TwinId};
     use twin_core::json::parse;
+    use twin_core::later_writes::OpenChanges;
     use twin_core::numbers::Floor;
     use twin_core::twin::{StepContext, Twin};
 
@@ -192,8 +193,13 @@ mod tests {
     }
 
     fn shadow(twin: &mut Twin, at: i64, desired: &str, reported: &str) -> Shadow {
-        let context =
-            StepContext { now: WallTime::new(at), floor: Floor::new(0), observed: false, gateway_away: false };
+        let context = StepContext {
+            now: WallTime::new(at),
+            floor: Floor::new(0),
+            observed: false,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        };
         let (desired, reported) = (Some(change(&json(desired))), Some(change(&json(reported))));
         let command = TwinCommand::ChangeBoth {
             site: SiteId::default_site(),
@@ -213,7 +219,13 @@ mod tests {
         let mut twin = Twin::absent(TwinId::new("lamp-8").unwrap());
         let (empty, context) = (
             Value::empty_object,
-            StepContext { now: WallTime::new(0), floor: Floor::new(0), observed: false, gateway_away: false },
+            StepContext {
+                now: WallTime::new(0),
+                floor: Floor::new(0),
+                observed: false,
+                gateway_away: false,
+                open_changes: OpenChanges::NONE,
+            },
         );
         let put = TwinCommand::Put { site: None, tags: empty(), desired: empty(), precondition: Precondition::None };
         twin.step(put, context).answer.unwrap();

@@ -11,6 +11,7 @@ use twin_automation::{
 use twin_core::command::{ChangeKind, CommandAnswer, MessageSender, Precondition, SectionChange, TwinCommand};
 use twin_core::ids::{DefinitionName, GatewayId, SiteId};
 use twin_core::json::to_compact;
+use twin_core::later_writes::OpenChanges;
 use twin_core::merge::ops_of_patch;
 use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay, WallTime};
 use twin_core::once::OwnerTime;
@@ -114,7 +115,13 @@ impl Fridge {
         let definitions = Arc::new(Definitions::compile(&self.set).unwrap());
         let mut automation = TwinAutomation::new(definitions, rmp_serde::from_slice(&self.agenda).unwrap());
         let now = WallTime::new(EPOCH_S * 1000 + self.cell.now_ms.cast_signed());
-        let context = StepContext { now, floor: Floor::new(0), observed: true, gateway_away: false };
+        let context = StepContext {
+            now,
+            floor: Floor::new(0),
+            observed: true,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        };
         let time = || OwnerTime { owner: <_>::default(), begun: Duration::ZERO, now: Duration::ZERO };
         let mut hooked = HookedTurn::new(&mut self.twin, context, &time, self.is_site_token);
         let effects = automation.take_turn(&mut hooked, command, &self.cell);

@@ -1,8 +1,8 @@
 //! Parser of conditions. `NOT` binds closer than `AND`, and that closer than `OR`.
 
-use twin_core::time_text::parse_time;
 use twin_core::value::Value;
 
+use super::operands::unknown_value;
 use super::{QueryParser, is_word};
 use crate::condition::{Comparison, QueryCondition, StringPredicate};
 use crate::error::QueryParseError;
@@ -30,31 +30,50 @@ impl QueryParser {
 
     fn negated(&mut self) -> Result<QueryCondition, QueryParseError> {
         let position = self.position();
-        let is_negated = self.keyword("NOT");
-        if !is_negated && !self.symbol("(") {
+        if self.keyword("NOT") {
+            return Ok(QueryCondition::Not(Box::new(self.nested(position, Self::negated)?)));
+        }
+        if self.is_bracketed_operand() || !self.symbol("(") {
             return self.comparison();
         }
+        let condition = self.nested(position, Self::condition)?;
+        self.expect_symbol(")", "a bracket is not closed here, or AND or OR is missing")?;
+        Ok(condition)
+    }
+
+    /// Parses one level deeper.
+    pub(super) fn nested<T>(
+        &mut self,
+        position: usize,
+        parse: fn(&mut Self) -> Result<T, QueryParseError>,
+    ) -> Result<T, QueryParseError> {
         if self.depth == NESTING_MAX {
             let why = format!("brackets and NOT nest at most {NESTING_MAX} deep");
             return Err(QueryParseError::new(position, why).with_limit(NESTING_MAX));
         }
         self.depth += 1;
-        let condition = if is_negated {
-            QueryCondition::Not(Box::new(self.negated()?))
-        } else {
-            let condition = self.condition()?;
-            self.expect_symbol(")", "a bracket is not closed here, or AND or OR is missing")?;
-            condition
-        };
+        let parsed = parse(self);
         self.depth -= 1;
-        Ok(condition)
+        parsed
+    }
+
+    /// Parses the `= false` that may follow a function.
+    fn compared_with_boolean(&mut self, condition: QueryCondition) -> Result<QueryCondition, QueryParseError> {
+        let is_equal = self.symbol("=");
+        if !is_equal && !self.symbol("!=") && !self.symbol("<>") {
+            return Ok(condition);
+        }
+        let error = self.wrong("a function's result is compared with true or false");
+        let Some(Value::Bool(truth)) = self.literal()? else { return Err(error) };
+        Ok(if truth == is_equal { condition } else { QueryCondition::Not(Box::new(condition)) })
     }
 
     fn comparison(&mut self) -> Result<QueryCondition, QueryParseError> {
         if let QueryToken::Name(segments) = self.peek().clone()
             && matches!(self.tokens.get(self.at + 1).map(|next| &next.token), Some(QueryToken::Symbol("(")))
         {
-            return self.function(&segments);
+            let function = self.function(&segments)?;
+            return self.compared_with_boolean(function);
         }
         let position = self.position();
         let left = self.operand()?;
@@ -64,57 +83,46 @@ impl QueryParser {
             let condition = QueryCondition::In { list: self.list(&left)?, operand: left };
             return Ok(if is_in { condition } else { QueryCondition::Not(Box::new(condition)) });
         }
-        let comparison =
-            match self.peek() {
-                QueryToken::Symbol("=") => Comparison::Equal,
-                QueryToken::Symbol("!=" | "<>") => Comparison::NotEqual,
-                QueryToken::Symbol("<") => Comparison::Less,
-                QueryToken::Symbol("<=") => Comparison::LessOrEqual,
-                QueryToken::Symbol(">") => Comparison::Greater,
-                QueryToken::Symbol(">=") => Comparison::GreaterOrEqual,
-                QueryToken::Name(segments) if is_word(segments, "LIKE") => {
-                    return Err(self.wrong("LIKE is not served: there are STARTSWITH, ENDSWITH and CONTAINS"));
-                }
-                QueryToken::Name(segments) if is_word(segments, "IS") => {
-                    return Err(self.wrong("IS is not served: there is IS_DEFINED(field)"));
-                }
-                QueryToken::Name(segments) if is_word(segments, "BETWEEN") => {
-                    return Err(self.wrong("BETWEEN is not served: write >= and <="));
-                }
-                _ => return Err(self.wrong(
-                    "a comparison is missing: = != < <= > >= IN or NIN; a field that is true is written field = true",
-                )),
-            };
+        let is_boolean = match &left {
+            Operand::Field(slot) => self.fields[*slot].can_be_boolean(),
+            left => matches!(left, Operand::Literal(Value::Bool(_))),
+        };
+        let is_bare = matches!(self.peek(), QueryToken::End | QueryToken::Symbol(")"))
+            || ["AND", "OR", "GROUP", "ORDER"].iter().any(|word| self.is_keyword(word));
+        if is_boolean && is_bare {
+            return Ok(QueryCondition::Compare {
+                left,
+                comparison: Comparison::Equal,
+                right: Operand::Literal(true.into()),
+            });
+        }
+        let comparison = match self.peek() {
+            QueryToken::Symbol("=") => Comparison::Equal,
+            QueryToken::Symbol("!=" | "<>") => Comparison::NotEqual,
+            QueryToken::Symbol("<") => Comparison::Less,
+            QueryToken::Symbol("<=") => Comparison::LessOrEqual,
+            QueryToken::Symbol(">") => Comparison::Greater,
+            QueryToken::Symbol(">=") => Comparison::GreaterOrEqual,
+            QueryToken::Name(segments) if is_word(segments, "LIKE") => {
+                return Err(self.wrong("LIKE is not served: there are STARTSWITH, ENDSWITH and CONTAINS"));
+            }
+            QueryToken::Name(segments) if is_word(segments, "IS") => {
+                return Err(self.wrong("IS is not served: there is IS_DEFINED(field)"));
+            }
+            QueryToken::Name(segments) if is_word(segments, "BETWEEN") => {
+                return Err(self.wrong("BETWEEN is not served: write >= and <="));
+            }
+            _ => return Err(self.wrong("expected a comparison: = != < <= > >= IN or NIN")),
+        };
         self.at += 1;
         let right_position = self.position();
         let right = self.operand()?;
-        let left_timed = self.timed(left.clone(), &right, position)?;
-        Ok(QueryCondition::Compare { left: left_timed, comparison, right: self.timed(right, &left, right_position)? })
-    }
-
-    fn operand(&mut self) -> Result<Operand, QueryParseError> {
-        match self.literal()? {
-            Some(value) => Ok(Operand::Literal(value)),
-            None => Ok(Operand::Field(self.field()?)),
-        }
-    }
-
-    /// A constant, if one comes next.
-    fn literal(&mut self) -> Result<Option<Value>, QueryParseError> {
-        let value = match self.peek() {
-            QueryToken::Number(number) => Value::Number(*number),
-            QueryToken::Text(text) => Value::from(text.as_str()),
-            QueryToken::Name(segments) if is_word(segments, "true") => true.into(),
-            QueryToken::Name(segments) if is_word(segments, "false") => false.into(),
-            QueryToken::Name(segments) if is_word(segments, "null") || is_word(segments, "undefined") => {
-                return Err(
-                    self.wrong("null and undefined are not served, as nothing equals them: there is IS_DEFINED(field)")
-                );
-            }
-            _ => return Ok(None),
-        };
-        self.at += 1;
-        Ok(Some(value))
+        let adapted_left = self.adapted(left.clone(), &right, position)?;
+        Ok(QueryCondition::Compare {
+            left: adapted_left,
+            comparison,
+            right: self.adapted(right, &left, right_position)?,
+        })
     }
 
     fn list(&mut self, operand: &Operand) -> Result<ValueList, QueryParseError> {
@@ -123,10 +131,10 @@ impl QueryParser {
         loop {
             let position = self.position();
             let value = self.literal()?.ok_or_else(|| self.wrong("a list holds one or more constants"))?;
-            match self.timed(Operand::Literal(value), operand, position)? {
+            match self.adapted(Operand::Literal(value), operand, position)? {
                 Operand::Literal(value) => values.push(value),
                 Operand::Time(at) => times.push(at),
-                Operand::Field(_) => {}
+                Operand::Field(_) | Operand::Arithmetic(..) => {}
             }
             if !self.symbol(",") {
                 break;
@@ -134,18 +142,6 @@ impl QueryParser {
         }
         self.expect_symbol("]", "the list is not closed by ], or a comma is missing")?;
         Ok(ValueList::new(values, times))
-    }
-
-    /// A constant that is compared with a time is one.
-    fn timed(&self, operand: Operand, beside: &Operand, position: usize) -> Result<Operand, QueryParseError> {
-        match (operand, beside) {
-            (Operand::Literal(value), Operand::Field(slot)) if self.fields[*slot].is_time() => {
-                let why = "this is compared with a time, such as '2026-12-24T18:00:00Z' or '2026-12-24'";
-                let time = value.as_str().and_then(parse_time);
-                time.map(Operand::Time).ok_or_else(|| QueryParseError::new(position, why))
-            }
-            (operand, _) => Ok(operand),
-        }
     }
 
     fn function(&mut self, segments: &[FieldPathSegment]) -> Result<QueryCondition, QueryParseError> {
@@ -176,8 +172,20 @@ impl QueryParser {
                 let QueryToken::Text(text) = self.peek().clone() else {
                     return Err(self.wrong("here stands a text in quotes"));
                 };
+                let condition = match self.fields[slot].fixed_values() {
+                    None => QueryCondition::Text { operand: Operand::Field(slot), test, text },
+                    Some(values) => {
+                        let matching =
+                            values.iter().filter(|value| test.holds(&value.to_lowercase(), &text.to_lowercase()));
+                        let matching: Vec<Value> = matching.map(|value| (*value).into()).collect();
+                        if matching.is_empty() {
+                            return Err(unknown_value(self.position(), values));
+                        }
+                        QueryCondition::In { operand: Operand::Field(slot), list: ValueList::new(matching, Vec::new()) }
+                    }
+                };
                 self.at += 1;
-                QueryCondition::Text { operand: Operand::Field(slot), test, text }
+                condition
             }
         };
         self.expect_symbol(")", "the function's bracket is not closed here")?;

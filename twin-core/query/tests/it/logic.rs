@@ -42,6 +42,15 @@ fn what_is_missing_or_of_another_type_is_neither_equal_nor_unequal() {
         ("tags.Kind = 'label'", ""),
         ("deviceScope = 'x' OR NOT deviceScope = 'x'", ""),
         ("1 = 1", "new cheap dear odd"),
+        ("STARTSWITH(id, 'd')", "dear"),
+        ("properties.reported.on", "cheap"),
+        ("NOT (properties.reported.on) OR tags.kind", "dear"),
+        ("IS_DEFINED(tags.row) = false AND IS_DEFINED(properties.reported.on) != false", "cheap"),
+        ("properties.reported.price + 1 > 3.5", "dear"),
+        ("1 + tags.row * 2 = 9 AND (1 + tags.row) * 2 = 10 AND (tags.row -1 -1 = 2)", "dear"),
+        ("tags.row / 8 = 0.5 AND ((tags.row % 3)) IN [1]", "dear"),
+        ("tags.row / 0 = 0 OR NOT tags.row % 0 = 0", ""),
+        ("tags.row * 9223372036854775807 > 1", "dear"),
     ] {
         assert_eq!(those(&fleet, condition), ids, "{condition}");
     }

@@ -23,10 +23,16 @@ fn what_is_wrong_is_named_with_its_position() {
         ("SELECT COUNT() AS n FROM devices GROUP BY site ORDER BY tags.a", 48, "GROUP BY"),
         ("SELECT * FROM devices LIMIT 3", 23, "LIMIT"),
         ("SELECT * FROM devices WHERE", 28, "field"),
-        ("SELECT * FROM devices WHERE tags.a", 35, "comparison"),
+        ("SELECT * FROM devices WHERE site", 33, "comparison"),
         ("SELECT * FROM devices WHERE tags.a LIKE 'x%'", 36, "LIKE"),
         ("SELECT * FROM devices WHERE tags.a = null", 38, "IS_DEFINED"),
-        ("SELECT * FROM devices WHERE tags.a + 1 = 2", 36, "arithmetic"),
+        ("SELECT * FROM devices WHERE site + 1 = 2", 29, "arithmetic"),
+        ("SELECT * FROM devices WHERE tags.day = 2026-12-24", 40, "quotes"),
+        ("SELECT * FROM devices WHERE tags.kind = label", 41, "'label'"),
+        ("SELECT * FROM devices WHERE tags.a == 1", 36, "single"),
+        ("SELECT * FROM devices WHERE connectionState = 'offline'", 47, "'Disconnected'"),
+        ("SELECT * FROM devices WHERE convergence./price NIN ['Applied', 'done']", 64, "'applied'"),
+        ("SELECT * FROM devices WHERE CONTAINS(status, 'off')", 46, "'disabled'"),
         ("SELECT * FROM devices WHERE ARRAY_CONTAINS(parentScopes, 'x')", 29, "ARRAY_CONTAINS"),
         ("SELECT * FROM devices WHERE tags.a IN []", 40, "constants"),
         ("SELECT * FROM devices WHERE tags.a IN ('x')", 39, "square"),
@@ -35,7 +41,7 @@ fn what_is_wrong_is_named_with_its_position() {
         ("SELECT * FROM devices WHERE convergence.price = 'applied'", 29, "convergence./price"),
         ("SELECT * FROM devices WHERE lastActivityTime > 'yesterday'", 48, "2026"),
         ("SELECT * FROM devices WHERE tags.a = 'x' tags.b = 'y'", 42, "end"),
-        ("SELECT * FROM devices.jobs WHERE devices.jobs.status = 'completed'", 34, "jobId"),
+        ("SELECT * FROM devices.jobs WHERE devices.jobs.color = 'red'", 34, "jobId"),
         ("SELECT COUNT() FROM devices.jobs", 8, "SELECT *"),
     ] {
         let error = ParsedQuery::parse(text).expect_err(text);
@@ -55,6 +61,7 @@ fn past_a_bound_nothing_is_read_and_the_stack_is_safe() {
     assert_eq!(limit(&nested("(", 4000, ")")), Some(NESTING_MAX));
     assert_eq!(limit(&nested("NOT ", 2000, "")), Some(NESTING_MAX));
     assert_eq!(limit(&nested("(", 100_000, ")")), Some(QUESTION_CHARACTERS_MAX));
+    assert_eq!(limit(&format!("{}1{} = 1", "(".repeat(4000), ")".repeat(4000))), Some(NESTING_MAX));
     // Many beside each other are no nesting.
     assert_eq!(limit(&vec!["(1=1)"; 900].join(" OR ")), None);
     let fields = |count: usize| (0..count).map(|n| format!("tags.t{n}=1")).collect::<Vec<_>>().join(" OR ");

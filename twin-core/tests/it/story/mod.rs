@@ -15,6 +15,7 @@ use twin_core::command::{
 use twin_core::document::TwinDocument;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::json::parse;
+use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay, WallTime};
 use twin_core::op::Op;
 use twin_core::path::Path;
@@ -74,7 +75,10 @@ impl Stored {
         self.now += 1000;
         let before = self.twin.clone();
         let (now, gateway_away) = (WallTime::new(self.now), self.gateway_away);
-        let step = self.twin.step(command, StepContext { now, floor: self.floor, observed: true, gateway_away });
+        let step = self.twin.step(
+            command,
+            StepContext { now, floor: self.floor, observed: true, gateway_away, open_changes: OpenChanges::NONE },
+        );
         if step.changed.is_empty() {
             assert_eq!(self.twin, before);
         }

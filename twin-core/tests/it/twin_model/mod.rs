@@ -10,6 +10,7 @@ use proptest::prelude::*;
 use twin_core::alarm::{Alarm, Severity};
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, StateBody, TwinCommand};
 use twin_core::ids::{SiteId, TwinId};
+use twin_core::later_writes::OpenChanges;
 use twin_core::limits::ALARMS_MAX;
 use twin_core::merge::{apply_ops, merge_patch};
 use twin_core::numbers::{AttachmentNo, Boot, Floor, Seq, Version, WallTime};
@@ -22,8 +23,13 @@ use twin_core::value::Value;
 use act::{Act, Body, Saw, act};
 use life::{Expected, Life, gateway, outcome, relative};
 
-const CONTEXT: StepContext =
-    StepContext { now: WallTime::new(0), floor: Floor::new(0), observed: false, gateway_away: false };
+const CONTEXT: StepContext = StepContext {
+    now: WallTime::new(0),
+    floor: Floor::new(0),
+    observed: false,
+    gateway_away: false,
+    open_changes: OpenChanges::NONE,
+};
 
 fn alarm(name: &str, at: i64) -> Alarm {
     Alarm { name: name.into(), severity: Severity::Major, raised_at: WallTime::new(at), payload: Value::Null }
@@ -224,6 +230,7 @@ impl Bench {
         let before = self.twin.clone();
         let expected = self.expect(act, &command);
         let context = StepContext {
+            open_changes: OpenChanges::NONE,
             now: WallTime::new(self.now),
             floor: Floor::new(self.floor),
             observed: self.now % 3 == 0,

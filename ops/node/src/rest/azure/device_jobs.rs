@@ -7,7 +7,6 @@ use twin_core::time_text::rfc3339;
 use twin_core::value::{Members, Value};
 use twin_query_engine::{QueryPage, QueryRequest, QueryRow};
 
-use super::jobs::job_type;
 use crate::rest::RestState;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::questions::unanswered;
@@ -30,24 +29,22 @@ pub(crate) async fn ask_device_jobs(rest: &RestState, ask: &QueryRequest) -> Res
 
 /// A device's part in a job. The times are the job's: none are kept for each device.
 fn row(job: &ChangeView, twin: &TwinId, outcome: DeviceOutcome) -> Members {
-    let (status, response, error) = match outcome {
-        DeviceOutcome::Waiting if job.state.is_over() => ("cancelled", None, None),
-        DeviceOutcome::Waiting => ("pending", None, None),
-        DeviceOutcome::Calling => ("running", None, None),
-        DeviceOutcome::Changed => ("completed", None, None),
-        DeviceOutcome::Answered { status, payload } => {
-            let response = members([("status", Some(i64::from(status).into())), ("payload", Some(payload))]);
-            ("completed", Some(Value::Object(response)), None)
-        }
+    let status = outcome.job_status(job);
+    let (response, error) = match outcome {
+        DeviceOutcome::Waiting | DeviceOutcome::Calling | DeviceOutcome::Changed => (None, None),
+        DeviceOutcome::Answered { status, payload } => (
+            Some(Value::Object(members([("status", Some(i64::from(status).into())), ("payload", Some(payload))]))),
+            None,
+        ),
         DeviceOutcome::Failed(why) => {
-            ("failed", None, Some(Value::Object(members([("description", Some(why.as_str().into()))]))))
+            (None, Some(Value::Object(members([("description", Some(why.as_str().into()))]))))
         }
     };
     let time = |at: Option<WallTime>| at.map(|at| Value::String(rfc3339(at).into()));
     members([
         ("deviceId", Some(twin.as_str().into())),
         ("jobId", Some(job.id.as_str().into())),
-        ("jobType", Some(job_type(job).into())),
+        ("jobType", Some(job.job_type().into())),
         ("status", Some(status.into())),
         ("createdDateTimeUtc", time(Some(job.made_at))),
         ("startTimeUtc", time(job.begun_at)),

@@ -10,7 +10,7 @@ use twin_cluster::tokens::AuthenticatedAdmin;
 use twin_core::ids::ChangeId;
 use twin_core::time_text::rfc3339;
 
-use super::job_plan::{self, DEVICE_METHOD, UPDATE_TWIN};
+use super::job_plan;
 use super::query::{CONTINUATION, ITEM_TYPE, page_limit, text_of};
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, read_json};
@@ -57,7 +57,7 @@ pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     let fits = |name, value: &str| query.get(name).is_none_or(|wanted| wanted.eq_ignore_ascii_case(value));
     let mut jobs = rest.cluster.changes()?.list().await?;
     jobs.retain(|job| job.plan.job.is_some() && after.is_none_or(|after| job.id.as_str() > after));
-    jobs.retain(|job| fits("jobType", job_type(job)) && fits("jobStatus", status(job)));
+    jobs.retain(|job| fits("jobType", job.job_type()) && fits("jobStatus", status(job)));
     jobs.sort_by(|one, other| one.id.cmp(&other.id));
     let last = limit.checked_sub(1).and_then(|at| jobs.get(at)).filter(|_| jobs.len() > limit);
     let mut response = answer(StatusCode::OK, &jobs.iter().take(limit).map(shown).collect::<Vec<_>>())?;
@@ -79,11 +79,6 @@ async fn find(rest: &RestState, id: &ChangeId) -> Result<ChangeView, HttpProblem
     }
 }
 
-/// Azure's name for the type of a job.
-pub(super) fn job_type(job: &ChangeView) -> &'static str {
-    if job.plan.method.is_some() { DEVICE_METHOD } else { UPDATE_TWIN }
-}
-
 /// Azure's name for the state of a job.
 fn status(job: &ChangeView) -> &'static str {
     match job.state {
@@ -101,7 +96,7 @@ fn shown(job: &ChangeView) -> Value {
     let plan = &job.plan;
     let mut body = json!({
         "jobId": job.id.as_str(),
-        "type": job_type(job),
+        "type": job.job_type(),
         "status": status(job),
         "queryCondition": plan.job.as_ref().map(|job| &job.condition),
         "createdTime": rfc3339(job.made_at),

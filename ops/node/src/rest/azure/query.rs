@@ -38,7 +38,7 @@ pub(super) async fn query(
     let limit = page_limit(&request)?;
     let after = text_of(request.headers(), &CONTINUATION)?.map(str::to_owned);
     let ask =
-        QueryRequest { question: question.clone(), site: None, after, are_versions_short: true, limit: limit as usize };
+        QueryRequest { question: question.clone(), site: None, after, is_azure_form: true, limit: limit as usize };
     let render_row = |row: &QueryRow| match row {
         QueryRow::Twin { id, view, last_activity, model_id, status_reason } => {
             let twin = write_twin(&rest, true, id, view, *last_activity)?;

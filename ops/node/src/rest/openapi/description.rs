@@ -70,6 +70,8 @@ use crate::rest::routing::routes;
         tokens::delete, tokens::list, tokens::post, tokens::shown, console_codes::invite, audit::list, certificates::reload, backup::post,
         changes::list, changes::post, changes::get, change_list::put, changes::pause, changes::resume, changes::cancel, changes::revert,
         crate::rest::resources::changes::preview::post,
+        crate::rest::resources::changes::list_file::put,
+        crate::rest::resources::changes::list_file::preview,
         automation::alarms::list, automation::alarms::act, automation::definitions::list, automation::definitions::get,
         automation::definitions::put, automation::definitions::delete, automation::rule_test::post, automation::sinks::test,
         automation::sinks::resume, automation::sinks::hosts, automation::reminders::list, automation::reminders::get,

@@ -253,6 +253,7 @@ mod tests {
     use twin_core::command::{MessageSender, Precondition, StateBody, TwinCommand};
     use twin_core::ids::{GatewayName, SiteId};
     use twin_core::json::parse;
+    use twin_core::later_writes::OpenChanges;
     use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay};
     use twin_core::op::Op;
     use twin_core::path::Path;
@@ -277,8 +278,13 @@ mod tests {
     fn a_view_is_rendered_byte_for_byte_as_its_document() {
         let mut twin = Twin::absent(TwinId::new("a%#*?!(),:;=@$'+").unwrap());
         let step = |twin: &mut Twin, command, now| {
-            let context =
-                StepContext { now: WallTime::new(now), floor: Floor::new(3), observed: false, gateway_away: false };
+            let context = StepContext {
+                now: WallTime::new(now),
+                floor: Floor::new(3),
+                observed: false,
+                gateway_away: false,
+                open_changes: OpenChanges::NONE,
+            };
             twin.step(command, context).answer.unwrap();
         };
         let json = |text: &str| parse(text.as_bytes(), "test").unwrap();

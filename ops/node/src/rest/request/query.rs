@@ -12,6 +12,15 @@ pub(crate) struct QueryParameters(Vec<(String, String)>);
 impl QueryParameters {
     /// Reads the request's parameters; only those `known` are allowed.
     pub(crate) fn read(request: &HttpRequest, known: &[&str]) -> Result<Self, HttpProblem> {
+        Self::read_repeatable(request, known, "")
+    }
+
+    /// Like [`Self::read`], but one parameter may be repeated.
+    pub(crate) fn read_repeatable(
+        request: &HttpRequest,
+        known: &[&str],
+        repeatable: &str,
+    ) -> Result<Self, HttpProblem> {
         let mut parameters: Vec<(String, String)> = Vec::new();
         for (_, parameter) in self::parameters(request.query_string()) {
             let (name, value) = parameter?;
@@ -24,7 +33,7 @@ impl QueryParameters {
                 let detail = format!("this resource has no query parameter {name:?}; {allowed}");
                 return Err(HttpProblem::bad_request("unknown-parameter", detail));
             }
-            if parameters.iter().any(|(before, _)| *before == name) {
+            if name != repeatable && parameters.iter().any(|(before, _)| *before == name) {
                 return Err(HttpProblem::bad_request(
                     "repeated-parameter",
                     format!("query parameter {name:?} is given twice"),
@@ -41,6 +50,11 @@ impl QueryParameters {
     /// The value of a parameter.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// All values of a repeatable parameter.
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
     /// A parameter that is `true` or `false`.

@@ -42,8 +42,8 @@ const FILES: &[ConsoleAsset] = &files! {
     "live.js": SCRIPT;
     "node.js": SCRIPT;
     "parts.js": SCRIPT;
+    "preview.js": SCRIPT;
     "price-list.js": SCRIPT;
-    "price-table.js": SCRIPT;
     "progress.js": SCRIPT;
     "rules.js": SCRIPT;
     "search.js": SCRIPT;

@@ -119,13 +119,8 @@ pub(crate) async fn query(
         }
     };
     let question = Arc::new(question);
-    let ask = QueryRequest {
-        question: question.clone(),
-        site: None,
-        after,
-        are_versions_short: false,
-        limit: limit as usize,
-    };
+    let ask =
+        QueryRequest { question: question.clone(), site: None, after, is_azure_form: false, limit: limit as usize };
     if wanted_part(&request).is_some() {
         let part = part_of_answer(&request, &rest, copy.as_ref(), ask.clone()).await?;
         return write_part(part, &ask, |row| render_row(&rest, copy.as_ref(), row));

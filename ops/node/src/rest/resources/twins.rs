@@ -108,13 +108,8 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     let after = query.get("cursor").map(str::to_owned);
     if let Some(condition) = query.get("where") {
         let question = ParsedQuery::parse_condition(condition).map_err(|error| not_understood(&error))?;
-        let ask = QueryRequest {
-            question: Arc::new(question),
-            site,
-            after,
-            are_versions_short: false,
-            limit: limit as usize,
-        };
+        let ask =
+            QueryRequest { question: Arc::new(question), site, after, is_azure_form: false, limit: limit as usize };
         if rest.is_for_all_cells {
             let asking = CellQueryRequest::condition(condition, copy.is_some());
             let answer = Box::pin(ask_all_cells(&request, &rest, asking, &ask)).await?;

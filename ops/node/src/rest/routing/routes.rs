@@ -15,7 +15,7 @@ use crate::rest::resources::backup;
 use crate::rest::resources::batch;
 use crate::rest::resources::cells;
 use crate::rest::resources::certificates;
-use crate::rest::resources::changes::{list as change_list, preview as change_preview, routes as changes};
+use crate::rest::resources::changes::{list as change_list, list_file, preview as change_preview, routes as changes};
 use crate::rest::resources::console;
 use crate::rest::resources::console_codes;
 use crate::rest::resources::delta;
@@ -167,6 +167,8 @@ pub(crate) fn api() -> Vec<ApiEndpoint> {
             .changed_by(TokenScope::Read),
         ApiEndpoint::at("/changes/{id}").on(Method::GET, web::to(changes::get)),
         ApiEndpoint::at("/changes/{id}/twins").on(Method::PUT, web::to(change_list::put)).changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/changes/{id}/list").on(Method::PUT, web::to(list_file::put)).changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/lists:preview").on(Method::POST, web::to(list_file::preview)).changed_by(TokenScope::Steer),
         ApiEndpoint::at("/changes/{id}/pause").on(Method::POST, web::to(changes::pause)).changed_by(TokenScope::Steer),
         ApiEndpoint::at("/changes/{id}/resume")
             .on(Method::POST, web::to(changes::resume))

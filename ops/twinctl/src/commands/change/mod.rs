@@ -2,6 +2,7 @@
 
 mod list;
 mod preview;
+mod resume;
 mod show;
 mod start;
 mod view;
@@ -22,7 +23,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: ChangeCommand
         ChangeCommand::Show { id, by_site } => show::one(client, output, &id, by_site),
         ChangeCommand::Watch { id } => watch::run(client, output, &id),
         ChangeCommand::Pause { id } => steer(client, output, &id, "pause"),
-        ChangeCommand::Resume { id } => steer(client, output, &id, "resume"),
+        ChangeCommand::Resume { id, confirm } => resume::run(client, output, &id, confirm),
         ChangeCommand::Cancel { id } => steer(client, output, &id, "cancel"),
         ChangeCommand::Revert { id } => steer(client, output, &id, "revert"),
     }
@@ -36,4 +37,20 @@ fn steer(client: &Client, output: ResultPrinter, id: &str, what: &str) -> Result
     let answer = client.ask(Request::new(Method::POST, path_of(id)?.segment(what)?))?;
     let change: ChangeView = answer.read()?;
     if output.json { output::line(&answer.body) } else { output::line(&change.to_string()) }
+}
+
+/// Asks a question on standard error, and fails unless standard input answers yes.
+fn confirm(question: &str) -> Result<(), CommandError> {
+    eprint!("{question} [y/N] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
+        return Ok(());
+    }
+    Err(CommandError::ChangeStopped { change: "not confirmed: nothing was changed".to_owned() })
+}
+
+/// `1 twin`, `2 twins`.
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

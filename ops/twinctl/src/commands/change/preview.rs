@@ -1,4 +1,4 @@
-//! `twinctl change start --dry-run`
+//! Previews of a change: `--dry-run`, `--confirm`, and the check before every start.
 
 use std::fmt::Write as _;
 
@@ -6,24 +6,36 @@ use serde::Deserialize;
 use twin_client::limits::QUESTION_TIMEOUT;
 use twin_client::{ApiPath, Method, Request, SectionDiff};
 
+use super::counted;
+use crate::cli::ChangeStartArgs;
 use crate::client::Client;
+use crate::client::SuccessResponse;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::TextTable;
+use crate::table::printable;
 
 #[derive(Deserialize)]
-struct Preview {
+pub(super) struct Preview {
     twins: u64,
     sites: u64,
-    waves: Vec<Wave>,
+    waves: Vec<WaveSize>,
     unchanged: u64,
     refused: u64,
     refusals: Vec<Example>,
     examples: Vec<Example>,
+    largest: Vec<Example>,
+    suggestion: Option<Suggestion>,
 }
 
 #[derive(Deserialize)]
-struct Wave {
+struct Suggestion {
+    r#where: String,
+    twins: u64,
+}
+
+#[derive(Deserialize)]
+pub(super) struct WaveSize {
     sites: u64,
     twins: u64,
 }
@@ -38,31 +50,95 @@ struct Example {
 }
 
 /// Shows what the change with this body would do.
-pub(super) fn run(client: &Client, output: ResultPrinter, body: String) -> Result<(), CommandError> {
-    let request = Request::new(Method::POST, ApiPath::new("changes:preview")).json(body).only_reads();
-    let response = client.ask(request.wait_longer(QUESTION_TIMEOUT))?;
-    if output.json {
-        return output.document(&response.body);
+pub(super) fn run(
+    client: &Client,
+    output: ResultPrinter,
+    start: &ChangeStartArgs,
+    body: &str,
+) -> Result<Preview, CommandError> {
+    let response = ask(client, ApiPath::new("changes:preview"), body)?;
+    let preview: Preview = response.read()?;
+    if output.json && start.dry_run {
+        output.document(&response.body)?;
+    } else {
+        show(start, &preview.render())?;
     }
-    let Preview { twins, sites, waves, unchanged, refused, refusals, examples } = response.read()?;
-    let mut text = format!(
-        "{twins} twins in {sites} sites: {unchanged} have the values already, and {refused} would be refused\n"
-    );
-    for (number, Wave { sites, twins }) in (1..).zip(&waves).filter(|_| waves.len() > 1) {
-        // Writing to a string does not fail.
-        let _ = writeln!(text, "wave {number}: {twins} twins in {sites} sites");
+    Ok(preview)
+}
+
+/// Only counts the twins and waves of the change with this body.
+pub(super) fn count(client: &Client, body: &str) -> Result<Preview, CommandError> {
+    ask(client, ApiPath::new("changes:preview").query("values", "false"), body)?.read()
+}
+
+fn ask(client: &Client, path: ApiPath, body: &str) -> Result<SuccessResponse, CommandError> {
+    client.ask(Request::new(Method::POST, path).json(body).only_reads().wait_longer(QUESTION_TIMEOUT))
+}
+
+/// Prints a preview: as the result of a dry run, or else beside the question.
+pub(super) fn show(start: &ChangeStartArgs, text: &str) -> Result<(), CommandError> {
+    if start.dry_run {
+        return output::text(text);
     }
-    if !(examples.is_empty() && refusals.is_empty()) {
-        let mut table = TextTable::new(&["EXAMPLE", "EFFECT"]);
-        for Example { device_id, reason, tags, desired } in examples.into_iter().chain(refusals) {
-            let diff = |(section, diff): (&str, Option<SectionDiff>)| {
-                diff.map(|diff| format!("{section} {} -> {}", diff.before, diff.patch))
-            };
-            for effect in [("tags", tags), ("desired", desired)].into_iter().filter_map(diff).chain(reason) {
-                table.row([device_id.clone(), effect]);
-            }
+    eprintln!("{text}");
+    Ok(())
+}
+
+pub(super) fn warn_of_empty_waves(waves: &[WaveSize]) {
+    if waves.iter().all(|wave| wave.twins == 0) {
+        return;
+    }
+    // The last wave is only the remainder.
+    for (number, _) in (1..waves.len()).zip(waves).filter(|(_, wave)| wave.twins == 0) {
+        eprintln!(
+            "warning: wave {number} has no twins{}",
+            if number == 1 { ", so the change will pause there" } else { "" }
+        );
+    }
+}
+
+impl Preview {
+    /// Warns of empty waves, and returns a message if no twin is selected at all.
+    pub(super) fn check(&self) -> Option<String> {
+        warn_of_empty_waves(&self.waves);
+        let hint = self.suggestion.as_ref().map(|Suggestion { r#where, twins }| {
+            format!(
+                ". Numbers and strings never match each other: \"{}\" matches {}",
+                printable(r#where),
+                counted(*twins, "twin")
+            )
+        });
+        (self.twins == 0).then(|| format!("--where matches no twin{}", hint.unwrap_or_default()))
+    }
+
+    pub(super) fn render(&self) -> String {
+        let Self { twins, sites, waves, unchanged, refused, .. } = self;
+        let size = |twins, sites| format!("{} in {}", counted(twins, "twin"), counted(sites, "site"));
+        let mut text =
+            format!("{}: {unchanged} have the values already, and {refused} would be refused\n", size(*twins, *sites));
+        for (number, wave) in (1..).zip(waves).filter(|_| waves.len() > 1) {
+            // Writing to a string does not fail.
+            let _ = writeln!(text, "wave {number}: {}", size(wave.twins, wave.sites));
         }
-        text = format!("{text}\n{}", table.render());
+        let is_all_shown = twins - unchanged - refused <= self.examples.len() as u64;
+        let lists = [
+            ("EXAMPLE", &self.examples[..]),
+            ("LARGEST CHANGE", if is_all_shown { &[] } else { &self.largest }),
+            ("REFUSED", &self.refusals),
+        ];
+        for (heading, examples) in lists.into_iter().filter(|(_, examples)| !examples.is_empty()) {
+            let mut table = TextTable::new(&[heading, "EFFECT"]);
+            for Example { device_id, reason, tags, desired } in examples {
+                let diff = |(section, diff): (&str, &Option<SectionDiff>)| {
+                    diff.as_ref().map(|diff| format!("{section} {} -> {}", diff.before, diff.patch))
+                };
+                for effect in [("tags", tags), ("desired", desired)].into_iter().filter_map(diff).chain(reason.clone())
+                {
+                    table.row([device_id.clone(), effect]);
+                }
+            }
+            text = format!("{text}\n{}", table.render());
+        }
+        text
     }
-    output::text(&text)
 }

@@ -25,12 +25,14 @@ pub(super) fn list(client: &Client, output: ResultPrinter) -> Result<(), Command
     if output.json {
         return changes.iter().try_for_each(|change| output::line(change.get()));
     }
-    let mut table = TextTable::new(&["CHANGE", "STATE", "WAVE", "TWINS", "BY", "SINCE"]);
+    let mut table = TextTable::new(&["CHANGE", "STATE", "WAVE", "TWINS", "BY", "SINCE", "APPLIED"]);
     for change in &changes {
         let change: ChangeView =
             serde_json::from_str(change.get()).map_err(|error| answer.not_understood(error.to_string()))?;
         let (waves, since) = (change.progress_of_waves(), change.made_at.unwrap_or_default());
-        table.row([change.id, change.state, waves, change.twins.to_string(), change.by, since]);
+        let applied =
+            change.counts.map_or_else(|| "-".to_owned(), |counts| format!("{}/{}", counts.applied, change.twins));
+        table.row([change.id, change.state, waves, change.twins.to_string(), change.by, since, applied]);
     }
     output::text(&table.render())
 }

@@ -5,7 +5,8 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use twin_client::{ApiPath, Method, Request};
 
-use super::list::PriceList;
+use super::list::ListFile;
+use super::preview;
 use super::view::ChangeView;
 use crate::cli::ChangeStartArgs;
 use crate::client::Client;
@@ -81,11 +82,21 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         at_least: start.at_least,
         settle: start.settle.map(|seconds| format!("PT{seconds}S")),
     };
-    // Before anything is asked: a table that cannot be read begins nothing.
-    let prices = start.from.as_deref().map(|file| PriceList::read(file, start.decimal.map(Into::into))).transpose()?;
+    let waves = (!body.waves.is_empty()).then(|| json!(body.waves).to_string());
     let body = serde_json::to_string(&body).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let prices = start.from.as_deref().map(|file| ListFile::open(file, start)).transpose()?;
+    if start.at.as_deref().is_some_and(|at| !has_zone(at)) {
+        eprintln!("warning: --at has no time zone, so it is read as UTC; add an offset such as +01:00 for local time");
+    }
+    match &prices {
+        Some(prices) if start.dry_run || start.confirm => prices.preview(client, output, waves)?,
+        Some(_) => {}
+        None => check_condition(client, output, start, &body)?,
+    }
     if start.dry_run {
-        return super::preview::run(client, output, body);
+        return Ok(());
+    } else if start.confirm {
+        super::confirm(&format!("Start change {}?", printable(&start.id)))?;
     }
     // Sent again it is the same change.
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("changes")).json(body))?;
@@ -93,7 +104,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
     let id = printable(&change.id);
     if let Some(prices) = prices {
         if change.state == "listing" {
-            return prices.send(client, output, &start.id);
+            return prices.send(client, output);
         }
         if output.json {
             output::line(&answer.body)?;
@@ -113,6 +124,38 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         return output::line(&format!("{change} since before, and nothing was done now: a new change has another id"));
     }
     output::line(&format!("{change}; `twinctl change watch {id}` follows it"))
+}
+
+/// Previews a change with `--where`, and fails if it would start now without any twin.
+fn check_condition(
+    client: &Client,
+    output: ResultPrinter,
+    start: &ChangeStartArgs,
+    body: &str,
+) -> Result<(), CommandError> {
+    let preview = if start.dry_run || start.confirm {
+        preview::run(client, output, start, body)?
+    } else {
+        // A change can start while its twins cannot be counted, and on a node of an earlier release. It reports an invalid plan itself.
+        let Ok(preview) = preview::count(client, body) else { return Ok(()) };
+        preview
+    };
+    match preview.check() {
+        Some(message) if start.at.is_some() => eprintln!("warning: at present, {message}"),
+        // A change that is sent again may have changed what it selects by.
+        Some(message) if start.dry_run || client.get(super::path_of(&start.id)?).is_err() => {
+            return Err(CommandError::ChangeStopped { change: message });
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Does a time end in `Z`, `UTC` or an offset?
+fn has_zone(time: &str) -> bool {
+    time.trim()
+        .get("2026-12-24T".len()..)
+        .is_some_and(|clock| clock.contains(['+', '-']) || clock.ends_with(|last: char| last.is_ascii_alphabetic()))
 }
 
 fn json_text(given: &str) -> Result<Box<RawValue>, CommandError> {

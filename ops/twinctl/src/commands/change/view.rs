@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use chrono::{DateTime, Local, Utc};
 use serde::Deserialize;
 
 use crate::table::printable;
@@ -16,6 +17,8 @@ pub(super) struct ChangeView {
     pub(super) why: Option<String>,
     pub(super) by: String,
     pub(super) made_at: Option<String>,
+    pub(super) start_at: Option<String>,
+    pub(super) next_wave: Option<NextWave>,
     pub(super) wave: u32,
     #[serde(default)]
     pub(super) waves: Vec<serde::de::IgnoredAny>,
@@ -26,6 +29,14 @@ pub(super) struct ChangeView {
     pub(super) sites: Vec<SiteProgressView>,
     #[serde(default)]
     pub(super) late: Vec<LateTwinView>,
+}
+
+/// The twins that a paused change would change next.
+#[derive(Deserialize)]
+pub(super) struct NextWave {
+    pub(super) wave: u32,
+    pub(super) twins: u64,
+    pub(super) sites: u64,
 }
 
 /// Twins by how far they are.
@@ -111,12 +122,16 @@ impl fmt::Display for ChangeView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "change {}: {}", printable(&self.id), printable(&self.state))?;
         if self.state == "listing" {
+            let resume = if self.twins > 0 { ", or skip its faulty lines with `twinctl change resume`" } else { "" };
             return write!(
                 f,
-                ": it waits for its list. Give it one by `twinctl change start {} --from FILE`, or have it begin with the lines that are right by \
-                 `twinctl change resume`",
+                ": it has no usable list. Send one with `twinctl change start {} --from FILE`{resume}",
                 printable(&self.id)
             );
+        }
+        if let Some(Ok(at)) = self.start_at.as_deref().map(DateTime::parse_from_rfc3339) {
+            let (utc, local) = (at.with_timezone(&Utc), at.with_timezone(&Local));
+            write!(f, " (start time {} UTC, local time {})", utc.format("%F %T"), local.format("%F %T %:z"))?;
         }
         match &self.why {
             Some(why) => write!(f, ": {}", printable(why)),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use twin_core::command::{CommandAnswer, MessageSender, TwinCommand};
 use twin_core::event::TwinEventKind;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{AttachmentNo, Floor, WallTime};
 use twin_core::refusal::Refusal;
 use twin_core::twin::{StepContext, StepResult, Twin};
@@ -37,7 +38,13 @@ impl Site {
 
     /// A command to the twin; the gateway that loses the device hears of it at once.
     fn step(&mut self, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
-        let context = StepContext { now: WallTime::new(1), floor: Floor::new(0), observed: false, gateway_away: false };
+        let context = StepContext {
+            now: WallTime::new(1),
+            floor: Floor::new(0),
+            observed: false,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        };
         let StepResult { answer, events, .. } = self.twin.step(command, context);
         for event in events {
             if let TwinEventKind::Attached { gateway, attachment, before: Some(before) } = event.kind {

@@ -1,8 +1,10 @@
 //! `/api/v1/changes`: changes of many twins, each with a state of its own.
 //!
-//! [`plan`] reads what is to be done, [`list`] takes the twins where each has values of its own, [`view`] shows how far it is, and [`routes`] are the handlers.
+//! [`plan`] reads what is to be done, [`list`] and [`list_file`] take lists,
+//! [`view`] shows how far it is, and [`routes`] are the handlers.
 
 pub(crate) mod list;
+pub(crate) mod list_file;
 mod method;
 mod plan;
 pub(crate) mod preview;

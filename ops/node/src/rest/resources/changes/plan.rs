@@ -209,7 +209,7 @@ fn section(given: &mut Members, member: &str) -> Result<Option<Value>, HttpProbl
     }
 }
 
-fn waves(given: Option<Value>) -> Result<Vec<RolloutWave>, HttpProblem> {
+pub(super) fn waves(given: Option<Value>) -> Result<Vec<RolloutWave>, HttpProblem> {
     let wrong = |pointer: String, detail: &str| HttpProblem::rule("waves", pointer, detail);
     let shape = "a wave is {\"sites\": [\"store-1\"]} or {\"percent\": 10}";
     let waves = match given {

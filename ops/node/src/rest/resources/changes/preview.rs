@@ -4,6 +4,9 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
+use twin_changes::{ChangePreview, PreviewedWave, RolloutWave, wave_sizes};
+use twin_core::history::HistoryEntry;
+use twin_core::ids::TwinId;
 use utoipa::ToSchema;
 
 use super::plan::{self, PlanBody};
@@ -18,13 +21,12 @@ use crate::rest::resources::history::DiffBody;
 #[derive(Serialize, ToSchema)]
 #[schema(as = ChangePreview)]
 pub(crate) struct PreviewBody<'a> {
-    /// Twins that `where` selects.
+    /// The selected twins.
     twins: u64,
     /// Their sites.
     sites: u64,
     /// The size of each wave.
-    #[schema(inline)]
-    waves: Vec<WaveBody>,
+    waves: Vec<WaveSizeBody>,
     /// Twins that already have the values.
     unchanged: u64,
     /// Twins for which a filter or a document rule would refuse the patch.
@@ -34,12 +36,31 @@ pub(crate) struct PreviewBody<'a> {
     refusals: Vec<RefusalBody<'a>>,
     /// Up to five twins that would change, with their old and new values.
     examples: Vec<ExampleBody<'a>>,
+    /// Up to five twins in which a desired number would change by the largest factor, the largest first.
+    largest: Vec<ExampleBody<'a>>,
+    /// If `where` selects nothing: a condition with other types of constants that does select twins.
+    #[schema(inline)]
+    suggestion: Option<SuggestionBody<'a>>,
 }
 
 #[derive(Serialize, ToSchema)]
-struct WaveBody {
+struct SuggestionBody<'a> {
+    r#where: &'a str,
+    twins: u64,
+}
+
+/// The size of a wave.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangeWaveSize)]
+pub(crate) struct WaveSizeBody {
     sites: u64,
     twins: u64,
+}
+
+impl From<PreviewedWave> for WaveSizeBody {
+    fn from(wave: PreviewedWave) -> Self {
+        Self { sites: wave.sites, twins: wave.twins }
+    }
 }
 
 #[derive(Serialize, ToSchema)]
@@ -62,6 +83,7 @@ struct ExampleBody<'a> {
 #[utoipa::path(
     post, path = "/api/v1/changes:preview", tag = "changes", operation_id = "previewChange",
     summary = "Shows what a change with `where` would do now, and changes nothing",
+    params(("values" = Option<String>, Query, description = "`false`: only count the twins and the waves, which is faster", pattern = "^(true|false)?$")),
     request_body(content = PlanBody, content_type = "application/json"),
     responses((status = 200, description = "The preview", body = PreviewBody<'_>)),
 )]
@@ -70,26 +92,38 @@ pub(crate) async fn post(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let (_, plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
-    let preview = rest.cluster.changes()?.preview(&plan).await?;
-    let examples = preview.examples.iter().map(|(twin, entry)| ExampleBody {
-        device_id: twin.as_str(),
-        tags: entry.tags.as_ref().map(DiffBody::from),
-        desired: entry.desired.as_ref().map(DiffBody::from),
-    });
-    let body = PreviewBody {
-        twins: preview.sites.values().sum(),
-        sites: preview.sites.len() as u64,
-        waves: preview.waves(&plan).into_iter().map(|wave| WaveBody { sites: wave.sites, twins: wave.twins }).collect(),
-        unchanged: preview.unchanged,
-        refused: preview.refused,
-        refusals: preview
-            .refusals
-            .iter()
-            .map(|(twin, reason)| RefusalBody { device_id: twin.as_str(), reason })
-            .collect(),
-        examples: examples.collect(),
-    };
-    json(StatusCode::OK, &body)
+    let with_values = QueryParameters::read(&request, &["values"])?.flag("values")?.unwrap_or(true);
+    let (_, mut plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
+    if !with_values {
+        (plan.tags, plan.desired) = (None, None);
+    }
+    json(StatusCode::OK, &PreviewBody::new(&rest.cluster.changes()?.preview(&plan).await?, &plan.waves))
+}
+
+impl<'a> PreviewBody<'a> {
+    pub(super) fn new(preview: &'a ChangePreview, waves: &[RolloutWave]) -> Self {
+        let example = |(twin, entry): &'a (TwinId, HistoryEntry)| ExampleBody {
+            device_id: twin.as_str(),
+            tags: entry.tags.as_ref().map(DiffBody::from),
+            desired: entry.desired.as_ref().map(DiffBody::from),
+        };
+        Self {
+            twins: preview.sites.values().sum(),
+            sites: preview.sites.len() as u64,
+            waves: wave_sizes(waves, &preview.sites).into_iter().map(Into::into).collect(),
+            unchanged: preview.unchanged,
+            refused: preview.refused,
+            refusals: preview
+                .refusals
+                .iter()
+                .map(|(twin, reason)| RefusalBody { device_id: twin.as_str(), reason })
+                .collect(),
+            examples: preview.examples.iter().map(example).collect(),
+            largest: preview.largest.iter().map(example).collect(),
+            suggestion: preview
+                .suggestion
+                .as_ref()
+                .map(|(condition, twins)| SuggestionBody { r#where: condition, twins: *twins }),
+        }
+    }
 }

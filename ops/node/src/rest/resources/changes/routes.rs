@@ -40,7 +40,13 @@ impl From<ChangeError> for HttpProblem {
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let changes = rest.cluster.changes()?.list().await?.into_iter().map(ChangeBody::brief).collect();
+    let changes = rest.cluster.changes()?.list().await?;
+    let counts = rest.cluster.changes()?.recent_counts(&changes).await;
+    let changes = changes
+        .into_iter()
+        .map(|change| (counts.get(&change.id), change))
+        .map(|(counts, change)| ChangeBody::brief(change, counts))
+        .collect();
     json(StatusCode::OK, &ChangesBody { changes })
 }
 

@@ -73,10 +73,14 @@ pub(crate) struct ChangeBody {
     settle: String,
     /// How many twins it is about, as far as they were found.
     twins: u64,
-    /// How far they are. Not in the list of all changes.
+    /// How far they are. The list of all changes has them for the newest twenty, as far as they are known within two seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     counts: Option<TallyBody>,
+    /// The twins that a paused change would change next. Not in the list of all changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    next_wave: Option<NextWaveBody>,
     /// The counts for each site, with `by=site`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
@@ -90,6 +94,16 @@ pub(crate) struct ChangeBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     timeline: Option<Vec<SampleBody>>,
+}
+
+/// The first wave that still has waiting twins.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangeNextWave)]
+pub(crate) struct NextWaveBody {
+    /// From 1 on.
+    wave: u32,
+    twins: u64,
+    sites: u64,
 }
 
 /// The twins of a change at one time, without those that were `waiting` or `gone`.
@@ -269,6 +283,7 @@ impl ChangeBody {
             settle: duration_text::write(change.plan.rule.settle_ms),
             twins: change.twins,
             counts: None,
+            next_wave: None,
             sites: None,
             late: None,
             timeline: None,
@@ -276,8 +291,9 @@ impl ChangeBody {
     }
 
     /// Builds the short form that the list of all changes shows.
-    pub(super) fn brief(change: ChangeView) -> Self {
-        let mut brief = Self { desired: None, tags: None, ..Self::new(change) };
+    pub(super) fn brief(change: ChangeView, counts: Option<&ChangeTwinCounts>) -> Self {
+        let counts = counts.map(|counts| TallyBody::new(counts, change.plan.method.is_some()));
+        let mut brief = Self { desired: None, tags: None, counts, ..Self::new(change) };
         if let Some(method) = &mut brief.method {
             method.payload = None;
         }
@@ -300,7 +316,14 @@ impl ChangeBody {
             twins: share.twins,
             counts: TallyBody::new(tally, calls),
         };
+        let waiting =
+            counts.sites.iter().filter(|(_, _, tally)| tally.waiting > 0 && matches!(self.state, StateBody::Paused));
+        let next_wave = waiting.clone().map(|(_, share, _)| share.wave).min().map(|wave| {
+            let sites = waiting.filter(|(_, share, _)| share.wave == wave).map(|(_, _, tally)| tally.waiting);
+            NextWaveBody { wave: wave + 1, twins: sites.clone().sum(), sites: sites.count() as u64 }
+        });
         Self {
+            next_wave,
             counts: Some(TallyBody::new(&counts.total, calls)),
             sites: by_site.then(|| counts.sites.iter().map(site).collect()),
             late: Some(late.collect()),

@@ -1,0 +1,309 @@
+//! Checks a price list file against the twins, and then previews it or gives it to a change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use twin_cluster::FeatureError;
+use twin_cluster::rows::encode;
+use twin_cluster::rows::unreadable;
+use twin_core::fleet_change::FleetChangeAction;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::CellId;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::section::SectionKind;
+use twin_core::value::Value;
+use twin_core::view::StoredTwin;
+use twin_price_list::{ColumnReading, HeldValues, LineFaults, ListField, ListProblem, PriceList, RowPatches};
+use twin_storage::families::{list_line, twin_head};
+use twin_storage::{ClusterFeature, Family, RowChange};
+
+use super::routing::site_is_moving;
+use super::upload::check_twin_count;
+use super::{ChangeList, TwinLocation};
+use crate::control::check_patches;
+use crate::limits::LIST_PART_TWINS;
+use crate::tasks::{ChangeTask, ChangeTaskDone};
+use crate::{ChangePreview, Changes};
+
+/// The result of checking a list file.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ListReport {
+    /// Doubts about the file or its columns. With any, nothing of the list is used.
+    pub problems: Vec<ListProblem>,
+    /// The lines that change no twin.
+    pub faults: LineFaults,
+    /// How each column was read.
+    pub columns: Vec<ColumnReading>,
+    /// The selected twins of each site, those of faulty lines included.
+    pub sites: BTreeMap<SiteId, u64>,
+}
+
+impl From<ListProblem> for ListReport {
+    fn from(problem: ListProblem) -> Self {
+        Self { problems: vec![problem], ..Self::default() }
+    }
+}
+
+/// A list that was checked against the twins.
+struct CheckedList {
+    list: Arc<PriceList>,
+    report: ListReport,
+    /// For each row: can it be converted, whether or not it selects a twin now?
+    is_valid: Vec<bool>,
+    /// The twins that the valid rows select.
+    twins: u64,
+}
+
+impl CheckedList {
+    fn patches(&self, row: usize) -> Option<RowPatches> {
+        self.is_valid
+            .get(row)
+            .filter(|is_valid| **is_valid)
+            .and_then(|_| self.list.patches(row, &self.report.columns).ok())
+    }
+
+    fn work(&self, selected: Vec<(TwinId, usize)>) -> Vec<(TwinId, FleetChangeAction)> {
+        let work = |(twin, row)| {
+            self.patches(row).map(|RowPatches { tags, desired }| (twin, FleetChangeAction::Merge { tags, desired }))
+        };
+        selected.into_iter().filter_map(work).collect()
+    }
+}
+
+/// One pass over the twins that a list selects.
+struct Selection<'a> {
+    changes: &'a Changes,
+    list: &'a PriceList,
+    /// The next row of a list of ids.
+    row: usize,
+    /// For a list with key tags: the cells that are left, the cursor in the last of them, and the placement at the start.
+    cells: Vec<CellId>,
+    after: Option<String>,
+    placement: Option<u64>,
+    /// Selected twins that were not returned yet.
+    ready: Vec<(TwinId, usize)>,
+}
+
+impl<'a> Selection<'a> {
+    async fn new(changes: &'a Changes, list: &'a PriceList) -> Result<Self, Refusal> {
+        let (begun, mut placement) = (changes.cell.clock().monotonic(), None);
+        while list.keys().is_some() {
+            placement = changes.cell.proven_placement().await?;
+            if placement.is_some() {
+                break;
+            }
+            changes.wait_for_moves(begun).await?;
+        }
+        Ok(Self { changes, list, row: 0, cells: changes.cell.cell_ids()?, after: None, placement, ready: Vec::new() })
+    }
+
+    /// Returns some more twins, each with its row. The twins of a list of ids may not exist.
+    async fn next(&mut self) -> Result<Option<Vec<(TwinId, usize)>>, Refusal> {
+        let list = self.list;
+        let Some(keys) = list.keys() else {
+            let rows = self.row..list.row_count().min(self.row + LIST_PART_TWINS);
+            self.row = rows.end;
+            let twins = rows.clone().filter_map(|row| Some((TwinId::new(list.key(row).next()?).ok()?, row)));
+            return Ok((!rows.is_empty()).then(|| twins.collect()));
+        };
+        while self.ready.is_empty() {
+            let Some(cell) = self.cells.last() else {
+                let has_none_moved = self.changes.cell.proven_placement().await? == self.placement;
+                return if has_none_moved { Ok(None) } else { Err(site_is_moving()) };
+            };
+            let (twins, next) = self.changes.tagged_twins(&keys, *cell, self.after.take()).await?;
+            self.ready
+                .extend(twins.into_iter().filter_map(|twin| list.find(&twin.key(&keys)).map(|row| (twin.twin, row))));
+            self.after = next;
+            if self.after.is_none() {
+                self.cells.pop();
+            }
+        }
+        Ok(Some(self.ready.drain(..self.ready.len().min(LIST_PART_TWINS)).collect()))
+    }
+}
+
+impl Changes {
+    /// Shows what a list would do now, and changes nothing.
+    ///
+    /// # Errors
+    /// A cell has no leader, or a site moved meanwhile.
+    pub async fn preview_list(&self, list: PriceList) -> Result<(ListReport, ChangePreview), Refusal> {
+        let (checked, mut preview) = (self.check_list(list).await?, ChangePreview::default());
+        let mut selection = Selection::new(self, &checked.list).await?;
+        while checked.twins > 0
+            && let Some(selected) = selection.next().await?
+        {
+            let outcomes_of = |done| {
+                let ChangeTaskDone::PreviewedListed(locations, part) = done else { return None };
+                preview.add(*part);
+                Some(locations.into_iter().map(TwinLocation::outcome).collect())
+            };
+            let work = checked.work(selected);
+            self.ask_cells_of(&work, |(twin, work)| (twin, work.size_bytes()), ChangeTask::PreviewListed, outcomes_of)
+                .await?;
+        }
+        Ok((checked.report, preview))
+    }
+
+    /// Finds the list's twins, types its columns by their values, and converts every row once.
+    async fn check_list(&self, list: PriceList) -> Result<CheckedList, Refusal> {
+        let (list, mut sites) = (Arc::new(list), BTreeMap::new());
+        let (fields, mut twins_of_rows) = (list.fields(), vec![0_u32; list.row_count()]);
+        let mut held = vec![HeldValues::default(); fields.len()];
+        let mut selection = Selection::new(self, &list).await?;
+        while let Some(selected) = selection.next().await? {
+            let (twins, rows): (Vec<TwinId>, Vec<usize>) = selected.into_iter().unzip();
+            let outcomes_of = |done| {
+                let ChangeTaskDone::Inspected(locations, of_part) = done else { return None };
+                held.iter_mut().zip(of_part).for_each(|(all, part)| all.merge(part));
+                Some(locations.into_iter().map(TwinLocation::outcome).collect())
+            };
+            let task = |twins| ChangeTask::Inspect { twins, fields: fields.clone() };
+            for (row, site) in
+                rows.into_iter().zip(self.ask_cells_of(&twins, |twin| (twin, 0), task, outcomes_of).await?)
+            {
+                if let Some(site) = site {
+                    twins_of_rows[row] += 1;
+                    *sites.entry(site).or_default() += 1;
+                }
+            }
+        }
+        self.read_blocking(move |this| this.convert_list(list, &held, &twins_of_rows, sites)).await
+    }
+
+    /// Blocks.
+    fn convert_list(
+        &self,
+        list: Arc<PriceList>,
+        held: &[HeldValues],
+        twins_of_rows: &[u32],
+        sites: BTreeMap<SiteId, u64>,
+    ) -> Result<CheckedList, Refusal> {
+        let has_twins: Vec<bool> = twins_of_rows.iter().map(|twins| *twins > 0).collect();
+        let all_sites = self.site_ids()?;
+        let is_site = |text: &str| all_sites.contains(text.as_bytes());
+        let (columns, problems) = match list.column_readings(held, &has_twins, &is_site) {
+            Ok(columns) => (columns, Vec::new()),
+            Err(problems) => (Vec::new(), problems),
+        };
+        let (mut faults, mut is_valid, mut twins) = (list.faults().clone(), Vec::new(), 0);
+        for row in (0..list.row_count()).filter(|_| problems.is_empty()) {
+            let converted = list.patches(row, &columns).and_then(|RowPatches { tags, desired }| {
+                check_patches(tags.as_ref(), desired.as_ref())
+                    .map_err(|refusal| ListProblem::new(refusal.code(), refusal.to_string()))
+            });
+            is_valid.push(converted.is_ok());
+            let fault = match converted {
+                _ if !has_twins[row] => ListProblem::new(
+                    "twin-not-found",
+                    format!("there is no twin with {}", list.key(row).collect::<Vec<_>>().join(" ")),
+                ),
+                Err(fault) => fault,
+                Ok(()) => {
+                    twins += u64::from(twins_of_rows[row]);
+                    continue;
+                }
+            };
+            let id = list.key(row).next().filter(|_| list.keys().is_none());
+            faults.add(id.into_iter().fold(fault, ListProblem::of_twin).at_line(list.line(row)));
+        }
+        Ok(CheckedList { list, report: ListReport { problems, faults, columns, sites }, is_valid, twins })
+    }
+
+    /// The ids of all sites, which are the keys of their rows in the registry. Blocks.
+    fn site_ids(&self) -> Result<BTreeSet<Bytes>, Refusal> {
+        let mut ids = BTreeSet::<Bytes>::new();
+        loop {
+            let page = self.cell.reader().scan(Family::Site, &[], ids.last().map(|id| &id[..]), usize::MAX);
+            let page = page.map_err(|error| unreadable("sites", error))?;
+            ids.extend(page.rows.into_iter().map(|(key, _)| key));
+            if !page.more {
+                return Ok(ids);
+            }
+        }
+    }
+
+    /// Answers [`ChangeTask::Inspect`].
+    pub(crate) async fn inspect(&self, twins: Vec<TwinId>, fields: Vec<ListField>) -> Result<ChangeTaskDone, Refusal> {
+        self.cell.confirm_committed().await?;
+        let read = move |this: &Self| {
+            let keys: Vec<_> = twins.iter().map(twin_head::key).collect();
+            let rows = this.cell.reader().join_keys(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &keys);
+            let (mut locations, mut held) = (Vec::new(), vec![HeldValues::default(); fields.len()]);
+            for (twin, rows) in twins.iter().zip(&rows.map_err(|error| unreadable("twins", error))?) {
+                let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
+                let location = this.locate(twin, stored.head)?;
+                for kind in [SectionKind::Tags, SectionKind::Desired]
+                    .into_iter()
+                    .filter(|_| matches!(location, TwinLocation::Site(_)))
+                {
+                    let mut of_section =
+                        fields.iter().zip(&mut held).filter(|(field, _)| field.section() == kind).peekable();
+                    if of_section.peek().is_none() {
+                        continue;
+                    }
+                    let section = stored.value(kind, &Path::root()).map_err(|error| unreadable(twin, error))?;
+                    let section = section.unwrap_or_else(Value::empty_object);
+                    for (field, held) in of_section {
+                        let reported = stored
+                            .scalar(SectionKind::Reported, &field.path)
+                            .map_err(|error| unreadable(twin, error))?;
+                        held.add(field, twin.as_str(), &section, reported);
+                    }
+                }
+                locations.push(location);
+            }
+            Ok(ChangeTaskDone::Inspected(locations, held))
+        };
+        self.read_blocking(read).await
+    }
+}
+
+impl ChangeList {
+    /// Takes a whole list file. If the report has problems, nothing of it is kept.
+    ///
+    /// # Errors
+    /// A cell has no leader, or a site moved meanwhile: the list must be sent again.
+    pub async fn add_file(&mut self, list: PriceList) -> Result<ListReport, Refusal> {
+        let (changes, checked) = (self.changes.clone(), self.changes.check_list(list).await?);
+        check_twin_count(checked.twins)?;
+        if checked.twins == 0 {
+            return Ok(checked.report);
+        }
+        if let Some(keys) = checked.list.keys() {
+            match changes.cell.require(ClusterFeature::LIST_KEYS).await {
+                Ok(()) => {
+                    self.store_lines(&checked).await?;
+                    (self.keys, self.twins) = (Some(keys), checked.twins);
+                    return Ok(checked.report);
+                }
+                // During an upgrade, the twins are fixed now.
+                Err(FeatureError::NodesTooOld { .. }) => {}
+                Err(FeatureError::Refusal(refusal)) => return Err(refusal),
+            }
+        }
+        let mut selection = Selection::new(&changes, &checked.list).await?;
+        while let Some(selected) = selection.next().await? {
+            self.twins += changes.enlist(self.number, &checked.work(selected)).await?;
+        }
+        Ok(checked.report)
+    }
+
+    async fn store_lines(&self, checked: &CheckedList) -> Result<(), Refusal> {
+        let line = |row| {
+            let key = list_line::key(self.number, checked.list.key(row));
+            Some(RowChange::put(list_line::FAMILY, key, encode(&checked.patches(row)?.desired)))
+        };
+        let rows = checked.list.row_count();
+        for first in (0..rows).step_by(LIST_PART_TWINS) {
+            self.changes
+                .commit_patiently(&self.lead, (first..rows.min(first + LIST_PART_TWINS)).filter_map(line).collect())
+                .await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,16 @@
+//! The list of a change: twins that each get their own values.
+//!
+//! - `upload` takes a list in parts, and `routing` takes each twin to its cell;
+//! - `file` checks a CSV or xlsx file against the twins;
+//! - `keys` selects twins by their tags, when the list is checked and again when the change starts.
+
+mod file;
+mod keys;
+mod routing;
+mod upload;
+
+pub use file::ListReport;
+pub(crate) use keys::TaggedTwin;
+pub(crate) use routing::TwinLocation;
+pub(crate) use upload::ListedTwinOutcome;
+pub use upload::{ChangeList, ListFault, ListedTwin};

@@ -1,0 +1,279 @@
+//! Takes a list in parts. Nothing of it counts before its end, and a new list replaces it.
+//!
+//! **Invariant:** each list gives its change a new number, so that a part of an earlier list that reaches a cell late is no part of the change.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use twin_cluster::limits::RETRY_BUSY_MS;
+use twin_cluster::rows::{encode, unreadable};
+use twin_consensus::LeaderHandle;
+use twin_core::fleet_change::FleetChangeAction;
+use twin_core::ids::{ChangeId, TwinId};
+use twin_core::json::compact_len;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::section::SectionKind;
+use twin_core::value::Value;
+use twin_core::view::{Scalar, StoredTwin};
+use twin_price_list::ListKeys;
+use twin_storage::RowChange;
+use twin_storage::families::{Family, cluster as cluster_family, twin_head};
+
+use super::TwinLocation;
+use crate::control::check_patches;
+use crate::feature::Changes;
+use crate::limits::CHANGE_TWINS_MAX;
+use crate::model::{ChangeStage, ChangeTwinRow};
+use crate::stored::{commit_in_parts, next_number};
+use crate::tasks::{ChangeTask, ChangeTaskDone};
+use crate::view::{ChangeError, ChangeView};
+
+/// A twin of a list.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ListedTwin {
+    /// The twin.
+    pub twin: TwinId,
+    /// Merge patch of its `tags`.
+    pub tags: Option<Value>,
+    /// Merge patch of its `desired`.
+    pub desired: Option<Value>,
+}
+
+/// Why a twin of a list is not changed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
+pub enum ListFault {
+    /// There is none.
+    #[error("there is no such twin")]
+    NoTwin,
+    /// The twin stood in the list before, and that line counts.
+    #[error("the list has it twice")]
+    Twice,
+    /// A text is to take the place of a number.
+    #[error("{0} is a number, and the list has a text")]
+    TextForNumber(String),
+    /// No twin could take the values.
+    #[error(transparent)]
+    Refused(Refusal),
+}
+
+/// Outcome in a cell for a twin of a list; `None`: its site is on its way between cells, and nothing was done.
+pub(crate) type ListedTwinOutcome = Option<Result<(), ListFault>>;
+
+/// A list that is coming. Held until its end: there is one at a time for each change.
+pub struct ChangeList {
+    pub(super) changes: Changes,
+    id: ChangeId,
+    pub(super) number: u64,
+    pub(super) lead: LeaderHandle,
+    pub(super) twins: u64,
+    /// Set once the list's lines are stored.
+    pub(super) keys: Option<ListKeys>,
+}
+
+impl Drop for ChangeList {
+    fn drop(&mut self) {
+        self.changes.state.listed.lock().remove(&self.id);
+    }
+}
+
+impl Changes {
+    /// Begins the list of a change, in place of one that came before.
+    ///
+    /// # Errors
+    /// [`ChangeError::Begun`] where the change has begun, or was never to have a list; [`Refusal::Busy`] while another list comes.
+    pub async fn start_list(&self, id: &ChangeId) -> Result<ChangeList, ChangeError> {
+        let lead = self.cell.lead()?;
+        if !self.state.listed.lock().insert(id.clone()) {
+            let what = format!("the room for lists of change {id}: another one is coming");
+            return Err(Refusal::Busy { what, retry_after_ms: 1000 }.into());
+        }
+        let mut list =
+            ChangeList { changes: self.clone(), id: id.clone(), number: 0, lead: lead.clone(), twins: 0, keys: None };
+        lead.confirmed().await?;
+        self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
+        let mut unread = None;
+        let renumbered = |row: &mut crate::model::ChangeRow| {
+            match self.change_rows() {
+                Ok(rows) => (row.number, row.twins, row.list_keys) = (next_number(&rows), 0, None),
+                Err(refusal) => unread = Some(refusal),
+            }
+            row.stage == ChangeStage::Listing && unread.is_none()
+        };
+        let Some(row) = self.update_change(&lead, id, Vec::new(), renumbered).await? else {
+            return Err(unread.map_or_else(|| ChangeError::Begun(id.clone()), ChangeError::from));
+        };
+        list.number = row.number;
+        self.sweep_cells(&lead).await?;
+        Ok(list)
+    }
+}
+
+impl ChangeList {
+    /// Takes a part of the list. Says of each twin whether it will be changed.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`] where another node leads: the list has to come anew.
+    pub async fn add(&mut self, part: Vec<ListedTwin>) -> Result<Vec<Result<(), ListFault>>, ChangeError> {
+        check_twin_count(self.twins + part.len() as u64)?;
+        let number = self.number;
+        let outcomes = self.changes.ask_cells_of(
+            &part,
+            |listed| (&listed.twin, listed.tags.iter().chain(&listed.desired).map(compact_len).sum()),
+            |twins| ChangeTask::List { number, twins },
+            listed_outcomes,
+        );
+        let outcomes = outcomes.await?;
+        self.twins += outcomes.iter().filter(|outcome| outcome.is_ok()).count() as u64;
+        Ok(outcomes)
+    }
+
+    /// Ends the list. The change begins, unless somebody is to look at faults first: then [`Changes::resume`] has it begin without them.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`] where another node leads.
+    pub async fn end(self, begins: bool) -> Result<ChangeView, ChangeError> {
+        let twins = self.twins;
+        let ended = |row: &mut crate::model::ChangeRow| {
+            let is_listing = row.stage == ChangeStage::Listing;
+            (row.twins, row.list_keys) = (twins, self.keys.clone());
+            if begins && twins > 0 {
+                row.stage = ChangeStage::Gathering(None);
+            }
+            is_listing
+        };
+        let row = self.changes.update_change(&self.lead, &self.id, Vec::new(), ended).await?;
+        self.changes.state.woken.notify_one();
+        let row = row.ok_or_else(|| ChangeError::Begun(self.id.clone()))?;
+        Ok(ChangeView::new(self.id.clone(), row))
+    }
+}
+
+pub(super) fn check_twin_count(twins: u64) -> Result<(), Refusal> {
+    if twins > CHANGE_TWINS_MAX {
+        return Err(Refusal::Invalid {
+            message: format!("a change may have at most {CHANGE_TWINS_MAX} twins: split the list"),
+        });
+    }
+    Ok(())
+}
+
+fn listed_outcomes(done: ChangeTaskDone) -> Option<Vec<ListedTwinOutcome>> {
+    if let ChangeTaskDone::Listed(outcomes) = done { Some(outcomes) } else { None }
+}
+
+type ValidatedTwinList = (Vec<RowChange>, Vec<ListedTwinOutcome>);
+
+impl Changes {
+    /// Adds twins of a list file to a change, each in its cell. Returns how many are new.
+    pub(super) async fn enlist(&self, number: u64, twins: &[(TwinId, FleetChangeAction)]) -> Result<u64, Refusal> {
+        let task = |twins| ChangeTask::Enlist { number, twins };
+        let outcomes =
+            self.ask_cells_of(twins, |(twin, work)| (twin, work.size_bytes()), task, listed_outcomes).await?;
+        Ok(outcomes.iter().filter(|outcome| outcome.is_ok()).count() as u64)
+    }
+
+    /// Keeps rows of those twins of a list that this cell can change. `is_unchecked`: nobody has checked the patches yet.
+    pub(crate) async fn commit_listed(
+        &self,
+        lead: &LeaderHandle,
+        number: u64,
+        twins: Vec<(TwinId, FleetChangeAction)>,
+        is_unchecked: bool,
+    ) -> Result<Vec<ListedTwinOutcome>, Refusal> {
+        let _writing = self.write_twin_rows(lead).await?;
+        let (rows, outcomes) = self.read_blocking(move |this| this.validate_list(number, twins, is_unchecked)).await?;
+        self.commit_patiently(lead, rows).await?;
+        Ok(outcomes)
+    }
+
+    /// Commits rows that may be written twice, and waits while the cell is busy.
+    pub(super) async fn commit_patiently(&self, lead: &LeaderHandle, rows: Vec<RowChange>) -> Result<(), Refusal> {
+        loop {
+            match commit_in_parts(lead, rows.clone()).await {
+                Err(Refusal::Busy { .. }) if self.cell.pause(Duration::from_millis(RETRY_BUSY_MS)).await => {}
+                done => return done,
+            }
+        }
+    }
+
+    /// Blocks.
+    fn validate_list(
+        &self,
+        number: u64,
+        part: Vec<(TwinId, FleetChangeAction)>,
+        is_unchecked: bool,
+    ) -> Result<ValidatedTwinList, Refusal> {
+        let reader = self.cell.reader();
+        let failed = |error| unreadable("twins on the disk", error);
+        let keys: Vec<Bytes> = part.iter().map(|(twin, _)| twin_head::key(twin)).collect();
+        let families = [Family::TwinHead, Family::TwinHot, Family::TwinDesired];
+        let stored = reader.join_keys(&families[..if is_unchecked { 3 } else { 1 }], &keys).map_err(failed)?;
+        let (mut rows, mut outcomes, mut seen) = (Vec::new(), Vec::with_capacity(part.len()), BTreeSet::new());
+        for ((twin, work), stored) in part.into_iter().zip(&stored) {
+            let site = match self.locate(&twin, stored.value(0))? {
+                TwinLocation::Site(site) => site,
+                location => {
+                    outcomes.push((location == TwinLocation::Absent).then_some(Err(ListFault::NoTwin)));
+                    continue;
+                }
+            };
+            let key = cluster_family::change_twin(number, &site, &twin);
+            let fault = match &work {
+                _ if !seen.insert(twin.clone()) || reader.get(Family::Cluster, &key).map_err(failed)?.is_some() => {
+                    Some(ListFault::Twice)
+                }
+                FleetChangeAction::Merge { tags, desired } if is_unchecked => {
+                    let stored = StoredTwin { head: stored.value(0), hot: stored.value(1), desired: stored.value(2) };
+                    fault_of(&stored, tags.as_ref(), desired.as_ref()).map_err(|error| unreadable(&twin, error))?
+                }
+                _ => None,
+            };
+            if fault.is_none() {
+                rows.push(RowChange::put(Family::Cluster, key, encode(&ChangeTwinRow::Waiting(Some(work)))));
+            }
+            outcomes.push(Some(fault.map_or(Ok(()), Err)));
+        }
+        Ok((rows, outcomes))
+    }
+}
+
+fn fault_of(
+    stored: &StoredTwin<'_>,
+    tags: Option<&Value>,
+    desired: Option<&Value>,
+) -> Result<Option<ListFault>, twin_core::view::ViewError> {
+    if let Err(refusal) = check_patches(tags, desired) {
+        return Ok(Some(ListFault::Refused(refusal)));
+    }
+    let text = desired.map(|desired| text_for_number(stored, desired, &Path::root())).transpose()?.flatten();
+    Ok(text.map(|path| ListFault::TextForNumber(path.to_string())))
+}
+
+/// The first text of a patch where the twin now has a number, desired or reported: a price list that was read as text.
+fn text_for_number(
+    stored: &StoredTwin<'_>,
+    patch: &Value,
+    at: &Path,
+) -> Result<Option<Path>, twin_core::view::ViewError> {
+    match patch {
+        Value::Object(members) => {
+            for (key, value) in members {
+                if let Some(path) = text_for_number(stored, value, &at.child(key))? {
+                    return Ok(Some(path));
+                }
+            }
+            Ok(None)
+        }
+        Value::String(_) => {
+            let is_number = |scalar| matches!(scalar, Some(Scalar::Integer(_) | Scalar::Float(_)));
+            let desired = stored.scalar(SectionKind::Desired, at)?;
+            let is_wrong =
+                is_number(desired) || is_number(stored.scalar(SectionKind::Reported, at)?) && desired.is_none();
+            Ok(is_wrong.then(|| at.clone()))
+        }
+        _ => Ok(None),
+    }
+}

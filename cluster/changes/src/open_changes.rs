@@ -1,0 +1,55 @@
+//! Orders changes by their start, and publishes the range of the open ones. See [`twin_core::later_writes`].
+//!
+//! **Invariant:** a change gets its order in the entry that publishes it. So every write after that entry is recorded with this order or a
+//! higher one; in a further cell, from when its leader's copy of the registry has the entry.
+
+use twin_cluster::rows::encode;
+use twin_consensus::LeaderHandle;
+use twin_core::ids::ChangeId;
+use twin_core::later_writes::OpenChanges;
+use twin_core::numbers::ChangeOrder;
+use twin_core::refusal::Refusal;
+use twin_storage::families::cluster as cluster_family;
+use twin_storage::{Family, RowChange};
+
+use crate::Changes;
+use crate::model::ChangeRow;
+
+impl Changes {
+    /// The order for a change that starts now. Call it under the lock of the changes' rows.
+    pub(crate) fn next_order(&self) -> Result<ChangeOrder, Refusal> {
+        // The wall clock only keeps orders rising where the counter was lost: after a recovery, or under a leader of an earlier release.
+        let now = ChangeOrder::new(self.cell.clock().wall().get().max(0).cast_unsigned());
+        Ok(self.cell.open_changes()?.latest.next().max(now))
+    }
+
+    /// Starts a change that waits for nothing any more.
+    pub(crate) fn start_if_due(&self, row: &mut ChangeRow) -> Result<(), Refusal> {
+        if row.needs_order() && row.plan.start_at.is_none() {
+            row.order = Some(self.next_order()?);
+        }
+        Ok(())
+    }
+
+    /// Commits the rows of changes, and with them the range of open changes if that differs. Call it under the lock of the changes' rows.
+    pub(crate) async fn commit_change_rows(
+        &self,
+        lead: &LeaderHandle,
+        changed: &[(&ChangeId, &ChangeRow)],
+    ) -> Result<(), Refusal> {
+        let put = |(id, row): &(&ChangeId, &ChangeRow)| {
+            RowChange::put(Family::Cluster, cluster_family::change(id), encode(row))
+        };
+        let (rows, before) = (changed.iter().map(put).collect(), self.cell.open_changes()?);
+        let starts_or_ends = |row: &ChangeRow| row.order.is_some_and(|order| order > before.latest || row.is_over());
+        if !changed.iter().any(|(_, row)| starts_or_ends(row)) {
+            return lead.commit_rows(rows).await;
+        }
+        let stored = self.change_rows()?;
+        let others = stored.iter().filter(|(id, _)| changed.iter().all(|(other, _)| *other != id)).map(|(_, row)| row);
+        let all = others.chain(changed.iter().map(|(_, row)| *row));
+        let oldest = all.clone().filter(|row| !row.is_over()).filter_map(|row| row.order).min();
+        let latest = all.filter_map(|row| row.order).fold(before.latest, ChangeOrder::max);
+        self.cell.commit_open_changes(lead, OpenChanges { oldest, latest }, rows).await
+    }
+}

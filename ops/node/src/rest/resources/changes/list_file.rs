@@ -1,0 +1,288 @@
+//! Price lists as CSV or xlsx files: `PUT /api/v1/changes/{id}/list` and `POST /api/v1/lists:preview`.
+
+use actix_web::http::StatusCode;
+use actix_web::http::header::{CONTENT_ENCODING, CONTENT_TYPE, ContentLength};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse};
+use futures_util::StreamExt;
+use serde::Serialize;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+use twin_changes::{ChangePreview, ListReport, wave_sizes};
+use twin_core::refusal::Refusal;
+use twin_price_list::limits::FILE_BYTES_MAX;
+use twin_price_list::{ColumnReading, DecimalSeparator, ListOptions, ListProblem, PriceList};
+use utoipa::{IntoParams, ToSchema};
+
+use super::plan;
+use super::preview::{PreviewBody, WaveSizeBody};
+use super::view::ChangeBody;
+use crate::limits::{BODY_TIMEOUT, LIST_FILE_TIMEOUT, LIST_FILES_MAX};
+use crate::rest::RestState;
+use crate::rest::request::body::malformed;
+use crate::rest::request::document::json;
+use crate::rest::request::once::keyless;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
+use crate::rest::request::segments::change_id;
+use crate::rest::routing::guard::audit_detail;
+
+const MEDIA_TYPES: [&str; 5] = [
+    "text/csv",
+    "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
+    "application/octet-stream",
+    "text/tab-separated-values",
+    "text/plain",
+];
+const OPTIONS: [&str; 5] = ["column", "sheet", "encoding", "decimal", "removeMarker"];
+
+/// The options that override how a list is read.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query, rename_all = "camelCase")]
+#[expect(dead_code, reason = "documents parameters that are read by hand")]
+struct ListParameters {
+    /// `HEADER=SETTING`, repeated for each setting: `id`, `site`, `ignore`, `text`, `number`, `decimal-point`, `decimal-comma`, `boolean`,
+    /// `desired.NAME` or `tags.NAME`. `*=ignore` ignores all value columns without a setting.
+    column: Option<Vec<String>>,
+    /// The sheet of an xlsx file.
+    sheet: Option<String>,
+    /// The encoding of a CSV file, such as `windows-1250`.
+    encoding: Option<String>,
+    /// The decimal mark of columns whose numbers leave it open.
+    #[param(pattern = "^(point|comma)?$")]
+    decimal: Option<String>,
+    /// The cell text that removes a property.
+    remove_marker: Option<String>,
+}
+
+/// How a list file was read.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ListReport)]
+pub(crate) struct ReportBody<'a> {
+    /// Doubts about the file or its columns. With any, nothing of the list is used.
+    problems: Vec<ProblemBody<'a>>,
+    /// The number of lines that change no twin.
+    refused: u64,
+    /// The first hundred of them.
+    faults: Vec<ProblemBody<'a>>,
+    /// Empty if there are problems.
+    #[schema(inline)]
+    columns: Vec<ColumnBody<'a>>,
+}
+
+/// The reason why a list or a line is rejected.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ListProblem)]
+struct ProblemBody<'a> {
+    /// Such as `type-conflict`, `decimal-mark`, `unclosed-quote` or `twin-not-found`.
+    code: &'a str,
+    /// The line of a CSV file or the row of a sheet, from 1.
+    line: Option<u64>,
+    /// The column's header.
+    column: Option<&'a str>,
+    device_id: Option<&'a str>,
+    detail: &'a str,
+    /// Query parameters that would decide it, any one of them.
+    #[schema(inline)]
+    options: Vec<OptionBody<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct OptionBody<'a> {
+    name: &'a str,
+    value: &'a str,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct ColumnBody<'a> {
+    header: &'a str,
+    /// `id`, `site`, `key`, `value` or `ignored`.
+    role: &'a str,
+    /// Such as `desired.price`.
+    property: Option<&'a str>,
+    /// `text`, `number`, `decimal-point`, `decimal-comma` or `boolean`.
+    r#type: Option<&'a str>,
+    /// The source of the type: `option`, `twins` or `cells`.
+    type_from: Option<&'a str>,
+}
+
+/// The outcome of a list file.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangeListFileOutcome)]
+pub(crate) struct OutcomeBody<'a> {
+    change: ChangeBody,
+    /// The size of each wave, by the twins that the list selects now.
+    waves: Vec<WaveSizeBody>,
+    #[serde(flatten)]
+    report: ReportBody<'a>,
+}
+
+/// What a list would do now.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ListPreview)]
+pub(crate) struct ListPreviewBody<'a> {
+    preview: PreviewBody<'a>,
+    #[serde(flatten)]
+    report: ReportBody<'a>,
+}
+
+impl<'a> From<&'a ListReport> for ReportBody<'a> {
+    fn from(report: &'a ListReport) -> Self {
+        let problem = |problem: &'a ListProblem| ProblemBody {
+            code: problem.code,
+            line: problem.line,
+            column: problem.column.as_deref(),
+            device_id: problem.twin.as_deref(),
+            detail: &problem.detail,
+            options: problem.options.iter().map(|(name, value)| OptionBody { name, value }).collect(),
+        };
+        let column = |column: &'a ColumnReading| ColumnBody {
+            header: &column.header,
+            role: column.role,
+            property: column.property.as_deref(),
+            r#type: column.value_type.map(|(value_type, _)| value_type.name()),
+            type_from: column.value_type.map(|(_, source)| source),
+        };
+        Self {
+            problems: report.problems.iter().map(problem).collect(),
+            refused: report.faults.count(),
+            faults: report.faults.first().iter().map(problem).collect(),
+            columns: report.columns.iter().map(column).collect(),
+        }
+    }
+}
+
+#[utoipa::path(
+    put, path = "/api/v1/changes/{id}/list", tag = "changes", operation_id = "putChangeList",
+    summary = "Gives a change its price list, as a CSV or xlsx file",
+    description = "For a change that was created with `list`. The file replaces any earlier list. Without `problems` and `faults` the change \
+                   starts. With `faults` it waits for another list, or for `resume`, which skips those lines. With `problems` it waits for \
+                   another list.",
+    params(
+        ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+        ("begin" = Option<String>, Query, description = "`false`: the change waits for `resume` in any case", pattern = "^(true|false)?$"),
+        ListParameters,
+    ),
+    request_body(content = String, content_type = "text/csv", description = "The file, of at most 128 MiB. An xlsx file is recognised by its content"),
+    responses(
+        (status = 200, description = "How the list was read", body = OutcomeBody<'_>), (status = 404, description = "There is no such change"),
+        (status = 409, description = "The change takes no list, or has started"),
+    ),
+)]
+pub(crate) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read_repeatable(&request, &[&OPTIONS[..], &["begin"]].concat(), "column")?;
+    let (begins, options) = (query.flag("begin")?.unwrap_or(true), options(&query)?);
+    keyless(&request, "a list (another one takes its place)")?;
+    let id = change_id(&request)?;
+    let (file, _permit) = read_file(&request, payload, &rest, options).await?;
+    let mut list = rest.cluster.changes()?.start_list(&id).await?;
+    let report = match file {
+        Ok(file) => list.add_file(file).await?,
+        Err(problem) => problem.into(),
+    };
+    let change = list.end(begins && report.problems.is_empty() && report.faults.count() == 0).await?;
+    audit_detail(&request, format!("{} twins listed, {} lines refused", change.twins, report.faults.count()));
+    let waves = wave_sizes(&change.plan.waves, &report.sites).into_iter().map(Into::into).collect();
+    json(StatusCode::OK, &OutcomeBody { change: ChangeBody::new(change), waves, report: (&report).into() })
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/lists:preview", tag = "changes", operation_id = "previewList",
+    summary = "Shows how a price list is read and what it would do now, and changes nothing",
+    params(("waves" = Option<String>, Query, description = "The `waves` of the change, as JSON"), ListParameters),
+    request_body(content = String, content_type = "text/csv", description = "The file, of at most 128 MiB. An xlsx file is recognised by its content"),
+    responses((status = 200, description = "The preview", body = ListPreviewBody<'_>)),
+)]
+pub(crate) async fn preview(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read_repeatable(&request, &[&OPTIONS[..], &["waves"]].concat(), "column")?;
+    let waves = query.get("waves").map(|waves| twin_core::json::parse(waves.as_bytes(), "waves"));
+    let waves = plan::waves(waves.transpose().map_err(|error| malformed(&error))?)?;
+    let (file, _permit) = read_file(&request, payload, &rest, options(&query)?).await?;
+    let (report, preview) = match file {
+        Ok(file) => rest.cluster.changes()?.preview_list(file).await?,
+        Err(problem) => (problem.into(), ChangePreview::default()),
+    };
+    json(StatusCode::OK, &ListPreviewBody { preview: PreviewBody::new(&preview, &waves), report: (&report).into() })
+}
+
+fn options(query: &QueryParameters) -> Result<ListOptions, HttpProblem> {
+    let decimal = match query.get("decimal") {
+        None => None,
+        Some("point") => Some(DecimalSeparator::Point),
+        Some("comma") => Some(DecimalSeparator::Comma),
+        Some(other) => {
+            return Err(HttpProblem::bad_request(
+                "bad-parameter",
+                format!("query parameter \"decimal\" is point or comma, not {other:?}"),
+            ));
+        }
+    };
+    let text = |name| query.get(name).map(str::to_owned);
+    let columns = query.all("column").map(str::to_owned).collect();
+    Ok(ListOptions {
+        columns,
+        sheet: text("sheet"),
+        encoding: text("encoding"),
+        decimal,
+        remove_marker: text("removeMarker"),
+    })
+}
+
+/// Receives and parses a file, within the node's limit of lists in memory.
+async fn read_file(
+    request: &HttpRequest,
+    mut payload: Payload,
+    rest: &RestState,
+    options: ListOptions,
+) -> Result<(Result<PriceList, ListProblem>, OwnedSemaphorePermit), HttpProblem> {
+    let media_type = request.content_type().to_ascii_lowercase();
+    let is_encoded = request.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity");
+    if is_encoded || !request.headers().contains_key(CONTENT_TYPE) || !MEDIA_TYPES.contains(&media_type.as_str()) {
+        let detail = format!("send the file as it is, with Content-Type {}", MEDIA_TYPES[..3].join(" or "));
+        return Err(HttpProblem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", detail));
+    }
+    let too_large = || {
+        let detail = format!("a list file may have at most {FILE_BYTES_MAX} bytes: split it");
+        HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail).with_limit(FILE_BYTES_MAX as u64)
+    };
+    if request.get_header::<ContentLength>().is_some_and(|length| *length > FILE_BYTES_MAX) {
+        return Err(too_large());
+    }
+    let permit = timeout(BODY_TIMEOUT, rest.list_files.clone().acquire_owned()).await.ok().and_then(Result::ok);
+    let permit = permit.ok_or_else(|| Refusal::Busy {
+        what: format!("the limit of {LIST_FILES_MAX} lists at a time"),
+        retry_after_ms: 5000,
+    })?;
+    let timed_out = |_| {
+        HttpProblem::new(
+            StatusCode::REQUEST_TIMEOUT,
+            "request-timeout",
+            "the list did not arrive in time: send it again",
+        )
+    };
+    let receive = async {
+        let mut bytes = Vec::new();
+        while let Some(chunk) = timeout(BODY_TIMEOUT, payload.next()).await.map_err(timed_out)? {
+            let chunk = chunk
+                .map_err(|error| HttpProblem::bad_request("broken-body", format!("the body broke off: {error}")))?;
+            if bytes.len() + chunk.len() > FILE_BYTES_MAX {
+                return Err(too_large());
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok(bytes)
+    };
+    let bytes = timeout(LIST_FILE_TIMEOUT, receive).await.map_err(timed_out)??;
+    let read = tokio::task::spawn_blocking(move || (PriceList::read(&bytes, &options), permit)).await;
+    read.map_err(|_| HttpProblem::bad_request("bad-workbook", "the file is damaged: save it again"))
+}

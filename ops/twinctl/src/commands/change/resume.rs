@@ -1,0 +1,46 @@
+//! `twinctl change resume`
+
+use twin_client::{Method, Request};
+
+use super::view::ChangeView;
+use super::{counted, path_of};
+use crate::client::Client;
+use crate::failure::CommandError;
+use crate::limits::QUESTION_TIMEOUT;
+use crate::output::{self, ResultPrinter};
+
+/// Says what comes next, and resumes a change.
+pub(super) fn run(client: &Client, output: ResultPrinter, id: &str, asks: bool) -> Result<(), CommandError> {
+    let before = client
+        .ask(Request::get(path_of(id)?).wait_longer(QUESTION_TIMEOUT))
+        .and_then(|answer| answer.read::<ChangeView>());
+    match before {
+        Ok(change) => {
+            if let Some(next) = &change.next_wave {
+                eprintln!(
+                    "{change}\nnext: {} in {} (wave {})",
+                    counted(next.twins, "twin"),
+                    counted(next.sites, "site"),
+                    next.wave
+                );
+            } else if change.state == "listing" && change.twins > 0 {
+                eprintln!("next: {}, without the list's faulty lines", counted(change.twins, "twin"));
+            }
+        }
+        Err(error) if asks => return Err(error),
+        // Counts are refused while a cell has no leader, but resuming is not.
+        Err(_) => {}
+    }
+    if asks {
+        super::confirm("Resume the change?")?;
+    }
+    let answer = client.ask(Request::new(Method::POST, path_of(id)?.segment("resume")?))?;
+    let change: ChangeView = answer.read()?;
+    if output.json {
+        output::line(&answer.body)?;
+    }
+    if change.state == "listing" {
+        return Err(CommandError::ChangeStopped { change: change.to_string() });
+    }
+    if output.json { Ok(()) } else { output::line(&change.to_string()) }
+}

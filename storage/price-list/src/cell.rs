@@ -1,0 +1,103 @@
+//! The meaning of a single cell.
+
+use twin_core::value::{Number, Value};
+use twin_table_file::{DecimalSeparator, NumberSpelling, cell};
+
+use crate::sheet::{Cell, CellKind};
+
+impl Cell<'_> {
+    /// Does the cell leave its property alone? `NaN` is what data tools write for a missing value; `NAN` may be a name.
+    pub(crate) fn is_placeholder(self) -> bool {
+        let is_word = ["n/a", "null"].iter().any(|word| word.eq_ignore_ascii_case(self.text))
+            || matches!(self.text, "NaN" | "nan");
+        self.text.is_empty() || self.kind != CellKind::Literal && (is_word || is_dashes(self.text))
+    }
+
+    /// Is this a spreadsheet's error value, or a long number of which it has dropped digits?
+    pub(crate) fn is_error(self) -> bool {
+        self.kind != CellKind::Literal && (cell::is_error_value(self.text) || cell::is_rounded_id(self.text))
+    }
+
+    /// The decimal marks under which the cell is a number; `None`: it is none.
+    pub(crate) fn spelling(self) -> Option<NumberSpelling> {
+        let is_number = |mark| self.number(Some(mark));
+        Some(match (is_number(DecimalSeparator::Point), is_number(DecimalSeparator::Comma)) {
+            (None, None) => return None,
+            (Some(_), None) => NumberSpelling::Only(DecimalSeparator::Point),
+            (None, Some(_)) => NumberSpelling::Only(DecimalSeparator::Comma),
+            (Some(one), Some(other)) if one == other => NumberSpelling::Plain,
+            (Some(_), Some(_)) => NumberSpelling::Open,
+        })
+    }
+
+    /// Reads a number. Without a decimal mark, only one that both marks agree on.
+    pub(crate) fn number(self, mark: Option<DecimalSeparator>) -> Option<Value> {
+        let mark = match mark {
+            _ if matches!(self.kind, CellKind::Number | CellKind::Rounded) => DecimalSeparator::Point,
+            Some(mark) => mark,
+            None if self.spelling()? == NumberSpelling::Plain => DecimalSeparator::Point,
+            None => return None,
+        };
+        // `2,-` is a whole amount. `2-` may be that too, or negative.
+        let whole = self.text.trim_end_matches(is_dash);
+        let text = match whole.strip_suffix(if mark == DecimalSeparator::Point { '.' } else { ',' }) {
+            _ if whole.len() == self.text.len() => self.text,
+            Some(_) => whole,
+            None => return None,
+        };
+        let text = mark.number(text)?;
+        let digits = text.trim_start_matches(['+', '-']).as_bytes();
+        if matches!(digits, [b'0', b'0'..=b'9', ..]) {
+            return None;
+        }
+        let integer = text.parse().map(Number::Integer);
+        integer.or_else(|_| text.parse().map(Number::Float)).ok().map(Value::Number)
+    }
+
+    /// Reads the words that spreadsheets write for booleans.
+    pub(crate) fn boolean(self) -> Option<bool> {
+        const WORDS: [(&str, &str); 6] = [
+            ("true", "false"),
+            ("wahr", "falsch"),
+            ("vrai", "faux"),
+            ("verdadero", "falso"),
+            ("vero", "falso"),
+            ("waar", "onwaar"),
+        ];
+        self.either_of(&WORDS)
+    }
+
+    /// Reads other words too, for a column that is known to hold booleans.
+    pub(crate) fn flag(self) -> Option<bool> {
+        self.boolean().or_else(|| self.either_of(&[("1", "0"), ("yes", "no"), ("ja", "nein"), ("oui", "non")]))
+    }
+
+    /// Is this a code that only looks like a number: `007`, `+4930123`, `12E3`, or a barcode?
+    pub(crate) fn is_code(self) -> bool {
+        let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        let text = self.text;
+        is_digits(text) && (text.len() > 1 && text.starts_with('0') || is_barcode(text))
+            || text.strip_prefix('+').is_some_and(|rest| is_digits(&rest.replace(' ', "")))
+            || text.split_once(['e', 'E']).is_some_and(|(before, after)| is_digits(before) && is_digits(after))
+    }
+
+    fn either_of(self, pairs: &[(&str, &str)]) -> Option<bool> {
+        let is = |word: &str| word.eq_ignore_ascii_case(self.text);
+        pairs.iter().find_map(|(yes, no)| (is(yes) || is(no)).then(|| is(yes)))
+    }
+}
+
+fn is_dash(c: char) -> bool {
+    matches!(c, '-' | '\u{2013}' | '\u{2014}')
+}
+
+fn is_dashes(text: &str) -> bool {
+    text.chars().count() <= 3 && text.chars().all(is_dash)
+}
+
+/// Is this a UPC, EAN-13 or GTIN-14 with its check digit?
+fn is_barcode(digits: &str) -> bool {
+    let weighted =
+        digits.bytes().rev().zip([1, 3].into_iter().cycle()).map(|(digit, weight)| u32::from(digit - b'0') * weight);
+    (12..=14).contains(&digits.len()) && weighted.sum::<u32>() % 10 == 0
+}

@@ -1,0 +1,97 @@
+//! The values that the selected twins already hold in a column's property.
+
+use serde::{Deserialize, Serialize};
+use twin_core::value::Value;
+use twin_core::view::Scalar;
+
+use crate::columns::ListField;
+
+/// The type of a value that a twin holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum HeldType {
+    Text,
+    Number,
+    Boolean,
+    /// An object or an array, or a scalar where the column needs an object.
+    Other,
+}
+
+impl HeldType {
+    pub(crate) const fn plural(self) -> &'static str {
+        match self {
+            Self::Text => "text",
+            Self::Number => "numbers",
+            Self::Boolean => "booleans",
+            Self::Other => "values of another structure",
+        }
+    }
+
+    fn of(scalar: Scalar<'_>) -> Self {
+        match scalar {
+            Scalar::Text(_) | Scalar::Time(_) => Self::Text,
+            Scalar::Integer(_) | Scalar::Float(_) => Self::Number,
+            Scalar::Bool(_) => Self::Boolean,
+            Scalar::Other => Self::Other,
+        }
+    }
+}
+
+/// A summary of the values that the selected twins hold in one property.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldValues {
+    /// Each type that occurs, with a twin that holds it.
+    stored: Vec<(HeldType, String)>,
+    /// The same for `reported`, of twins that lack the desired property.
+    reported: Vec<(HeldType, String)>,
+    /// The keys of a property whose name differs only in case.
+    pub(crate) other_case: Option<Vec<Box<str>>>,
+}
+
+impl HeldValues {
+    /// Adds a twin, given the field's whole section and the reported value at the same path.
+    pub fn add(&mut self, field: &ListField, twin: &str, section: &Value, reported: Option<Scalar<'_>>) {
+        let (keys, mut value) = (field.path.keys(), section);
+        for (depth, key) in keys.iter().enumerate() {
+            let Some(members) = value.as_object() else { return note(&mut self.stored, HeldType::Other, twin) };
+            let is_other_case = |name: &str| {
+                name != &**key && name.chars().flat_map(char::to_lowercase).eq(key.chars().flat_map(char::to_lowercase))
+            };
+            if self.other_case.is_none()
+                && let Some(name) = members.keys().find(|name| is_other_case(name))
+                // Where a twin has both spellings, the lower-case one is taken for the real one.
+                && (!members.contains_key(key) || key.chars().any(char::is_uppercase))
+            {
+                self.other_case = Some([&keys[..depth], std::slice::from_ref(name), &keys[depth + 1..]].concat());
+            }
+            let Some(member) = members.get(key) else {
+                if let Some(reported) = reported.filter(|_| !field.is_tag) {
+                    note(&mut self.reported, HeldType::of(reported), twin);
+                }
+                return;
+            };
+            value = member;
+        }
+        note(&mut self.stored, HeldType::of(value.into()), twin);
+    }
+
+    /// Adds the summary of other twins.
+    pub fn merge(&mut self, other: Self) {
+        for (own, others) in [(&mut self.stored, other.stored), (&mut self.reported, other.reported)] {
+            for (held_type, twin) in others {
+                note(own, held_type, &twin);
+            }
+        }
+        self.other_case = self.other_case.take().or(other.other_case);
+    }
+
+    /// The types that decide the column's. Reported values count only where no twin has the desired property.
+    pub(crate) fn types(&self) -> &[(HeldType, String)] {
+        if self.stored.is_empty() { &self.reported } else { &self.stored }
+    }
+}
+
+fn note(types: &mut Vec<(HeldType, String)>, held_type: HeldType, twin: &str) {
+    if types.iter().all(|(known, _)| *known != held_type) {
+        types.push((held_type, twin.to_owned()));
+    }
+}

@@ -1,0 +1,29 @@
+//! Reads price lists: CSV and xlsx files that give each twin its own values.
+//!
+//! [`PriceList::read`] finds the header and the role of each column. The caller then looks up the twins, and collects the [`HeldValues`] of
+//! each column. From these, [`PriceList::column_readings`] gives each column one type and one number format, with which
+//! [`PriceList::patches`] converts a row.
+//!
+//! **Invariant:** nothing is guessed. Doubt about the file or a column is a [`ListProblem`] that rejects the whole list, and a cell that does
+//! not fit its column is one that rejects its line.
+
+mod cell;
+mod columns;
+mod csv_file;
+mod encoding;
+mod held;
+pub mod limits;
+mod list;
+mod options;
+mod problem;
+mod sheet;
+mod typing;
+mod workbook;
+
+pub use columns::{ListField, ListKeys};
+pub use held::HeldValues;
+pub use list::{PriceList, RowPatches};
+pub use options::{ColumnType, ListOptions};
+pub use problem::{LineFaults, ListProblem};
+pub use twin_table_file::DecimalSeparator;
+pub use typing::ColumnReading;

@@ -1,0 +1,247 @@
+//! A price list in memory: its rows by key, and their conversion to patches.
+
+use twin_core::value::Value;
+use twin_table_file::DecimalSeparator;
+
+use crate::columns::{self, Column, ColumnRole, HeaderTest, ListField, ListKeys};
+use crate::held::HeldValues;
+use crate::limits::{FILE_BYTES_MAX, KEY_BYTES_MAX, ROW_BYTES_MAX};
+use crate::options::ListOptions;
+use crate::problem::{LineFaults, ListProblem, quoted};
+use crate::sheet::{Cell, CellKind, Sheet};
+use crate::typing::{ColumnEvidence, ColumnReading, convert, error_value};
+use crate::{csv_file, encoding, workbook};
+
+/// A list whose columns have roles, but no types yet. Its rows are numbered from 0, in the order of their keys.
+#[derive(Debug)]
+pub struct PriceList {
+    sheet: Sheet,
+    columns: Vec<Column>,
+    /// The indexes of the key columns, the site first.
+    key_columns: Vec<usize>,
+    /// The rows of the sheet that set something and have a valid key of their own.
+    rows: Vec<u32>,
+    faults: LineFaults,
+    decimal: Option<DecimalSeparator>,
+    remove_marker: Option<String>,
+}
+
+/// The merge patches of a row.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RowPatches {
+    /// The patch of `tags`.
+    pub tags: Option<Value>,
+    /// The patch of `desired`.
+    pub desired: Option<Value>,
+}
+
+impl PriceList {
+    /// Reads a CSV or xlsx file.
+    pub fn read(bytes: &[u8], options: &ListOptions) -> Result<Self, ListProblem> {
+        if bytes.len() > FILE_BYTES_MAX {
+            return Err(ListProblem::too_large("bytes", FILE_BYTES_MAX));
+        }
+        let settings = options.column_settings()?;
+        let header = HeaderTest(&settings);
+        let sheet = if workbook::is_workbook(bytes) {
+            workbook::read(bytes, options.sheet.as_deref(), &header)?
+        } else {
+            csv_file::read(&encoding::decode(bytes, options.encoding.as_deref())?, &header)?
+        };
+        if sheet.len() == 0 || !header.accepts(sheet.texts(0)) {
+            return Err(columns::no_header());
+        }
+        let columns = columns::read(sheet.texts(0), &header).map_err(|problem| problem.at_line(sheet.line(0)))?;
+        let is_key = |index: &usize| !matches!(columns[*index].role, ColumnRole::Value(_) | ColumnRole::Ignored);
+        let mut key_columns: Vec<usize> = (0..columns.len()).filter(is_key).collect();
+        key_columns.sort_by_key(|index| columns[*index].role != ColumnRole::Site);
+        let remove_marker =
+            options.remove_marker.as_deref().map(str::trim).filter(|marker| !marker.is_empty()).map(str::to_owned);
+        let (rows, faults) = Default::default();
+        let mut list = Self { sheet, columns, key_columns, rows, faults, decimal: options.decimal, remove_marker };
+        (list.rows, list.faults) = list.index_rows();
+        Ok(list)
+    }
+
+    /// The fields that select twins; `None`: the list names their ids.
+    pub fn keys(&self) -> Option<ListKeys> {
+        let tag = |column: &Column| if let ColumnRole::Key(path) = &column.role { Some(path.clone()) } else { None };
+        let tags: Vec<_> = self.columns.iter().filter_map(tag).collect();
+        (!tags.is_empty()).then_some(ListKeys { has_site: self.key_columns.len() > tags.len(), tags })
+    }
+
+    /// The properties that the list sets.
+    pub fn fields(&self) -> Vec<ListField> {
+        self.value_columns().map(|(_, field)| field.clone()).collect()
+    }
+
+    /// The number of rows.
+    pub fn row_count(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// A row's line in the file, from 1.
+    pub fn line(&self, row: usize) -> u64 {
+        self.sheet.line(self.rows[row] as usize)
+    }
+
+    /// A row's id, or its cells for [`Self::keys`].
+    pub fn key(&self, row: usize) -> impl Iterator<Item = &str> {
+        self.key_in_sheet(self.rows[row])
+    }
+
+    /// Finds the row with this key.
+    pub fn find(&self, key: &[String]) -> Option<usize> {
+        self.rows.binary_search_by(|row| self.key_in_sheet(*row).cmp(key.iter().map(String::as_str))).ok()
+    }
+
+    /// The lines that were left out because of their keys.
+    pub fn faults(&self) -> &LineFaults {
+        &self.faults
+    }
+
+    /// Decides how each column is read. `held` has an entry for each of [`Self::fields`], and `has_twins` one for each row.
+    pub fn column_readings(
+        &self,
+        held: &[HeldValues],
+        has_twins: &[bool],
+        is_site: &dyn Fn(&str) -> bool,
+    ) -> Result<Vec<ColumnReading>, Vec<ListProblem>> {
+        let mut is_selected = vec![false; self.sheet.len()];
+        self.rows.iter().zip(has_twins).for_each(|(row, has_twins)| is_selected[*row as usize] = *has_twins);
+        let is_selected = &is_selected;
+        let cells_of = |index: usize, in_all_rows: bool| {
+            let rows = (1..self.sheet.len()).filter(move |row| in_all_rows || is_selected[*row]);
+            let cells = rows.map(move |row| (self.sheet.line(row), self.sheet.cell(row, index)));
+            cells.filter(|(_, cell)| !(cell.is_placeholder() || cell.is_error() || self.is_remove_marker(*cell)))
+        };
+        let is_bare_number = |cell: Cell<'_>| cell.kind != CellKind::Quoted && cell.spelling().is_some();
+        let quotes_mark_text =
+            self.value_columns().any(|(index, _)| cells_of(index, false).any(|(_, cell)| is_bare_number(cell)));
+        let (mut readings, mut problems, mut held) = (Vec::new(), Vec::new(), held.iter());
+        for (index, column) in self.columns.iter().enumerate() {
+            let (role, property) = match &column.role {
+                ColumnRole::Id => ("id", None),
+                ColumnRole::Site => ("site", None),
+                ColumnRole::Key(path) => ("key", Some(ListField { is_tag: true, path: path.clone() }.to_string())),
+                ColumnRole::Value(field) => ("value", Some(field.to_string())),
+                ColumnRole::Ignored => ("ignored", None),
+            };
+            let mut value_type = None;
+            if let ColumnRole::Value(field) = &column.role
+                && let Some(held) = held.next()
+            {
+                let evidence = ColumnEvidence {
+                    column,
+                    field,
+                    held,
+                    cells: cells_of(index, false),
+                    all_cells: cells_of(index, true),
+                    decimal: self.decimal,
+                    quotes_mark_text,
+                    is_site,
+                };
+                match evidence.decide() {
+                    Ok(decided) => value_type = Some(decided),
+                    Err(problem) if problem.line.is_none() => problems.push(problem.at_line(self.sheet.line(0))),
+                    Err(problem) => problems.push(problem),
+                }
+            }
+            readings.push(ColumnReading { header: column.header.clone(), role, property, value_type });
+        }
+        if problems.is_empty() { Ok(readings) } else { Err(problems) }
+    }
+
+    /// Converts a row by the result of [`Self::column_readings`].
+    pub fn patches(&self, row: usize, readings: &[ColumnReading]) -> Result<RowPatches, ListProblem> {
+        let mut patches = RowPatches::default();
+        for (index, field) in self.value_columns() {
+            let cell = self.sheet.cell(self.rows[row] as usize, index);
+            let value = match readings[index].value_type {
+                _ if self.is_remove_marker(cell) => Value::Null,
+                Some((column_type, _)) if !cell.is_placeholder() => convert(cell, &self.columns[index], column_type)
+                    .map_err(|problem| problem.at_line(self.line(row)))?,
+                _ => continue,
+            };
+            let section = if field.is_tag { &mut patches.tags } else { &mut patches.desired };
+            insert(section.get_or_insert_with(Value::empty_object), field.path.keys(), value);
+        }
+        Ok(patches)
+    }
+
+    fn value_columns(&self) -> impl Iterator<Item = (usize, &ListField)> {
+        let columns = self.columns.iter().enumerate();
+        columns.filter_map(
+            |(index, column)| if let ColumnRole::Value(field) = &column.role { Some((index, field)) } else { None },
+        )
+    }
+
+    fn is_remove_marker(&self, cell: Cell<'_>) -> bool {
+        cell.kind != CellKind::Literal && self.remove_marker.as_deref() == Some(cell.text)
+    }
+
+    fn key_in_sheet(&self, row: u32) -> impl Iterator<Item = &str> {
+        self.key_columns.iter().map(move |column| self.sheet.cell(row as usize, *column).text)
+    }
+
+    fn values_in_sheet(&self, row: u32) -> impl Iterator<Item = Cell<'_>> {
+        self.value_columns().map(move |(column, _)| self.sheet.cell(row as usize, column))
+    }
+
+    /// Sorts the rows by key. Of rows with the same key none counts, unless they agree.
+    fn index_rows(&self) -> (Vec<u32>, LineFaults) {
+        let (mut sorted, mut faults) = (Vec::new(), LineFaults::default());
+        let line = |row: u32| self.sheet.line(row as usize);
+        for row in 1..self.sheet.len() as u32 {
+            if self.values_in_sheet(row).all(|cell| cell.is_placeholder() && !self.is_remove_marker(cell)) {
+                continue;
+            }
+            match self.check_row(row) {
+                Ok(()) => sorted.push(row),
+                Err(problem) => faults.add(problem.at_line(line(row))),
+            }
+        }
+        sorted.sort_by(|one, other| self.key_in_sheet(*one).cmp(self.key_in_sheet(*other)));
+        let mut rows = Vec::with_capacity(sorted.len());
+        for same in sorted.chunk_by(|one, other| self.key_in_sheet(*one).eq(self.key_in_sheet(*other))) {
+            let agree = same[1..].iter().all(|row| self.values_in_sheet(*row).eq(self.values_in_sheet(same[0])));
+            rows.extend(agree.then_some(same[0]));
+            for row in &same[usize::from(agree)..] {
+                let other = if *row == same[0] { same[1] } else { same[0] };
+                let key = quoted(&self.key_in_sheet(*row).collect::<Vec<_>>().join(" "));
+                faults.add(
+                    ListProblem::new("listed-twice", format!("line {} also lists {key}", line(other)))
+                        .at_line(line(*row)),
+                );
+            }
+        }
+        (rows, faults)
+    }
+
+    fn check_row(&self, row: u32) -> Result<(), ListProblem> {
+        for index in &self.key_columns {
+            let (cell, column) = (self.sheet.cell(row as usize, *index), &self.columns[*index]);
+            if cell.is_error() {
+                return Err(error_value(cell, column));
+            } else if cell.text.is_empty() {
+                return Err(ListProblem::new("twin-not-found", "the cell that selects the twin is empty")
+                    .in_column(&column.header));
+            }
+        }
+        if self.key_in_sheet(row).map(str::len).sum::<usize>() > KEY_BYTES_MAX {
+            return Err(ListProblem::new("too-large", format!("the key cells have more than {KEY_BYTES_MAX} bytes")));
+        } else if self.values_in_sheet(row).map(|cell| cell.text.len()).sum::<usize>() > ROW_BYTES_MAX {
+            return Err(ListProblem::new("too-large", format!("the values have more than {ROW_BYTES_MAX} bytes")));
+        }
+        Ok(())
+    }
+}
+
+fn insert(patch: &mut Value, keys: &[Box<str>], value: Value) {
+    match (patch, keys) {
+        (Value::Object(members), [key, below @ ..]) => {
+            insert(members.entry(key.clone()).or_insert_with(Value::empty_object), below, value)
+        }
+        (leaf, _) => *leaf = value,
+    }
+}

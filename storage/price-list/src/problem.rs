@@ -1,0 +1,100 @@
+//! The reasons why a list or a line is rejected.
+
+use std::fmt;
+
+use crate::limits::{FAULTS_NAMED_MAX, QUOTED_CHARS_MAX};
+
+/// The reason why a list, or one of its lines, is rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListProblem {
+    /// The kind of problem, for programs.
+    pub code: &'static str,
+    /// The line of a CSV file or the row of a sheet, from 1.
+    pub line: Option<u64>,
+    /// The column's header.
+    pub column: Option<Box<str>>,
+    /// The twin that the line selects.
+    pub twin: Option<Box<str>>,
+    /// The explanation, for people.
+    pub detail: String,
+    /// The options that would decide it, any one of them, each as a name and a value.
+    pub options: Vec<(&'static str, String)>,
+}
+
+impl ListProblem {
+    /// A problem of the whole file.
+    pub fn new(code: &'static str, detail: impl Into<String>) -> Self {
+        Self { code, line: None, column: None, twin: None, detail: detail.into(), options: Vec::new() }
+    }
+
+    /// Names the line.
+    pub fn at_line(self, line: u64) -> Self {
+        Self { line: Some(line), ..self }
+    }
+
+    /// Names the twin.
+    pub fn of_twin(self, twin: &str) -> Self {
+        Self { twin: Some(shortened(twin).into()), ..self }
+    }
+
+    pub(crate) fn in_column(self, header: &str) -> Self {
+        Self { column: Some(shortened(header).into()), ..self }
+    }
+
+    pub(crate) fn decided_by(mut self, option: &'static str, value: impl Into<String>) -> Self {
+        self.options.push((option, value.into()));
+        self
+    }
+
+    /// Names a column, and the roles or types that the `column` option could give it.
+    pub(crate) fn decided_by_column(self, header: &str, choices: &[&str]) -> Self {
+        let decided = |problem: Self, choice| problem.decided_by("column", format!("{}={choice}", shortened(header)));
+        choices.iter().fold(self.in_column(header), decided)
+    }
+
+    pub(crate) fn too_large(what: &str, limit: impl fmt::Display) -> Self {
+        Self::new("too-large", format!("the list exceeds the limit of {limit} {what}: split it"))
+    }
+}
+
+/// The rejected lines of a list: all are counted, and the first are kept.
+#[derive(Clone, Debug, Default)]
+pub struct LineFaults {
+    count: u64,
+    first: Vec<ListProblem>,
+}
+
+impl LineFaults {
+    /// Adds a fault, in any order of lines.
+    pub fn add(&mut self, fault: ListProblem) {
+        self.count += 1;
+        let index = self.first.partition_point(|other| other.line <= fault.line);
+        if index < FAULTS_NAMED_MAX {
+            self.first.insert(index, fault);
+            self.first.truncate(FAULTS_NAMED_MAX);
+        }
+    }
+
+    /// The number of faults.
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// The first faults, by line.
+    pub fn first(&self) -> &[ListProblem] {
+        &self.first
+    }
+}
+
+/// A user's text in quotes, for a message.
+pub(crate) fn quoted(text: &str) -> String {
+    format!("{:?}", shortened(text))
+}
+
+fn shortened(text: &str) -> String {
+    match text.char_indices().nth(QUOTED_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}

@@ -1,0 +1,119 @@
+//! The cells of a CSV file or a worksheet, packed in memory.
+
+use crate::limits::{CELLS_MAX, COLUMNS_MAX, FILE_BYTES_MAX, ROWS_MAX};
+use crate::problem::ListProblem;
+
+/// What the file says about a cell, beside its text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CellKind {
+    /// Nothing.
+    Plain,
+    /// In quotes that CSV did not require, or a string in a worksheet.
+    Quoted,
+    /// Explicitly text, as in `'-` or `="007"`: never a placeholder.
+    Literal,
+    /// A worksheet's number, written with a decimal point.
+    Number,
+    /// A worksheet's number that its format shows rounded.
+    Rounded,
+}
+
+/// A cell, without surrounding white space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Cell<'a> {
+    pub(crate) text: &'a str,
+    pub(crate) kind: CellKind,
+}
+
+/// Rows of cells, the header first. Blank rows are left out.
+#[derive(Debug, Default)]
+pub(crate) struct Sheet {
+    text: String,
+    /// For each cell, the end of its text.
+    ends: Vec<u32>,
+    kinds: Vec<CellKind>,
+    /// For each row, its line and the end of its cells.
+    rows: Vec<(u32, u32)>,
+}
+
+impl Sheet {
+    /// Appends a cell to the unfinished row.
+    pub(crate) fn push(&mut self, text: &str, kind: CellKind) -> Result<(), ListProblem> {
+        let (text, kind) = match unescaped(text.trim()) {
+            Some(literal) => (literal, CellKind::Literal),
+            None => (text.trim(), kind),
+        };
+        if self.text.len() + text.len() > FILE_BYTES_MAX {
+            return Err(ListProblem::too_large("bytes of text", FILE_BYTES_MAX));
+        } else if self.ends.len() == CELLS_MAX {
+            return Err(ListProblem::too_large("cells", CELLS_MAX));
+        } else if self.unfinished_cells() == COLUMNS_MAX {
+            return Err(ListProblem::too_large("columns", COLUMNS_MAX));
+        }
+        self.text.push_str(text);
+        self.ends.push(self.text.len() as u32);
+        self.kinds.push(kind);
+        Ok(())
+    }
+
+    /// The number of cells in the unfinished row.
+    pub(crate) fn unfinished_cells(&self) -> usize {
+        self.ends.len() - self.first_cell(self.len())
+    }
+
+    /// Finishes a row, or drops it if it is blank.
+    pub(crate) fn end_row(&mut self, line: u32) -> Result<(), ListProblem> {
+        let first = self.first_cell(self.len());
+        if self.text_start(first) == self.text.len() {
+            self.ends.truncate(first);
+            self.kinds.truncate(first);
+        } else if self.len() > ROWS_MAX {
+            return Err(ListProblem::too_large("rows", ROWS_MAX));
+        } else {
+            self.rows.push((line, self.ends.len() as u32));
+        }
+        Ok(())
+    }
+
+    /// The number of rows.
+    pub(crate) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(crate) fn line(&self, row: usize) -> u64 {
+        self.rows[row].0.into()
+    }
+
+    /// The number of a row's cells.
+    pub(crate) fn width(&self, row: usize) -> usize {
+        self.first_cell(row + 1) - self.first_cell(row)
+    }
+
+    /// Returns a cell. One that the row lacks is empty.
+    pub(crate) fn cell(&self, row: usize, column: usize) -> Cell<'_> {
+        if column >= self.width(row) {
+            return Cell { text: "", kind: CellKind::Plain };
+        }
+        let index = self.first_cell(row) + column;
+        Cell { text: &self.text[self.text_start(index)..self.ends[index] as usize], kind: self.kinds[index] }
+    }
+
+    pub(crate) fn texts(&self, row: usize) -> impl Iterator<Item = &str> {
+        (0..self.width(row)).map(move |column| self.cell(row, column).text)
+    }
+
+    fn first_cell(&self, row: usize) -> usize {
+        row.checked_sub(1).map_or(0, |before| self.rows[before].1 as usize)
+    }
+
+    fn text_start(&self, cell: usize) -> usize {
+        cell.checked_sub(1).map_or(0, |before| self.ends[before] as usize)
+    }
+}
+
+/// Removes what exports put around a text to keep spreadsheets from evaluating it: an apostrophe before a formula, or `="…"`.
+fn unescaped(text: &str) -> Option<&str> {
+    let is_formula = |rest: &&str| rest.trim_start_matches('\'').starts_with(['=', '+', '-', '@', '\t', '\r']);
+    let constant = || text.strip_prefix("=\"")?.strip_suffix('"').filter(|inner| !inner.contains('"'));
+    text.strip_prefix('\'').filter(is_formula).or_else(constant)
+}

@@ -1,0 +1,207 @@
+//! Gives a column one type and one number format, or says why that cannot be done.
+
+use twin_core::value::Value;
+use twin_table_file::{DecimalSeparator, NumberSpelling};
+
+use crate::columns::{Column, ListField};
+use crate::held::{HeldType, HeldValues};
+use crate::options::ColumnType;
+use crate::problem::{ListProblem, quoted};
+use crate::sheet::{Cell, CellKind};
+
+/// Whole numbers with this many digits are more often barcodes than amounts.
+const LONG_NUMBER_DIGITS: usize = 12;
+
+/// How a column is read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ColumnReading {
+    /// The column's header.
+    pub header: String,
+    /// `id`, `site`, `key`, `value` or `ignored`.
+    pub role: &'static str,
+    /// The property that a key column matches or a value column sets, such as `desired.price`.
+    pub property: Option<String>,
+    /// The type of a value column, and its source: `option`, `twins` or `cells`.
+    pub value_type: Option<(ColumnType, &'static str)>,
+}
+
+/// A cell with its line.
+pub(crate) type LineCell<'a> = (u64, Cell<'a>);
+
+/// The evidence for a value column's type.
+pub(crate) struct ColumnEvidence<'a, I> {
+    pub(crate) column: &'a Column,
+    pub(crate) field: &'a ListField,
+    pub(crate) held: &'a HeldValues,
+    /// The cells that have a value, in the rows that select a twin.
+    pub(crate) cells: I,
+    /// The same in all rows.
+    pub(crate) all_cells: I,
+    pub(crate) decimal: Option<DecimalSeparator>,
+    /// Does the file leave numbers unquoted, so that quotes mark text?
+    pub(crate) quotes_mark_text: bool,
+    pub(crate) is_site: &'a dyn Fn(&str) -> bool,
+}
+
+impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
+    /// The column's type, and its source.
+    pub(crate) fn decide(&self) -> Result<(ColumnType, &'static str), ListProblem> {
+        self.check_case()?;
+        self.check_sites()?;
+        let Some((first_line, _)) = self.cells.clone().next() else {
+            return Ok(self.column.given_type.map_or((ColumnType::Text, "cells"), |given| (given, "option")));
+        };
+        let (column_type, source) = match (self.column.given_type, self.held.types()) {
+            (Some(given), _) => (given, "option"),
+            (None, []) => (self.type_of_cells()?, "cells"),
+            (None, [(HeldType::Text, _)]) => (ColumnType::Text, "twins"),
+            (None, [(HeldType::Number, _)]) => (ColumnType::Number(None), "twins"),
+            (None, [(HeldType::Boolean, _)]) => (ColumnType::Boolean, "twins"),
+            (None, types) => {
+                let types: Vec<_> =
+                    types.iter().map(|(held, twin)| format!("{} (such as {twin})", held.plural())).collect();
+                let detail = format!("the twins hold {} in {}", types.join(" and "), self.field);
+                return Err(self.problem("type-conflict", first_line, detail, &["number", "text", "ignore"]));
+            }
+        };
+        Ok(match column_type {
+            ColumnType::Number(None) => (ColumnType::Number(self.decimal_mark()?), source),
+            other => (other, source),
+        })
+    }
+
+    fn check_case(&self) -> Result<(), ListProblem> {
+        let Some(keys) = self.held.other_case.as_ref().filter(|_| !self.column.is_role_given) else { return Ok(()) };
+        let existing = format!("{}.{}", self.field.section().name(), keys.join("."));
+        let detail = format!("the header differs only in case from the twins' property {existing}");
+        Err(ListProblem::new("header-case", detail)
+            .decided_by_column(&self.column.header, &[&existing, &self.field.to_string()]))
+    }
+
+    /// Refuses a column of site ids: as a value, it would give one store's prices to all stores.
+    fn check_sites(&self) -> Result<(), ListProblem> {
+        if self.column.is_role_given || self.column.given_type.is_some() {
+            return Ok(());
+        }
+        let sites = self.all_cells.clone().filter(|(_, cell)| (self.is_site)(cell.text));
+        let Some((line, example)) = sites.clone().next() else { return Ok(()) };
+        let (sites, all) = (sites.count(), self.all_cells.clone().count());
+        // Where sites are numbered, any quantity may look like one.
+        let is_quantity = example.spelling().is_some() && (sites < all || !self.held.types().is_empty());
+        if is_quantity || 2 * sites < all {
+            return Ok(());
+        }
+        let detail =
+            format!("the column holds site ids, such as {}, but would be read as a value", quoted(example.text));
+        Err(self.problem("site-column", line, detail, &["site", "ignore", &self.field.to_string()]))
+    }
+
+    /// Types a property that no twin has yet.
+    fn type_of_cells(&self) -> Result<ColumnType, ListProblem> {
+        let cells = || self.cells.clone();
+        if cells().all(|(_, cell)| cell.boolean().is_some()) {
+            return Ok(ColumnType::Boolean);
+        }
+        let is_whole = |cell: Cell<'_>| cell.text.bytes().all(|byte| byte.is_ascii_digit());
+        let is_long = |cell: Cell<'_>| is_whole(cell) && cell.text.len() >= LONG_NUMBER_DIGITS;
+        let are_codes = cells().all(|(_, cell)| cell.is_code() || is_whole(cell))
+            && (cells().all(|(_, cell)| cell.is_code())
+                || cells().any(|(_, cell)| cell.is_code() && (!is_long(cell) || cell.text.starts_with('0'))));
+        let is_typed = |cell: Cell<'_>| cell.spelling().is_some() && !cell.is_code() || cell.boolean().is_some();
+        let typed = cells().find(|(_, cell)| is_typed(*cell));
+        let words = cells().filter(|(_, cell)| cell.text.starts_with(char::is_alphabetic) && !is_typed(*cell)).count();
+        let Some((typed_line, typed)) = typed.filter(|_| !are_codes && 2 * words <= cells().count()) else {
+            return Ok(ColumnType::Text);
+        };
+        let choices = &["number", "text"];
+        if let Some((line, long)) = cells().find(|(_, cell)| is_long(*cell)) {
+            return Err(self.problem(
+                "type-conflict",
+                line,
+                format!("{} may be a barcode or a number", quoted(long.text)),
+                choices,
+            ));
+        }
+        let is_number = |cell: Cell<'_>| cell.spelling().is_some() && !cell.is_code();
+        if let Some((line, other)) = cells().find(|(_, cell)| is_number(*cell) != is_number(typed) || !is_typed(*cell))
+        {
+            let detail =
+                format!("{} has another type than {} in line {typed_line}", quoted(other.text), quoted(typed.text));
+            return Err(self.problem("type-conflict", line, detail, choices));
+        }
+        if let Some((line, cell)) = cells().find(|(_, cell)| self.quotes_mark_text && cell.kind == CellKind::Quoted) {
+            let detail = format!("{} looks like a number, but the file marks it as text", quoted(cell.text));
+            return Err(self.problem("type-conflict", line, detail, choices));
+        }
+        Ok(ColumnType::Number(None))
+    }
+
+    /// The decimal mark that the column's own cells prove, or else the option's.
+    fn decimal_mark(&self) -> Result<Option<DecimalSeparator>, ListProblem> {
+        let (mut point, mut comma, mut open) = (None, None, None);
+        for (line, cell) in self.cells.clone() {
+            match cell.spelling() {
+                Some(NumberSpelling::Only(DecimalSeparator::Point)) => point = point.or(Some((line, cell))),
+                Some(NumberSpelling::Only(DecimalSeparator::Comma)) => comma = comma.or(Some((line, cell))),
+                Some(NumberSpelling::Open) => open = open.or(Some((line, cell))),
+                Some(NumberSpelling::Plain) | None => {}
+            }
+        }
+        let (line, detail) = match (point, comma, open) {
+            (Some(_), Some(_), _) | (_, _, Some(_)) if self.decimal.is_some() => return Ok(self.decimal),
+            (None, None, None) => return Ok(self.decimal),
+            (Some(_), None, _) => return Ok(Some(DecimalSeparator::Point)),
+            (None, Some(_), _) => return Ok(Some(DecimalSeparator::Comma)),
+            (Some((line, point)), Some((other, comma)), _) => (
+                line,
+                format!(
+                    "{} has a decimal point, but {} in line {other} has a decimal comma",
+                    quoted(point.text),
+                    quoted(comma.text)
+                ),
+            ),
+            (None, None, Some((line, cell))) => {
+                (line, format!("the mark in {} may separate decimals or thousands", quoted(cell.text)))
+            }
+        };
+        Err(self
+            .problem("decimal-mark", line, detail, &[])
+            .decided_by("decimal", "point")
+            .decided_by("decimal", "comma"))
+    }
+
+    fn problem(&self, code: &'static str, line: u64, detail: String, choices: &[&str]) -> ListProblem {
+        ListProblem::new(code, detail).at_line(line).decided_by_column(&self.column.header, choices)
+    }
+}
+
+/// Converts a cell that has a value.
+pub(crate) fn convert(cell: Cell<'_>, column: &Column, column_type: ColumnType) -> Result<Value, ListProblem> {
+    let conflict = |code, expected: &str| {
+        ListProblem::new(code, format!("{} is not {expected}", quoted(cell.text)))
+            .decided_by_column(&column.header, &["text"])
+    };
+    if cell.is_error() {
+        return Err(error_value(cell, column));
+    }
+    if cell.kind == CellKind::Rounded && column.given_type.is_none() {
+        let detail = format!("the cell holds {}, but shows it rounded: use ROUND, or take it as it is", cell.text);
+        return Err(ListProblem::new("rounded-number", detail).decided_by_column(&column.header, &[column_type.name()]));
+    }
+    match column_type {
+        ColumnType::Text => Ok(cell.text.into()),
+        ColumnType::Boolean => cell.flag().map(Value::Bool).ok_or_else(|| conflict("type-conflict", "true or false")),
+        ColumnType::Number(mark) => cell.number(mark).ok_or_else(|| match mark.filter(|_| cell.spelling().is_some()) {
+            Some(DecimalSeparator::Point) => conflict("decimal-mark", "a number with a decimal point"),
+            Some(DecimalSeparator::Comma) => conflict("decimal-mark", "a number with a decimal comma"),
+            None => conflict("text-for-number", "a number"),
+        }),
+    }
+}
+
+pub(crate) fn error_value(cell: Cell<'_>, column: &Column) -> ListProblem {
+    let detail =
+        format!("{} is a spreadsheet's error or shortened number: correct the cell and save again", quoted(cell.text));
+    ListProblem::new("spreadsheet-error", detail).in_column(&column.header)
+}

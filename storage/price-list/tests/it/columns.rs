@@ -1,0 +1,118 @@
+//! The role, type and number format of columns.
+
+use crate::reading::read;
+
+#[test]
+fn a_column_has_the_type_that_the_twins_hold() {
+    let texts = r#"{"firmware": "1.9", "ean": "1", "name": "Tea"}"#;
+    let list = "id,firmware,ean,name\na,1.10,4012345678901,NAN\nb,2,n/a,#1 Seller!";
+    assert_eq!(
+        read(list, texts, ""),
+        r##"a {"ean":"4012345678901","firmware":"1.10","name":"NAN"}; b {"firmware":"2","name":"#1 Seller!"}"##
+    );
+    let price = r#"{"price": 1.99}"#;
+    assert_eq!(
+        read("id,price\na,False\nb,.5\nc,007", price, ""),
+        r#"text-for-number 2 price; b {"price":0.5}; text-for-number 4 price"#
+    );
+    assert_eq!(
+        read("id;sale\na;FALSCH\nb;1\nc;maybe", r#"{"sale": true}"#, ""),
+        r#"a {"sale":false}; b {"sale":true}; type-conflict 4 sale"#
+    );
+    assert_eq!(read("id,tags.sku\na,4711", r#"{"sku": "1"}"#, ""), r#"a {"sku":"4711"}"#);
+    let mixed = r#"{"price": 1}|{"price": "1"}"#;
+    assert_eq!(read("id,price\na,2", mixed, ""), "held: type-conflict 2 price");
+    assert_eq!(read("id,price\na,2", mixed, "column price=text"), r#"a {"price":"2"}"#);
+    assert_eq!(read("id,unit.per\na,kg", r#"{"unit": "kg"}"#, ""), "held: type-conflict 2 unit.per");
+}
+
+#[test]
+fn a_new_property_is_typed_by_its_whole_column() {
+    for (cells, expected) in [
+        (["1.5", "2"], "1.5 2"),
+        (["TRUE", "false"], "true false"),
+        (["007", "12"], r#""007" "12""#),
+        (["4006381333931", "4012345678901"], r#""4006381333931" "4012345678901""#),
+        (["+49301234567", "+49 30 1"], r#""+49301234567" "+49 30 1""#),
+        (["12E3", "10E4"], r#""12E3" "10E4""#),
+        (["$1.99", "$2"], r#""$1.99" "$2""#),
+        (["$1.99", "2.49"], "held"),
+        (["1.10", "1.10.2"], "held"),
+        (["true", "2"], "held"),
+        (["1700000000001", "5"], "held"),
+        (["\"1.10\"", "1.2"], "held"),
+    ] {
+        let result = read(format!("id,x\na,{}\nb,{}", cells[0], cells[1]), "{}", "");
+        let values = result.replace("a {\"x\":", "").replace("}; b {\"x\":", " ").replace('}', "");
+        assert_eq!(values.split(':').next(), Some(expected), "{cells:?}: {result}");
+    }
+    assert_eq!(
+        read("id,name\na,Tea\nb,1664\nc,Milk", "{}", ""),
+        r#"a {"name":"Tea"}; b {"name":"1664"}; c {"name":"Milk"}"#
+    );
+    assert_eq!(
+        read("\"id\",\"x\"\n\"a\",\"1.10\"", "{}", ""),
+        r#"a {"x":1.1}"#,
+        "quotes around every cell mean nothing"
+    );
+}
+
+#[test]
+fn each_column_has_its_own_decimal_mark() {
+    let held = r#"{"price": 1, "size": 1}"#;
+    assert_eq!(read("id;price;size\na;1,799;2.9", held, ""), "held: decimal-mark 2 price");
+    assert_eq!(read("id;price;size\na;1,799;2.9", held, "decimal comma"), r#"a {"price":1.799,"size":2.9}"#);
+    assert_eq!(read("id;price\na;1,799", held, "column price=decimal-point"), r#"a {"price":1799}"#);
+    assert_eq!(read("id;price\na;1.5\nb;1,5", held, ""), "held: decimal-mark 2 price");
+    assert_eq!(
+        read("id;price\na;2,-\nb;1.299,-\nc;2-", held, ""),
+        r#"a {"price":2}; b {"price":1299}; text-for-number 4 price"#
+    );
+}
+
+#[test]
+fn a_header_that_may_mean_something_else_holds_the_list() {
+    let held = r#"{"price": 1}"#;
+    assert_eq!(read("ID,Price\na,2", held, ""), "held: header-case 1 Price");
+    assert_eq!(read("ID,Price\na,2", held, "column Price=desired.price"), r#"a {"price":2}"#);
+    let stores = "store;tags.sku;price\ns1;4711;2\ns2;4711;3";
+    assert_eq!(read(stores, held, ""), "held: site-column 2 store");
+    assert_eq!(read(stores, held, "column store=site"), r#"s1/4711 {"price":2}; s2/4711 {"price":3}"#);
+    assert_eq!(
+        read("tags.sku;Site;price\n1;s1;7", held, ""),
+        r#"s1/1 {"price":7}"#,
+        "a price may equal the id of a site"
+    );
+    assert_eq!(read("id,site,properties.desired.price\na,s1,2", held, ""), r#"a {"price":2}"#);
+    assert_eq!(read("id,unit,unit.per\na,1,2", held, ""), "held: bad-column 1 unit.per");
+    assert_eq!(read("id,price\na,2", held, "column prize=text"), "held: bad-option 1");
+    assert_eq!(read("id,price\na,2", held, "column price=txt"), "held: bad-option 0");
+}
+
+#[test]
+fn options_make_a_raw_export_readable() {
+    let export = "ID,SKU,Name,Regular price,Sale price\n17,4711,Tea,2.49,DELETE";
+    assert_eq!(read(export, "{}", ""), "held: bad-column 1 Regular price");
+    let options = "column ID=ignore|column SKU=tags.sku|column Regular price=desired.price|column Sale price=desired.sale|column *=ignore|remove DELETE";
+    assert_eq!(read(export, "{}", options), r#"4711 {"price":2.49,"sale":null}"#);
+}
+
+#[test]
+fn placeholders_leave_values_alone_and_errors_reject_their_line() {
+    let held = r#"{"price": 1, "name": "x"}"#;
+    assert_eq!(read("id;price;name\na;n/a;NULL\nb;-;Tea\nc;2", held, ""), r#"b {"name":"Tea"}; c {"price":2}"#);
+    let errors = "id;price;name\na;#N/A;\nb;2;#NV\n4,01235E+12;2;x";
+    assert_eq!(read(errors, held, ""), "spreadsheet-error 2 price; spreadsheet-error 3 name; spreadsheet-error 4 id");
+    assert_eq!(
+        read("id,name\na,'-20%\nb,'-\nc,''=x\nd,'s", held, ""),
+        r#"a {"name":"-20%"}; b {"name":"-"}; c {"name":"'=x"}; d {"name":"'s"}"#
+    );
+}
+
+#[test]
+fn of_lines_with_the_same_key_none_counts_unless_they_agree() {
+    assert_eq!(
+        read("id,x\na,1\nb,2\na,3\nb,2", "{}", ""),
+        r#"b {"x":2}; listed-twice 2; listed-twice 4; listed-twice 5"#
+    );
+}

@@ -1,0 +1,78 @@
+//! The syntax and encoding of CSV files.
+
+use twin_price_list::limits::COLUMNS_MAX;
+
+use crate::reading::read;
+
+#[test]
+fn titles_quotes_and_line_ends_are_read_and_lines_are_counted() {
+    let list = "sep=,\r\nPrices\r\nid,price,unit.per\r\n\"a\", \"1,234.5\",\"\"\"big\"\"\r\nbox\"\r\n\r\nb,x";
+    assert_eq!(
+        read(list, r#"{"price": 1}"#, ""),
+        r#"a {"price":1234.5,"unit":{"per":"\"big\"\r\nbox"}}; text-for-number 7 price"#
+    );
+    assert_eq!(read("id,name\ra,5\" cable\rb,x\r", "{}", ""), r#"a {"name":"5\" cable"}; b {"name":"x"}"#);
+    assert_eq!(read("id;price\na;2,49;\nb;3;", "{}", ""), r#"a {"price":2.49}; b {"price":3}"#);
+    assert_eq!(read("id,price\n", "{}", ""), "");
+}
+
+#[test]
+fn broken_syntax_holds_the_list() {
+    for (list, expected) in [
+        ("id,price,name\na,1,\"Best of\nb,2,Tea", "unclosed-quote 2"),
+        ("id,price,name\na,1,\"Best of\nb,2,Cable 5\"\nc,3,x", "unclosed-quote 2"),
+        ("id,price,name\na,1,x\nb,2,\"Best\" of", "unclosed-quote 3"),
+        ("id,price,sale\na,2,49,", "too-many-cells 2"),
+        ("id,price,\na,2,49", "too-many-cells 2"),
+        ("id;name;note\na;Tea;x\nb;Tea; green;", "too-many-cells 3"),
+        ("name;price\na;1", "no-header 0"),
+        ("", "no-header 0"),
+        (&format!("id,x\na{}", ",1".repeat(COLUMNS_MAX)), "too-large 2"),
+    ] {
+        assert_eq!(read(list, "{}", ""), format!("held: {expected}"), "{list:?}");
+    }
+}
+
+#[test]
+fn western_european_files_pass_and_other_code_pages_need_an_option() {
+    let saved = |label: &str, name: &str| {
+        let encoding = encoding_rs::Encoding::for_label(label.as_bytes()).unwrap();
+        encoding.encode(&format!("id;name\na;{name}\n")).0.into_owned()
+    };
+    for name in [
+        "Stück",
+        "Crème brûlée",
+        "Größe",
+        "Açúcar",
+        "Jalapeño",
+        "Smørrebrød",
+        "Pääsiäinen",
+        "Caffè 2,50 €",
+        "à",
+        "L’Oréal®",
+        "½ m²",
+        "CAFÉ",
+    ] {
+        assert_eq!(read(saved("windows-1252", name), "{}", ""), format!(r#"a {{"name":"{name}"}}"#));
+    }
+    for (label, name) in [
+        ("windows-1251", "Молоко"),
+        ("windows-1251", "Чай"),
+        ("windows-1250", "Mąka żytnia"),
+        ("windows-1250", "Mléčná čokoláda s oříšky"),
+        ("windows-1253", "Γάλα"),
+        ("windows-1254", "Kaşar peyniri yağlı"),
+        ("macintosh", "Stück Käse"),
+        ("shift_jis", "牛乳"),
+    ] {
+        assert_eq!(read(saved(label, name), "{}", ""), "held: uncertain-encoding 2", "{name}");
+        assert_eq!(read(saved(label, name), "{}", &format!("encoding {label}")), format!(r#"a {{"name":"{name}"}}"#));
+    }
+    assert_eq!(
+        read(b"id;name\na;St\xc3\xbcck\nb;St\xfcck\n", "{}", ""),
+        "held: uncertain-encoding 2",
+        "two encodings in one file"
+    );
+    let utf_16: Vec<u8> = "\u{feff}id\tname\na\tЧай".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(read(utf_16, "{}", ""), r#"a {"name":"Чай"}"#);
+}

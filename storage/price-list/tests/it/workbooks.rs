@@ -1,0 +1,98 @@
+//! Lists in xlsx files.
+
+use std::fmt::Write as _;
+use std::io::{Cursor, Write};
+
+use twin_price_list::limits::METADATA_BYTES_MAX;
+use zip::ZipWriter;
+use zip::write::SimpleFileOptions;
+
+use crate::reading::read;
+
+/// The styles 1 to 4: `0000`, `0.00`, a date, and a percentage.
+const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="0000"/></numFmts><cellXfs><xf numFmtId="0"/>
+    <xf numFmtId="164"/><xf numFmtId="2"/><xf numFmtId="14"/><xf numFmtId="9"/></cellXfs></styleSheet>"#;
+
+/// A cell is `'text`, a number with an optional `@style`, an error such as `#N/A`, or `=` for a formula without a result.
+fn sheet(rows: &str) -> String {
+    let mut xml = String::from("<worksheet><sheetData>");
+    for (row, cells) in (1..).zip(rows.lines()) {
+        write!(xml, r#"<row r="{row}">"#).unwrap();
+        for (column, cell) in ('A'..).zip(cells.split(';')).filter(|(_, cell)| !cell.is_empty()) {
+            let (value, style) = cell.split_once('@').unwrap_or((cell, "0"));
+            let content = match value.split_at(1) {
+                ("'", text) => format!(r#"t="inlineStr"><is><t>{text}</t></is>"#),
+                ("#", _) => format!(r#"t="e"><v>{value}</v>"#),
+                ("=", _) => "><f>1+1</f><v/>".to_owned(),
+                _ => format!("><v>{value}</v>"),
+            };
+            write!(xml, r#"<c r="{column}{row}" s="{style}" {content}</c>"#).unwrap();
+        }
+        xml.push_str("</row>");
+    }
+    xml + "</sheetData></worksheet>"
+}
+
+fn workbook(sheets: &[(&str, &str)], styles: &str) -> Vec<u8> {
+    let relationship = |id: &str, kind: &str, target: &str| {
+        format!(
+            r#"<Relationship Id="{id}" Type="http://schemas.openxmlformats.org/officeDocument/2006/relationships/{kind}" Target="{target}"/>"#
+        )
+    };
+    let (mut parts, mut listed, mut related) = (Vec::new(), String::new(), String::new());
+    for (name, rows) in sheets {
+        write!(listed, r#"<sheet name="{name}" sheetId="1" r:id="{name}"/>"#).unwrap();
+        related += &relationship(name, "worksheet", &format!("worksheets/{name}.xml"));
+        parts.push((format!("xl/worksheets/{name}.xml"), sheet(rows)));
+    }
+    let namespace = "http://schemas.openxmlformats.org/officeDocument/2006/relationships";
+    let fixed = [
+        (
+            "_rels/.rels",
+            format!("<Relationships>{}</Relationships>", relationship("book", "officeDocument", "xl/workbook.xml")),
+        ),
+        ("xl/workbook.xml", format!(r#"<workbook xmlns:r="{namespace}"><sheets>{listed}</sheets></workbook>"#)),
+        ("xl/_rels/workbook.xml.rels", format!("<Relationships>{related}</Relationships>")),
+        ("xl/styles.xml", styles.to_owned()),
+    ];
+    let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
+    for (name, content) in parts.into_iter().chain(fixed.map(|(name, content)| (name.to_owned(), content))) {
+        archive.start_file(name, SimpleFileOptions::default()).unwrap();
+        archive.write_all(content.as_bytes()).unwrap();
+    }
+    archive.finish().unwrap().into_inner()
+}
+
+#[test]
+fn cells_are_read_as_the_spreadsheet_shows_them() {
+    let rows = "'Prices\n\n'tags.sku;'price;'note\n471@1;1.799;1.1@2\n4006381333931;3.3000000000000003;46027@3\n'a;2.4875@2\n'b;#N/A\n'c;;0.2@4";
+    let expected = [
+        r#"0471 {"note":"1.10","price":1.799}"#,
+        r#"4006381333931 {"note":"2026-01-05","price":3.3}"#,
+        "rounded-number 6 price",
+        "spreadsheet-error 7 price",
+        r#"c {"note":"20%"}"#,
+    ];
+    assert_eq!(read(workbook(&[("One", rows)], STYLES), r#"{"price": 1, "note": "x"}"#, ""), expected.join("; "));
+    assert_eq!(read(workbook(&[("One", "'id;'price\n'a;1\n'b;=")], STYLES), "{}", ""), "held: spreadsheet-error 3");
+}
+
+#[test]
+fn the_sheet_is_the_only_one_with_a_header_or_the_one_that_is_named() {
+    let (notes, old, new) = (("Notes", "'Hello"), ("Old", "'id;'price\n'a;1"), ("New", "'id;'price\n'a;2"));
+    assert_eq!(read(workbook(&[notes, new], STYLES), "{}", ""), r#"a {"price":2}"#);
+    let both = workbook(&[old, new], STYLES);
+    assert_eq!(read(&both, "{}", ""), "held: which-sheet 0");
+    assert_eq!(read(&both, "{}", "sheet New"), r#"a {"price":2}"#);
+    assert_eq!(read(&both, "{}", "sheet Newer"), "held: which-sheet 0");
+}
+
+#[test]
+fn a_damaged_workbook_or_one_that_unpacks_past_a_limit_is_refused() {
+    let list = [("One", "'id;'price\n'a;1")];
+    let whole = workbook(&list, STYLES);
+    assert_eq!(read(&whole[..whole.len() / 2], "{}", ""), "held: bad-workbook 0");
+    let padded = workbook(&list, &(STYLES.to_owned() + &" ".repeat(METADATA_BYTES_MAX as usize)));
+    assert!(padded.len() < 100_000);
+    assert_eq!(read(padded, "{}", ""), "held: too-large 0");
+}

@@ -1,0 +1,110 @@
+//! Keeps a change of many twins from overwriting what was written after it started.
+//!
+//! Each change gets a rising [`ChangeOrder`] when it starts. While any change is open, a twin records each written property with the order of
+//! the latest started change, even if the value was already there. A change's own writes are recorded with its own order, so that they yield
+//! to newer changes. A change then skips the properties that are recorded with its order or a higher one.
+
+use serde::{Deserialize, Serialize};
+
+use crate::limits::LATER_WRITES_BYTES_MAX;
+use crate::merge::ops_of_patch_at;
+use crate::numbers::ChangeOrder;
+use crate::op::Op;
+use crate::path::Path;
+use crate::section::SectionKind;
+use crate::value::Value;
+
+/// The range of the changes that have started and not ended, in the whole cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenChanges {
+    /// The order of the oldest open change.
+    pub oldest: Option<ChangeOrder>,
+    /// The order of the latest change that has started, open or not.
+    pub latest: ChangeOrder,
+}
+
+impl OpenChanges {
+    /// No change has ever started.
+    pub const NONE: Self = Self { oldest: None, latest: ChangeOrder::new(0) };
+
+    /// Can a write with this order still hold back a change? An order above `latest` was recorded by a leader that knew more.
+    fn is_concerned_by(self, order: ChangeOrder) -> bool {
+        order > self.latest || self.oldest.is_some_and(|oldest| oldest <= order)
+    }
+}
+
+/// The properties of a twin that were written while changes were open.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LaterWrites(Vec<LaterWrite>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct LaterWrite {
+    is_tag: bool,
+    path: Path,
+    order: ChangeOrder,
+}
+
+/// The time of a write, among the starts of changes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WriteOrder {
+    pub(crate) open: OpenChanges,
+    /// The order of the change that writes; `None`: somebody else does.
+    pub(crate) change: Option<ChangeOrder>,
+}
+
+impl WriteOrder {
+    /// The order to record; `None`: no open change started before the write.
+    fn recorded(self) -> Option<ChangeOrder> {
+        let oldest = self.open.oldest?;
+        self.change.map_or(Some(self.open.latest), |own| (oldest < own).then_some(own))
+    }
+
+    /// The properties that these operations name, as far as they must be recorded. A replacement names its leaves.
+    pub(crate) fn paths(self, ops: &[Op]) -> Vec<Path> {
+        if self.recorded().is_none() {
+            return Vec::new();
+        }
+        let leaves = ops.iter().flat_map(|op| match op {
+            Op::Replace { path, value } => ops_of_patch_at(path, value.clone()),
+            op => vec![op.clone()],
+        });
+        leaves.filter(|op| !matches!(op, Op::Set { value: Value::Object(_), .. })).map(|op| op.path().clone()).collect()
+    }
+}
+
+impl LaterWrites {
+    /// Records written properties, and forgets records that concern no change any more. Returns whether anything changed.
+    pub(crate) fn record(&mut self, kind: SectionKind, paths: Vec<Path>, write: WriteOrder) -> bool {
+        if self.0.is_empty() && paths.is_empty() {
+            return false;
+        }
+        let (before, is_tag) = (self.clone(), kind == SectionKind::Tags);
+        self.0.retain(|record| write.open.is_concerned_by(record.order));
+        if let Some(order) = write.recorded() {
+            self.0.extend(paths.into_iter().map(|path| LaterWrite { is_tag, path, order }));
+        }
+        let bytes = |record: &LaterWrite| 16 + record.path.keys().iter().map(|key| key.len() + 1).sum::<usize>();
+        // Beyond the bound, whole top-level properties count as written, and then whole sections.
+        for depth in [usize::MAX, 1, 0] {
+            for record in self.0.iter_mut().filter(|record| record.path.keys().len() > depth) {
+                record.path = Path::from_keys(record.path.keys()[..depth].iter().cloned());
+            }
+            self.0.sort_by(|one, other| {
+                (one.is_tag, one.path.keys(), other.order).cmp(&(other.is_tag, other.path.keys(), one.order))
+            });
+            self.0.dedup_by(|one, other| (one.is_tag, &one.path) == (other.is_tag, &other.path));
+            if self.0.iter().map(bytes).sum::<usize>() <= LATER_WRITES_BYTES_MAX {
+                break;
+            }
+        }
+        *self != before
+    }
+
+    /// Was this property, or one above or below it, written after the change with this order started?
+    pub(crate) fn supersedes(&self, kind: SectionKind, path: &Path, change: ChangeOrder) -> bool {
+        let overlaps = |record: &LaterWrite| record.path.covers(path) || path.covers(&record.path);
+        self.0
+            .iter()
+            .any(|record| record.is_tag == (kind == SectionKind::Tags) && record.order >= change && overlaps(record))
+    }
+}
