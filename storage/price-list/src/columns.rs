@@ -120,7 +120,7 @@ pub(crate) fn read<'a>(
             // Beside ids, the site is only for people to read.
             ColumnRole::Site if has_ids => column.role = ColumnRole::Ignored,
             ColumnRole::Value(ListField { is_tag: true, path }) if !has_ids => {
-                column.role = ColumnRole::Key(path.clone())
+                column.role = ColumnRole::Key(path.clone());
             }
             ColumnRole::Value(ListField { is_tag: true, .. })
                 if ignores_rest && test.setting(&column.header).is_none() =>

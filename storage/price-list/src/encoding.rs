@@ -73,7 +73,7 @@ fn check_western(bytes: &[u8]) -> Result<(), ListProblem> {
     Ok(())
 }
 
-/// Has the text sequences that no Western European language has, but that other code pages turn into?
+/// Has the text sequences that are rare in Western European languages, but that other code pages turn into?
 fn looks_garbled(text: &str) -> bool {
     let is_accented = |c: char| !c.is_ascii() && c.is_alphabetic() && !matches!(c, 'µ' | 'ª' | 'º');
     let (mut first, mut second, mut accented_run) = (' ', ' ', 0);
@@ -82,6 +82,8 @@ fn looks_garbled(text: &str) -> bool {
         let is_symbol = !second.is_ascii() && !second.is_alphabetic() && !"\u{a0}\u{ad}’‘´–—·×°®™…".contains(second);
         let is_garbled = accented_run > 2
             || ('\u{80}'..='\u{9f}').contains(&third)
+            // Icelandic letters here, and Turkish ones in Windows-1254.
+            || "ðýþÐÝÞ".contains(third)
             || is_symbol && first.is_alphabetic() && third.is_lowercase()
             || second.is_lowercase() && is_accented(third) && third.is_uppercase();
         (first, second) = (second, third);

@@ -240,7 +240,7 @@ impl PriceList {
 fn insert(patch: &mut Value, keys: &[Box<str>], value: Value) {
     match (patch, keys) {
         (Value::Object(members), [key, below @ ..]) => {
-            insert(members.entry(key.clone()).or_insert_with(Value::empty_object), below, value)
+            insert(members.entry(key.clone()).or_insert_with(Value::empty_object), below, value);
         }
         (leaf, _) => *leaf = value,
     }

@@ -155,7 +155,7 @@ async fn what_is_no_question_is_refused_with_its_position_and_changes_nothing() 
     assert_eq!(bad.problem(400), "bad-question");
     let detail = bad.json()["detail"].as_str().unwrap().to_owned();
     assert!(detail.contains("character 36") && detail.contains("LIKE"), "{detail}");
-    assert_eq!(client.get("twins?where=tags.a").problem(400), "bad-question");
+    assert_eq!(client.get("twins?where=tags.a%3D").problem(400), "bad-question");
     assert_eq!(refused(json!({})).problem(422), "document-rule");
     assert_eq!(refused(json!({"query": "SELECT * FROM devices", "limit": 1001})).problem(422), "document-rule");
     for cursor in ["x", "0/", "0/a b", "-1/a"] {

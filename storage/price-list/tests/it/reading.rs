@@ -13,7 +13,8 @@ fn options(text: &str) -> ListOptions {
             "encoding" => options.encoding = Some(value.to_owned()),
             "remove" => options.remove_marker = Some(value.to_owned()),
             _ => {
-                options.decimal = Some(if value == "comma" { DecimalSeparator::Comma } else { DecimalSeparator::Point })
+                options.decimal =
+                    Some(if value == "comma" { DecimalSeparator::Comma } else { DecimalSeparator::Point });
             }
         }
     }
