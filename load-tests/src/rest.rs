@@ -87,6 +87,11 @@ impl NodeRestClient {
         &self.token
     }
 
+    /// The client, for requests whose body is not JSON.
+    pub(crate) fn client(&self) -> &twin_client::Client {
+        &self.client
+    }
+
     /// Sends a request until a node takes it, as a cluster may be without an active one for a while. `body` gets how often it was sent
     /// before: each time it may have taken effect.
     pub(crate) fn insist(

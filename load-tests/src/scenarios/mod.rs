@@ -7,6 +7,7 @@ mod d1;
 mod d2;
 mod e1;
 mod k1;
+mod l1;
 mod m1;
 mod o1;
 mod o2;
@@ -32,7 +33,7 @@ pub(crate) struct Scenario {
 }
 
 /// These run only when asked for, by name or with `--full`: a quick run has its five minutes full without them.
-const FULL_ONLY: [&str; 10] = ["W3", "D2", "E1", "K1", "O1", "O2", "Q1", "U1", "U2", "V1"];
+const FULL_ONLY: [&str; 11] = ["W3", "D2", "L1", "E1", "K1", "O1", "O2", "Q1", "U1", "U2", "V1"];
 
 impl Scenario {
     /// Is it part of a quick run?
@@ -56,6 +57,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "C1", about: "thousands of connected gateways: memory, and what is left of W1", run: c1::run },
     Scenario { name: "D1", about: "the overnight price change, in through batchUpdate", run: d1::run },
     Scenario { name: "D2", about: "the same as one change of many twins, beside D1", run: d2::run },
+    Scenario { name: "L1", about: "CPU of a price list, beside one with a tenth of the lines", run: l1::run },
     Scenario { name: "S1", about: "what is left of W1 and R1 with ever more registered twins", run: s1::run },
     Scenario { name: "T1", about: "start to serving with many twins, clean and after kill -9", run: t1::run },
     Scenario { name: "E1", about: "sealing the disk: what is left of W1, beside a node that does not", run: e1::run },

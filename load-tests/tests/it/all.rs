@@ -159,3 +159,12 @@ fn a_change_of_all_prices_stands_beside_the_same_as_a_batch() {
     let (_, report, _) = tiny("D2");
     assert!(median(&report, "D2", "until the last is applied, by a change / by a batch") > 0.0, "{report}");
 }
+
+#[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
+fn a_price_list_is_compared_with_a_tenth_of_it() {
+    let (_, report, _) = tiny("L1");
+    for key in ["ids", "site and tag"] {
+        assert!(median(&report, "L1", &format!("CPU for ten times the lines, by {key}")) > 0.0, "{report}");
+    }
+}

@@ -1,0 +1,71 @@
+//! L1: the cost of a price list beside one with a tenth of the lines and twins, each on a new node.
+//!
+//! The node's CPU time is taken from the upload until the change has completed.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde_json::json;
+use twin_client::{ApiPath, Method, Request};
+
+use crate::bench::BenchmarkContext;
+use crate::measure::CpuTimeMeter;
+use crate::ndjson::batch;
+use crate::output::figure::ratios;
+use crate::output::{FigureTarget, MeasuredFigure};
+
+const SITES: u64 = 20;
+const TIMES_MAX: f64 = 12.0;
+
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let lines = 2 * bench.plan.registered;
+    for (key, has_ids) in [("ids", true), ("site and tag", false)] {
+        let (mut small, mut large) = (Vec::new(), Vec::new());
+        for _ in 0..bench.plan.repeats.min(3) {
+            small.push(cpu_s(bench, lines / 10, has_ids)?);
+            large.push(cpu_s(bench, lines, has_ids)?);
+        }
+        bench.figures.extend([
+            MeasuredFigure::new("L1", format!("CPU for ten times the lines, by {key}"), "x", ratios(&large, &small))
+                .target(FigureTarget::AtMost(TIMES_MAX)),
+            MeasuredFigure::new("L1", format!("CPU for {lines} lines, by {key}"), "s", large),
+        ]);
+    }
+    Ok(())
+}
+
+fn cpu_s(bench: &mut BenchmarkContext, lines: u64, has_ids: bool) -> anyhow::Result<f64> {
+    bench.doing(format!("a list of {lines} lines"));
+    let mut spec = bench.node()?;
+    let node = spec.start()?;
+    let rest = spec.rest()?;
+    (0..SITES).try_for_each(|site| rest.open_site(&format!("s{site}")))?;
+    let twin = |n| {
+        json!({"id": format!("t{n}"), "site": format!("s{}", n % SITES), "tags": {"sku": n / SITES}, "desired": {"price": 1}}).to_string()
+    };
+    bench.runtime.block_on(batch(spec.http, rest.token(), "/api/v1/imports", (0..lines).map(twin)))?;
+    let mut list = String::from(if has_ids { "id;price\n" } else { "site;tags.sku;price\n" });
+    for n in 0..lines {
+        let key = if has_ids { format!("t{n}") } else { format!("s{};{}", n % SITES, n / SITES) };
+        writeln!(list, "{key};{},49", n % 100)?;
+    }
+    let meter = CpuTimeMeter::begin(&[node.pid()])?;
+    rest.ask(Method::POST, "/api/v1/changes", Some(&json!({"id": "list", "list": true, "settle": "PT0S"})), None)?;
+    let upload = Request::new(Method::PUT, ApiPath::new("changes/list/list")).body("text/csv", list);
+    rest.client().send(&upload.wait_longer(Duration::from_secs(600)))?;
+    loop {
+        // The list of all changes reuses counts, so that polling adds little.
+        let change = rest.ask(Method::GET, "/api/v1/changes", None, None)?.1["changes"][0].take();
+        ensure!(change["state"] != "listing" && change["state"] != "paused", "the list was held: {change}");
+        if change["state"] == "completed" {
+            ensure!(change["twins"] == lines, "the list has missed twins: {change}");
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    let used = meter.end()?;
+    bench.saw(&used);
+    node.stop()?;
+    Ok(used.pids_s[0].max(0.01))
+}
