@@ -6,7 +6,7 @@ CARGO_DENY_VERSION=0.20.2
 CACHE="${XDG_CACHE_HOME:-$HOME/.cache}"
 # A C compiler for the linker and ring, the commands of the manual, and what fuzzing, the S3 server, the MQTT clients and the browser need.
 DEBIAN_PACKAGES=(gcc libc6-dev curl openssl g++ python3-venv mosquitto-clients chromium chromium-driver debootstrap
-    prometheus-alertmanager influxdb mosquitto nats-server)
+    prometheus-alertmanager influxdb mosquitto nats-server mbpoll)
 
 install_debian_packages() {
     local package missing=()
@@ -87,6 +87,11 @@ offer_azure_node_sdk() {
 offer_aws_sdk() {
     local venv="$CACHE/twinmesh-aws-sdk"
     if make_venv "$venv" .ci/aws-sdk/requirements.txt; then export TWINMESH_AWS_PYTHON="$venv/bin/python"; fi
+}
+
+offer_pymodbus() {
+    local venv="$CACHE/twinmesh-pymodbus"
+    if make_venv "$venv" .ci/pymodbus/requirements.txt; then export TWINMESH_MODBUS_PYTHON="$venv/bin/python"; fi
 }
 
 # Checks the alert rules. Extracted from Debian's package, because installing the package would start a server.

@@ -195,9 +195,18 @@ impl Gateway {
             name,
             Arc::new(move |call| {
                 let answer = handler(call);
-                Box::pin(async move { answer.await.into() })
+                Some(Box::pin(async move { answer.await.into() }))
             }),
         );
+    }
+
+    /// Sets the handler of all methods that have none of their own. It returns `None` if the device has no such method.
+    pub fn on_other_methods<F, Fut>(&self, handler: F)
+    where
+        F: Fn(MethodCall) -> Option<Fut> + Send + Sync + 'static,
+        Fut: Future<Output = MethodAnswer> + Send + 'static,
+    {
+        *self.shared.methods.fallback.write() = Some(Arc::new(move |call| Some(Box::pin(handler(call)?))));
     }
 
     /// Says how the box is: its uplink's signal, its battery. Operators see it after the next heartbeat, until it is said again; a value

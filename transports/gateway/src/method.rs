@@ -45,19 +45,27 @@ impl From<(u16, Value)> for MethodAnswer {
     }
 }
 
-pub(crate) type MethodHandler =
-    Arc<dyn Fn(MethodCall) -> Pin<Box<dyn Future<Output = MethodAnswer> + Send>> + Send + Sync>;
+pub(crate) type AnswerFuture = Pin<Box<dyn Future<Output = MethodAnswer> + Send>>;
+
+/// Begins a call; `None`: the device has no such method.
+pub(crate) type MethodHandler = Arc<dyn Fn(MethodCall) -> Option<AnswerFuture> + Send + Sync>;
 
 /// Handlers by name.
 pub(crate) struct MethodHandlers {
     handlers: RwLock<HashMap<String, MethodHandler>>,
+    /// The handler of all other names.
+    pub(crate) fallback: RwLock<Option<MethodHandler>>,
     /// Bounds the handlers that run at once.
     pub(crate) running: Arc<Semaphore>,
 }
 
 impl MethodHandlers {
     pub(crate) fn new() -> Self {
-        Self { handlers: RwLock::default(), running: Arc::new(Semaphore::new(METHODS_RUNNING_MAX)) }
+        Self {
+            handlers: RwLock::default(),
+            fallback: RwLock::default(),
+            running: Arc::new(Semaphore::new(METHODS_RUNNING_MAX)),
+        }
     }
 
     pub(crate) fn set(&self, name: &str, handler: MethodHandler) {
@@ -65,6 +73,6 @@ impl MethodHandlers {
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<MethodHandler> {
-        self.handlers.read().get(name).cloned()
+        self.handlers.read().get(name).cloned().or_else(|| self.fallback.read().clone())
     }
 }

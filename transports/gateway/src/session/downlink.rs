@@ -96,18 +96,19 @@ fn run(shared: &Arc<GatewayShared>, call: Call) {
         };
         // Past the timeout nobody waits for the answer any more.
         if let Ok(answer) = answer {
-            shared.with(|core, _| core.answer_call(call.twin, call.call, answered(answer)));
+            let outcome = answer.map_or(CallOutcome::NoSuchMethod, answered);
+            shared.with(|core, _| core.answer_call(call.twin, call.call, outcome));
         }
     });
 }
 
-async fn handle(handler: &MethodHandler, call: MethodCall) -> MethodAnswer {
+async fn handle(handler: &MethodHandler, call: MethodCall) -> Option<MethodAnswer> {
     let method = call.method.clone();
     // The application's panic is the application's answer: the gateway goes on.
     let Ok(future) = std::panic::catch_unwind(AssertUnwindSafe(|| handler(call))) else {
-        return MethodAnswer::new(500, format!("the handler of {method} panicked").as_str());
+        return Some(MethodAnswer::new(500, format!("the handler of {method} panicked").as_str()));
     };
-    future.await
+    Some(future?.await)
 }
 
 /// Instead of an answer that the node would not take, status 500 with the reason.

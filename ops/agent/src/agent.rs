@@ -1,0 +1,292 @@
+//! Joins the gateway SDK with the local twins: reports go to both, and desired changes are stored before anybody hears of them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+use tokio::sync::Notify;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use twin_gateway::{Gateway, Path, Refusal, Report, ReportError, SiteId, SourcePosition, TwinId, TwinLink, Version};
+
+use crate::health::{Health, shortened};
+use crate::limits::{SAVE_REPORTED_EVERY, TICK, UNREGISTERED_MAX};
+use crate::subscriptions::{Subscriber, Subscriptions, TwinPatterns};
+use crate::twin_file::TwinFile;
+use crate::twins::{LocalTwins, Object, merge};
+
+/// Desired changes that are stored in one commit.
+const CHANGES_AT_ONCE: usize = 1024;
+
+/// The state that the API and the drivers share.
+pub(crate) struct Agent {
+    pub(crate) gateway: Gateway,
+    pub(crate) site: SiteId,
+    /// The box's own twin.
+    pub(crate) own_id: TwinId,
+    pub(crate) twins: Mutex<LocalTwins>,
+    pub(crate) file: TwinFile,
+    pub(crate) subscriptions: Arc<Subscriptions>,
+    pub(crate) health: Health,
+    /// Held while twins are saved, so that an older state never overwrites a newer one.
+    saving: tokio::sync::Mutex<()>,
+    /// The drivers' reports that wait for the outbox or for their twin's registration, merged for each twin.
+    queued: Mutex<HashMap<TwinId, Object>>,
+    has_queued: Notify,
+}
+
+impl Agent {
+    /// Serves the stored twins again, and the box's own.
+    pub(crate) fn new(
+        gateway: Gateway,
+        site: SiteId,
+        own_id: TwinId,
+        file: TwinFile,
+        mut twins: LocalTwins,
+    ) -> Result<Arc<Self>, ReportError> {
+        twins.served(&own_id);
+        twins.by_id.keys().try_for_each(|id| gateway.attach(id))?;
+        let subscriptions = Arc::new(Subscriptions::new(gateway.status().boot.get() << 32));
+        let callee = Arc::clone(&subscriptions);
+        gateway.on_other_methods(move |call| callee.call(call));
+        let (health, saving, queued, has_queued) = Default::default();
+        Ok(Arc::new(Self {
+            gateway,
+            site,
+            own_id,
+            twins: Mutex::new(twins),
+            file,
+            subscriptions,
+            health,
+            saving,
+            queued,
+            has_queued,
+        }))
+    }
+
+    /// Subscribes to `desired`, beginning with the current state of all matching twins.
+    pub(crate) fn subscribe(&self, patterns: TwinPatterns, takes_calls: bool) -> Arc<Subscriber> {
+        let subscriber = self.subscriptions.add(patterns, takes_calls);
+        self.twins.lock().by_id.keys().for_each(|id| subscriber.notify(id));
+        subscriber
+    }
+
+    /// A twin's `desired` and its version, if the device should follow it.
+    pub(crate) fn desired(&self, id: &TwinId) -> Option<(Object, u64)> {
+        self.twins.lock().by_id.get(id).and_then(|twin| Some((twin.current_desired()?.clone(), twin.version)))
+    }
+
+    /// Serves a device, also after restarts.
+    pub(crate) fn serve(&self, id: &TwinId) -> Result<(), ReportError> {
+        self.gateway.attach(id)?;
+        self.twins.lock().served(id);
+        Ok(())
+    }
+
+    /// Stops serving a device.
+    pub(crate) fn release(&self, id: &TwinId) {
+        self.gateway.detach(id);
+        let mut twins = self.twins.lock();
+        twins.by_id.remove(id);
+        twins.unsaved.insert(id.clone());
+    }
+
+    /// Reports all or none. They are durable on return.
+    pub(crate) async fn report(
+        &self,
+        reports: Vec<(TwinId, Object)>,
+        source: Option<SourcePosition>,
+    ) -> Result<(), ReportError> {
+        let report = |(id, patch): &(TwinId, Object)| {
+            let patch = twin_gateway::Value::deserialize(patch)
+                .map_err(|error| Refusal::Invalid { message: error.to_string() })?;
+            Ok(Report { source: source.clone(), ..Report::new(id.clone(), patch) })
+        };
+        self.gateway.report_all(reports.iter().map(report).collect::<Result<_, ReportError>>()?).await?;
+        let mut twins = self.twins.lock();
+        for (id, patch) in reports {
+            twins.note_report(&id, patch);
+        }
+        Ok(())
+    }
+
+    /// Reports for a driver. A report that can never be taken is counted as unreadable, and holds up no other.
+    ///
+    /// # Errors
+    /// The outbox cannot take reports at present. Some may have been taken, which a retry repeats without harm.
+    pub(crate) async fn report_from_driver(&self, mut reports: Vec<(TwinId, Object)>) -> Result<(), ReportError> {
+        reports.retain(|(id, patch)| match self.gateway.link(id) {
+            // The outbox would keep every report until the twin is registered.
+            TwinLink::NotRegistered => {
+                merge(self.queued.lock().entry(id.clone()).or_default(), patch.clone());
+                false
+            }
+            TwinLink::NotServed if self.gateway.status().unregistered >= UNREGISTERED_MAX => {
+                self.health.unreadable(id.as_str(), "too many unregistered devices");
+                false
+            }
+            _ => true,
+        });
+        // What waits for a twin is older than this.
+        for (id, patch) in &mut reports {
+            if let Some(mut older) = self.queued.lock().remove(id) {
+                merge(&mut older, std::mem::take(patch));
+                *patch = older;
+            }
+        }
+        match self.report(reports.clone(), None).await {
+            Err(error) if is_permanent(&error) => {}
+            result => return result,
+        }
+        for (id, patch) in reports {
+            match self.report(vec![(id.clone(), patch)], None).await {
+                Err(error) if is_permanent(&error) => self.health.unreadable(id.as_str(), &error.to_string()),
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports soon, without waiting. Until then, later values of the twin replace earlier ones.
+    pub(crate) fn report_soon(&self, id: &TwinId, patch: Object) {
+        merge(self.queued.lock().entry(id.clone()).or_default(), patch);
+        self.has_queued.notify_one();
+    }
+
+    /// Rejects a desired property for a driver, without waiting.
+    pub(crate) fn reject(&self, id: &TwinId, property: &str, version: u64, reason: &str) {
+        tracing::warn!(twin = %id, property, reason, "rejecting a desired value");
+        let (gateway, id, path, reason) =
+            (self.gateway.clone(), id.clone(), Path::from_keys([property]), shortened(reason));
+        tokio::spawn(async move {
+            if let Err(error) = gateway.reject_desired(&id, &path, Version::new(version), &reason).await {
+                tracing::warn!(twin = %id, %error, "failed to queue a rejection");
+            }
+        });
+    }
+
+    /// The status that the API shows.
+    pub(crate) fn status(&self) -> Value {
+        let status = self.gateway.status();
+        json!({
+            "gateway": self.own_id.as_str(), "connected": status.connected, "twins": self.twins.lock().by_id.len() - 1,
+            "backlog": status.backlog_messages, "deadLetters": status.dead_letters, "waiting": status.why_waiting(),
+            "selfTest": self.health.self_test(), "unreadable": self.health.unreadable_values(),
+        })
+    }
+
+    /// Writes changed twins to the file; `with_reports`: also those of which only `reported` has changed.
+    pub(crate) async fn save(self: &Arc<Self>, with_reports: bool) -> anyhow::Result<()> {
+        let _saving = self.saving.lock().await;
+        let rows: Vec<_> = {
+            let mut twins = self.twins.lock();
+            let mut ids = std::mem::take(&mut twins.unsaved);
+            if with_reports {
+                ids.extend(twins.unsaved_reports.drain());
+            }
+            ids.into_iter()
+                .map(|id| (twins.by_id.get(&id).and_then(|twin| serde_json::to_vec(twin).ok()), id))
+                .map(|(twin, id)| (id, twin))
+                .collect()
+        };
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let this = Arc::clone(self);
+        let (saved, rows) = tokio::task::spawn_blocking(move || (this.file.save(&rows), rows)).await?;
+        if saved.is_err() {
+            self.twins.lock().unsaved.extend(rows.into_iter().map(|(id, _)| id));
+        }
+        self.health.set("local twins", saved.as_ref().map(drop).map_err(ToString::to_string));
+        saved
+    }
+
+    /// Takes desired changes from the node, until the gateway shuts down.
+    pub(crate) async fn follow_desired(self: Arc<Self>) {
+        let changes = self.gateway.desired();
+        loop {
+            let changes = changes.recv_many(CHANGES_AT_ONCE).await;
+            if changes.is_empty() {
+                return;
+            }
+            let mut changed = Vec::new();
+            for change in changes {
+                let Ok(Value::Object(desired)) = serde_json::to_value(&change.desired) else { continue };
+                let mut twins = self.twins.lock();
+                // A report attaches its device before the twin is added here.
+                if self.gateway.link(&change.twin) == TwinLink::NotServed {
+                    continue;
+                }
+                let (twin, version) = (twins.served(&change.twin), change.version.get());
+                if (twin.version, &twin.desired, twin.is_withheld) != (version, &desired, false) {
+                    (twin.version, twin.desired, twin.is_withheld) = (version, desired, false);
+                    twins.unsaved.insert(change.twin.clone());
+                    changed.push(change.twin);
+                }
+            }
+            // A failure shows in the self-test. Devices get the change anyway.
+            drop(self.save(false).await);
+            for id in &changed {
+                self.subscriptions.notify(id);
+            }
+        }
+    }
+
+    /// Moves the drivers' queued reports to the outbox. Never returns.
+    pub(crate) async fn flush_queued(self: Arc<Self>) {
+        loop {
+            tokio::select! {
+                () = self.has_queued.notified() => {}
+                () = sleep_until(Instant::now() + TICK) => {}
+            }
+            let is_ready = |id: &TwinId, _: &mut Object| self.gateway.link(id) != TwinLink::NotRegistered;
+            let reports: Vec<_> = self.queued.lock().extract_if(is_ready).collect();
+            if !reports.is_empty() && self.report_from_driver(reports.clone()).await.is_err() {
+                for (id, mut older) in reports {
+                    let mut queued = self.queued.lock();
+                    merge(&mut older, queued.remove(&id).unwrap_or_default());
+                    queued.insert(id, older);
+                }
+                sleep_until(Instant::now() + TICK).await;
+            }
+        }
+    }
+
+    /// Withholds `desired` of devices that this box has lost, and saves twins. Never returns.
+    pub(crate) async fn maintain(self: Arc<Self>) {
+        let (mut ticks, mut reports_saved_at) = (interval(TICK), Instant::now());
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            self.review_links().iter().for_each(|id| self.subscriptions.notify(id));
+            let with_reports = reports_saved_at.elapsed() >= SAVE_REPORTED_EVERY;
+            if self.save(with_reports).await.is_ok() && with_reports {
+                reports_saved_at = Instant::now();
+            }
+        }
+    }
+
+    /// Returns the twins that were lost or regained.
+    fn review_links(&self) -> Vec<TwinId> {
+        let (mut twins, mut changed) = (self.twins.lock(), Vec::new());
+        for (id, twin) in &mut twins.by_id {
+            let is_withheld = match self.gateway.link(id) {
+                TwinLink::Conflict { .. } | TwinLink::NotRegistered => true,
+                TwinLink::Attached(_) => false,
+                TwinLink::Pending | TwinLink::NotServed => twin.is_withheld,
+            };
+            if std::mem::replace(&mut twin.is_withheld, is_withheld) != is_withheld {
+                changed.push(id.clone());
+            }
+        }
+        twins.unsaved.extend(changed.iter().cloned());
+        changed
+    }
+}
+
+/// Would the same message be refused again, however long it waits?
+pub(crate) fn is_permanent(error: &ReportError) -> bool {
+    use twin_gateway::AppendError::{TooLarge, TooManyTwins};
+    matches!(error, ReportError::Invalid(_) | ReportError::Append(TooLarge { .. } | TooManyTwins { .. }))
+}

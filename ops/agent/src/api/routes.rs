@@ -1,0 +1,285 @@
+//! The routes of the local API.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use twin_gateway::{MethodAnswer, Path, Severity, SourcePosition, TwinId, TwinLink, Version};
+
+use super::problem::{Problem, Response, empty, ok, response};
+use crate::agent::Agent;
+use crate::limits::{BODY_BYTES_MAX, PATTERNS_MAX, REQUEST_TIMEOUT, STREAMS_MAX};
+use crate::subscriptions::TwinPatterns;
+use crate::twins::Object;
+
+pub(super) struct Api {
+    pub(super) agent: Arc<Agent>,
+    pub(super) streams: Arc<Semaphore>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ReportBody {
+    twin: String,
+    reported: Object,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AlarmBody {
+    severity: Option<String>,
+    #[serde(default)]
+    payload: Value,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AppliedBody {
+    revision: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RejectedBody {
+    revision: u64,
+    path: String,
+    #[serde(default)]
+    reason: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AnswerBody {
+    status: Option<u16>,
+    #[serde(default)]
+    payload: twin_gateway::Value,
+}
+
+type Query = BTreeMap<String, String>;
+
+impl Api {
+    pub(super) async fn handle(&self, request: Request<Incoming>) -> Result<Response, Problem> {
+        let (head, body) = request.into_parts();
+        let decoded: Vec<_> =
+            head.uri.path().split('/').skip(1).map(|segment| percent_decode_str(segment).decode_utf8_lossy()).collect();
+        let segments: Vec<&str> = decoded.iter().map(AsRef::as_ref).collect();
+        let query = |known: &[&str]| parse_query(head.uri.query().unwrap_or_default(), known);
+        let (agent, gateway) = (&self.agent, &self.agent.gateway);
+        match (head.method.as_str(), &segments[..]) {
+            ("GET", ["v1", "events"]) => return self.events(&query(&["twins", "calls"])?),
+            ("GET", ["v1", "twins", id]) => {
+                return self.read_twin(&twin_id(id)?, flag(&query(&["fresh"])?, "fresh")?).await;
+            }
+            ("PATCH", ["v1", "twins", id, "reported"]) => {
+                let source = source_position(&query(&["source", "position"])?)?;
+                agent.report(vec![(self.device(id)?, read(body).await?)], source).await?;
+                return Ok(empty(StatusCode::ACCEPTED));
+            }
+            _ => query(&[])?,
+        };
+        match (head.method.as_str(), &segments[..]) {
+            ("GET", ["openapi.json"]) => {
+                return Ok(response(StatusCode::OK, "application/json", include_str!("openapi.json")));
+            }
+            ("GET", ["v1", "status"]) => return Ok(ok(&agent.status())),
+            ("GET", ["v1", "sources", name]) => return Ok(ok(&json!({"position": gateway.position(name)}))),
+            ("GET", ["v1", "twins"]) => {
+                let ids: Vec<TwinId> =
+                    agent.twins.lock().by_id.keys().filter(|id| **id != agent.own_id).cloned().collect();
+                let links: BTreeMap<_, _> = ids.iter().map(|id| (id.as_str(), self.link(id))).collect();
+                return Ok(ok(&json!({"twins": links})));
+            }
+            (method @ ("PUT" | "DELETE"), ["v1", "twins", id]) => {
+                let id = self.device(id)?;
+                if method == "PUT" {
+                    agent.serve(&id)?;
+                } else {
+                    agent.release(&id);
+                }
+                agent
+                    .save(false)
+                    .await
+                    .map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error))?;
+                return Ok(empty(StatusCode::NO_CONTENT));
+            }
+            ("POST", ["v1", "calls", id]) => {
+                let AnswerBody { status, payload } = read(body).await?;
+                let is_open = id
+                    .parse()
+                    .is_ok_and(|id| agent.subscriptions.answer(id, MethodAnswer::new(status.unwrap_or(200), payload)));
+                let gone = || {
+                    Problem::new(
+                        StatusCode::NOT_FOUND,
+                        "call-not-found",
+                        "the call is unknown, already answered, or has timed out",
+                    )
+                };
+                return is_open.then(|| empty(StatusCode::NO_CONTENT)).ok_or_else(gone);
+            }
+            ("POST", ["v1", "reports"]) => {
+                let reports = read::<Vec<ReportBody>>(body)
+                    .await?
+                    .into_iter()
+                    .map(|report| Ok((self.device(&report.twin)?, report.reported)));
+                agent.report(reports.collect::<Result<_, Problem>>()?, None).await?;
+            }
+            ("POST", ["v1", "twins", id, "events", name]) => {
+                drop(gateway.event(&self.device(id)?, name, &read(body).await?).await?);
+            }
+            ("POST", ["v1", "twins", id, "alarms", name]) => {
+                let AlarmBody { severity, payload } = read(body).await?;
+                let named = |name: String| Severity::ALL.into_iter().find(|severity| severity.name() == name);
+                let severity = severity.map_or(Some(Severity::default()), named);
+                let severity =
+                    severity.ok_or_else(|| Problem::bad_request("severity is info, warning, major or critical"))?;
+                gateway.alarm(&self.device(id)?, name, severity, &payload).await?;
+            }
+            ("POST", ["v1", "twins", id, "applied"]) => {
+                let (id, AppliedBody { revision }) = (self.device(id)?, read(body).await?);
+                gateway.ack_desired(&id, self.version(&id, revision)?).await?;
+            }
+            ("POST", ["v1", "twins", id, "rejected"]) => {
+                let (id, RejectedBody { revision, path, reason }) = (self.device(id)?, read(body).await?);
+                let path = Path::from_pointer(&path).map_err(Problem::bad_request)?;
+                gateway.reject_desired(&id, &path, self.version(&id, revision)?, &reason).await?;
+            }
+            (method, _) => {
+                return Err(Problem::new(
+                    StatusCode::NOT_FOUND,
+                    "no-route",
+                    format!("there is no route {method} {}; see /openapi.json", head.uri.path()),
+                ));
+            }
+        }
+        Ok(empty(StatusCode::ACCEPTED))
+    }
+
+    fn events(&self, query: &Query) -> Result<Response, Problem> {
+        let patterns = query
+            .get("twins")
+            .map_or_else(TwinPatterns::all, |twins| TwinPatterns(twins.split(',').map(str::to_owned).collect()));
+        if patterns.0.len() > PATTERNS_MAX || patterns.0.iter().any(String::is_empty) {
+            return Err(Problem::bad_request(format!("twins has 1 to {PATTERNS_MAX} patterns, separated by commas")));
+        }
+        let permit = Arc::clone(&self.streams).try_acquire_owned();
+        let permit = permit.map_err(|_| {
+            Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", format!("{STREAMS_MAX} event streams are open"))
+        })?;
+        Ok(super::stream::events(
+            Arc::clone(&self.agent),
+            self.agent.subscribe(patterns, flag(query, "calls")?),
+            permit,
+        ))
+    }
+
+    async fn read_twin(&self, id: &TwinId, is_fresh: bool) -> Result<Response, Problem> {
+        let (connected, link) = (self.agent.gateway.status().connected, self.link(id));
+        let (desired, revision, reported, stale) = if is_fresh {
+            if !connected {
+                return Err(twin_gateway::GetError::NotConnected.into());
+            }
+            let view = self.agent.gateway.get(id).await?;
+            let parts = || Ok((json!(view.desired()?), view.desired_version()?.get(), json!(view.reported()?), false));
+            parts()
+                .map_err(|error: twin_gateway::ViewError| Problem::new(StatusCode::BAD_GATEWAY, "unavailable", error))?
+        } else {
+            let twins = self.agent.twins.lock();
+            let twin = twins.by_id.get(id).ok_or_else(|| not_served(id))?;
+            (json!(twin.current_desired()), twin.version, json!(twin.reported), !twin.is_heard)
+        };
+        Ok(ok(
+            &json!({"desired": desired, "revision": revision, "reported": reported, "stale": stale, "connected": connected, "link": link}),
+        ))
+    }
+
+    fn link(&self, id: &TwinId) -> &'static str {
+        match self.agent.gateway.link(id) {
+            TwinLink::Attached(_) => "attached",
+            TwinLink::Pending => "pending",
+            TwinLink::Conflict { .. } => "other-gateway",
+            TwinLink::NotRegistered => "not-registered",
+            TwinLink::NotServed => "not-served",
+        }
+    }
+
+    /// Parses the id of a twin that programs may write.
+    fn device(&self, id: &str) -> Result<TwinId, Problem> {
+        let own = || Problem::new(StatusCode::FORBIDDEN, "own-twin", "only the agent writes the box's own twin");
+        Some(twin_id(id)?).filter(|id| *id != self.agent.own_id).ok_or_else(own)
+    }
+
+    /// Refuses a revision that was never handed out: acknowledging it would mark values as applied that the device has not seen.
+    fn version(&self, id: &TwinId, revision: u64) -> Result<Version, Problem> {
+        let latest = self.agent.twins.lock().by_id.get(id).ok_or_else(|| not_served(id))?.version;
+        if !(1..=latest).contains(&revision) {
+            return Err(Problem::new(
+                StatusCode::CONFLICT,
+                "unknown-revision",
+                format!("the twin's latest revision is {latest}"),
+            ));
+        }
+        Ok(Version::new(revision))
+    }
+}
+
+fn not_served(id: &TwinId) -> Problem {
+    Problem::new(
+        StatusCode::NOT_FOUND,
+        "not-served",
+        format!("this box does not serve {id}: PUT the twin, or report for it"),
+    )
+}
+
+fn twin_id(text: &str) -> Result<TwinId, Problem> {
+    TwinId::new(text).map_err(Problem::bad_request)
+}
+
+fn parse_query(text: &str, known: &[&str]) -> Result<Query, Problem> {
+    let mut query = Query::new();
+    for (name, value) in url::form_urlencoded::parse(text.as_bytes()) {
+        if !known.contains(&&*name) || query.insert(name.to_string(), value.into_owned()).is_some() {
+            return Err(Problem::bad_request(format!("query parameter {name:?} is unknown or repeated")));
+        }
+    }
+    Ok(query)
+}
+
+fn flag(query: &Query, name: &str) -> Result<bool, Problem> {
+    match query.get(name).map(String::as_str) {
+        None | Some("false") => Ok(false),
+        Some("" | "true") => Ok(true),
+        Some(_) => Err(Problem::bad_request(format!("{name} is true or false"))),
+    }
+}
+
+fn source_position(query: &Query) -> Result<Option<SourcePosition>, Problem> {
+    match (query.get("source"), query.get("position").map(|position| position.parse())) {
+        (None, None) => Ok(None),
+        (Some(source), Some(Ok(position))) => Ok(Some(SourcePosition { source: source.as_str().into(), position })),
+        _ => Err(Problem::bad_request("source and position go together, and position is a whole number")),
+    }
+}
+
+/// Reads a JSON body, whatever its content type.
+async fn read<T: DeserializeOwned>(body: Incoming) -> Result<T, Problem> {
+    let bytes = timeout(REQUEST_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await;
+    let bytes = bytes
+        .map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", "the body did not arrive in time"))?;
+    let too_large = |_| {
+        Problem::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "too-large",
+            format!("the body is incomplete, or has more than {BODY_BYTES_MAX} bytes"),
+        )
+    };
+    serde_json::from_slice(&bytes.map_err(too_large)?.to_bytes())
+        .map_err(|error| Problem::bad_request(format!("invalid JSON body: {error}")))
+}

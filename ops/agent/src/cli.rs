@@ -1,0 +1,78 @@
+//! The command line, and its environment variables.
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand};
+
+/// A gateway for a store's box. It serves local programs on a Unix socket, and Modbus and MQTT devices by the maps in its own twin.
+#[derive(Debug, Parser)]
+#[command(name = "twin-agent", version, args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub(crate) struct Cli {
+    #[command(subcommand)]
+    pub(crate) command: Option<Command>,
+    #[command(flatten)]
+    pub(crate) run: RunArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Read the devices of a maps file and print what would be reported. Writes nothing, and needs no node. Exits with 1 on any failure.
+    Try(TryArgs),
+    /// Print the status of the running agent. Exits with 1 if its self-test fails.
+    Status(LocalArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct LocalArgs {
+    /// Directory for the outbox and the local twins.
+    #[arg(long, env = "TWIN_AGENT_STATE_DIR", value_name = "DIR", default_value = "/var/lib/twin-agent")]
+    pub(crate) state_dir: PathBuf,
+    /// Unix socket of the local API [default: agent.sock in the state directory]
+    #[arg(long, env = "TWIN_AGENT_SOCKET", value_name = "PATH")]
+    socket: Option<PathBuf>,
+}
+
+impl LocalArgs {
+    pub(crate) fn socket(&self) -> PathBuf {
+        self.socket.clone().unwrap_or_else(|| self.state_dir.join("agent.sock"))
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RunArgs {
+    /// Gateway addresses of the nodes, such as n1:8443,n2:8443.
+    #[arg(long, env = "TWIN_AGENT_NODES", value_name = "HOST:PORT", required = true)]
+    pub(crate) nodes: Option<String>,
+    /// The credentials file that `twinctl gateway add` wrote.
+    #[arg(long, env = "TWIN_AGENT_CREDENTIALS", value_name = "FILE", required = true)]
+    pub(crate) credentials: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) local: LocalArgs,
+    /// The store's MQTT broker: mqtt://[USER:PASSWORD@]HOST[:PORT].
+    #[arg(long, env = "TWIN_AGENT_BROKER", value_name = "URL", hide_env_values = true)]
+    pub(crate) broker: Option<String>,
+    /// Modbus buses that maps may use, such as tcp://meter.lan:502,rtu:ttyUSB0. None by default.
+    #[arg(long, env = "TWIN_AGENT_BUSES", value_name = "BUS", value_delimiter = ',')]
+    pub(crate) buses: Vec<String>,
+    /// Prefixes of the MQTT topics that maps may send commands to, such as zigbee2mqtt/,cmnd/. None by default; # allows all.
+    #[arg(long, env = "TWIN_AGENT_COMMAND_TOPICS", value_name = "PREFIX", value_delimiter = ',')]
+    pub(crate) command_topics: Vec<String>,
+    /// This box's LAN address, to share one uplink with the store's other gateways.
+    #[arg(long, env = "TWIN_AGENT_LAN", value_name = "HOST:PORT")]
+    pub(crate) lan: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TryArgs {
+    /// The maps, as JSON.
+    pub(crate) file: PathBuf,
+    /// The store's MQTT broker.
+    #[arg(long, env = "TWIN_AGENT_BROKER", value_name = "URL", hide_env_values = true)]
+    pub(crate) broker: Option<String>,
+    /// The value of {site} in twin ids.
+    #[arg(long, default_value = "site")]
+    pub(crate) site: String,
+    /// How long to listen to the broker.
+    #[arg(long, default_value_t = 10)]
+    pub(crate) seconds: u32,
+}

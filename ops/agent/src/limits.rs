@@ -1,0 +1,59 @@
+//! Every bound and interval of the agent, with its reason.
+
+use std::time::Duration;
+
+/// Largest request body: a thousand reports of a kilobyte.
+pub(crate) const BODY_BYTES_MAX: usize = 1 << 20;
+/// Longest wait for a request's head or body.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Connections of local programs. Further ones wait until one closes.
+pub(crate) const CONNECTIONS_MAX: usize = 64;
+/// Event streams, which leave the other half of the connections to requests.
+pub(crate) const STREAMS_MAX: usize = 32;
+/// Interval of comments on an idle event stream, by which both sides notice a dead peer.
+pub(crate) const STREAM_PING: Duration = Duration::from_secs(15);
+/// Patterns in a list of twins.
+pub(crate) const PATTERNS_MAX: usize = 256;
+
+/// Largest local copy of `reported`, as JSON: twice what a node accepts.
+pub(crate) const REPORTED_BYTES_MAX: usize = 64 << 10;
+/// Interval at which `reported` is saved. It is only a cache, and flash wears out.
+pub(crate) const SAVE_REPORTED_EVERY: Duration = Duration::from_secs(600);
+/// Devices unknown to the node that drivers keep track of: a radio receiver also hears the neighbours.
+pub(crate) const UNREGISTERED_MAX: u64 = 256;
+/// Interval of the checks that run in the background.
+pub(crate) const TICK: Duration = Duration::from_secs(1);
+
+/// Time after the start in which checks may be undecided, before the self-test counts them as failed.
+pub(crate) const SELF_TEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Failures and unreadable sources that the status names.
+pub(crate) const NAMED_MAX: usize = 20;
+/// Characters of each such message.
+pub(crate) const MESSAGE_CHARS_MAX: usize = 200;
+/// Least time between two reports of the status in which only counters differ.
+pub(crate) const COUNTERS_EVERY: Duration = Duration::from_secs(60);
+/// Free disk space below which the self-test fails: the outbox's default cap.
+pub(crate) const DISK_FREE_BYTES_MIN: u64 = 64 << 20;
+
+/// Largest maps file for `try`. A twin's `desired` holds far less.
+pub(crate) const MAPS_BYTES_MAX: u64 = 1 << 20;
+/// Writes of one value that a device may fail before the value is rejected.
+pub(crate) const WRITE_FAILURES_MAX: u8 = 3;
+
+/// Default time for a Modbus unit to answer.
+pub(crate) const MODBUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Default interval of polls.
+pub(crate) const MODBUS_EVERY: Duration = Duration::from_secs(10);
+/// Longest wait before a silent unit is tried again.
+pub(crate) const MODBUS_BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// Longest time without a report of a unit that answers, so that it does not look silent.
+pub(crate) const MODBUS_HEARTBEAT: Duration = Duration::from_secs(300);
+
+/// Largest MQTT packet that is read. Zigbee2MQTT's device list may be larger, and is skipped.
+pub(crate) const MQTT_PACKET_BYTES_MAX: usize = 256 << 10;
+/// Interval of pings to the broker. It must answer within twice that.
+pub(crate) const MQTT_PING: Duration = Duration::from_secs(15);
+/// Longest wait to connect or write to the broker.
+pub(crate) const MQTT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time that a device has to carry out a command, before a report of another value counts as a failure.
+pub(crate) const MQTT_COMMAND_GRACE: Duration = Duration::from_secs(2);

@@ -1,0 +1,57 @@
+//! `twin-agent`: a ready-made gateway for a store's box, built on the public API of the gateway SDK.
+//!
+//! - `agent` joins the SDK with the local copies of the served twins (`twins`, stored by `twin_file`);
+//! - `api` serves local programs, and `modbus` and `mqtt` are the drivers. All three learn of desired changes through `subscriptions`;
+//! - `own_twin` runs the drivers by the `maps` in the box's own twin, and reports `health` there;
+//! - `service` starts and stops all of it, and `trial` is `twin-agent try`.
+
+mod agent;
+mod api;
+mod cli;
+mod health;
+mod limits;
+mod maps;
+mod modbus;
+mod mqtt;
+mod own_twin;
+mod service;
+mod subscriptions;
+mod systemd;
+mod trial;
+mod twin_file;
+mod twins;
+
+use std::process::ExitCode;
+
+use clap::Parser as _;
+use tracing_subscriber::EnvFilter;
+
+use crate::cli::{Cli, Command};
+
+fn main() -> ExitCode {
+    let cli = Cli::parse();
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
+    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
+    let result = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .map_err(Into::into)
+        .and_then(|runtime| {
+            runtime.block_on(async {
+                match cli.command {
+                    None => service::run(cli.run).await.map(|()| true),
+                    Some(Command::Try(trial)) => trial::run(trial).await,
+                    Some(Command::Status(local)) => api::print_status(&local.socket()),
+                }
+            })
+        });
+    match result {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("twin-agent: {error:#}");
+            ExitCode::from(2)
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The drivers' configuration, which is the `desired` of the box's own twin.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::modbus::{self, Bus};
+use crate::mqtt::{self, Rule};
+use crate::twins::Object;
+
+/// What the box's local configuration lets maps do. Maps come from the cluster, and must not reach anything else on the store's LAN.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LocalPermissions {
+    pub(crate) buses: Vec<String>,
+    pub(crate) command_topics: Vec<String>,
+    pub(crate) has_broker: bool,
+}
+
+/// Maps that were checked whole.
+#[derive(Debug, Default)]
+pub(crate) struct Maps {
+    pub(crate) buses: Vec<Bus>,
+    pub(crate) rules: Vec<Rule>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MapsBody {
+    #[serde(default)]
+    modbus: Object,
+    #[serde(default)]
+    mqtt: BTreeMap<String, Value>,
+}
+
+impl Maps {
+    /// Checks maps. The error names the place of the first mistake.
+    pub(crate) fn parse(desired: &Object, site: &str) -> Result<Self, String> {
+        let body: MapsBody = member("maps", desired.clone().into())?;
+        let rules = body
+            .mqtt
+            .into_iter()
+            .map(|(name, map)| mqtt::parse_map(&name, map, site))
+            .collect::<Result<Vec<_>, _>>()?;
+        Ok(Self { buses: modbus::parse_maps(body.modbus, site)?, rules: rules.into_iter().flatten().collect() })
+    }
+
+    /// Refuses maps that go beyond the local configuration, and names the line to add there.
+    pub(crate) fn check_permitted(&self, permissions: &LocalPermissions) -> Result<(), String> {
+        if let Some(bus) =
+            self.buses.iter().find(|bus| !permissions.buses.iter().any(|allowed| allowed.trim() == bus.link.address))
+        {
+            return Err(format!(
+                "modbus.buses.{} is not allowed on this box: add TWIN_AGENT_BUSES={}",
+                bus.name, bus.link.address
+            ));
+        } else if !self.rules.is_empty() && !permissions.has_broker {
+            return Err("mqtt: this box has no broker: add TWIN_AGENT_BROKER=mqtt://127.0.0.1:1883".to_owned());
+        }
+        let is_allowed = |prefix: &str| {
+            permissions
+                .command_topics
+                .iter()
+                .map(|allowed| allowed.trim())
+                .any(|allowed| allowed == "#" || !allowed.is_empty() && prefix.starts_with(allowed))
+        };
+        for rule in &self.rules {
+            if let Some(prefix) = rule.command_prefixes().find(|prefix| !is_allowed(prefix)) {
+                let prefix = if prefix.is_empty() { "#" } else { prefix };
+                return Err(format!(
+                    "mqtt.{} sends commands: add TWIN_AGENT_COMMAND_TOPICS={prefix} on this box, or set readOnly",
+                    rule.map
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Deserializes a part of the maps.
+pub(crate) fn member<T: DeserializeOwned>(place: &str, value: Value) -> Result<T, String> {
+    serde_json::from_value(value).map_err(|error| format!("{place}: {error}"))
+}
+
+/// Parses a duration such as `500ms`, `5s`, `1m` or `2h`, of at most a day.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let unit_ms = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000)].into_iter().find(|(name, _)| *name == unit);
+    let ms = number.parse::<u32>().ok().zip(unit_ms).map(|(number, (_, unit_ms))| u64::from(number) * unit_ms);
+    ms.filter(|ms| (1..=86_400_000).contains(ms))
+        .map(Duration::from_millis)
+        .ok_or_else(|| format!("{text:?} is not a duration from 1ms to 24h"))
+}

@@ -1,0 +1,288 @@
+//! One line of a register map, such as `holding 768 i16 scale=0.1 write`, and the conversion of its values.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::decimal::Decimal;
+use crate::maps::duration;
+
+/// The largest integer that a twin holds. Larger ones are reported as strings.
+const INTEGER_MAX: i128 = (1 << 52) - 1;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Table {
+    Coil,
+    Discrete,
+    Holding,
+    Input,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Format {
+    /// A coil, a discrete input, or this bit of a register.
+    Bit(u8),
+    Signed,
+    Unsigned,
+    Float,
+}
+
+#[derive(Clone, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "independent options of a map line")]
+pub(crate) struct Register {
+    pub(crate) property: String,
+    pub(super) table: Table,
+    /// From 0.
+    pub(super) address: u16,
+    /// The number of registers or bits.
+    pub(super) width: u16,
+    pub(super) every: Option<Duration>,
+    /// The least change that is reported.
+    pub(super) deadband: f64,
+    pub(super) is_writable: bool,
+    /// Write with function 16 even a single register, as some devices require.
+    pub(super) writes_multiple: bool,
+    format: Format,
+    swaps_words: bool,
+    swaps_bytes: bool,
+    scale: Decimal,
+    offset: Decimal,
+    min: f64,
+    max: f64,
+}
+
+impl Register {
+    pub(super) fn parse(property: &str, line: &str) -> Result<Self, String> {
+        let mut words = line.split_whitespace();
+        let table = match words.next() {
+            Some("coil") => Table::Coil,
+            Some("discrete") => Table::Discrete,
+            Some("holding") => Table::Holding,
+            Some("input") => Table::Input,
+            _ => return Err("expected coil, discrete, holding or input".to_owned()),
+        };
+        let address = words.next().and_then(|text| {
+            text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| u16::from_str_radix(hex, 16)).ok()
+        });
+        let address: u16 = address.ok_or("expected an address from 0 to 65535")?;
+        let (format, width) = match if table <= Table::Discrete { Some("bit=0") } else { words.next() } {
+            Some("i16") => (Format::Signed, 1),
+            Some("i32") => (Format::Signed, 2),
+            Some("i64") => (Format::Signed, 4),
+            Some("u16") => (Format::Unsigned, 1),
+            Some("u32") => (Format::Unsigned, 2),
+            Some("u64") => (Format::Unsigned, 4),
+            Some("f32") => (Format::Float, 2),
+            Some("f64") => (Format::Float, 4),
+            other => {
+                let bit = other.and_then(|word| word.strip_prefix("bit=")?.parse().ok()).filter(|bit| *bit < 16);
+                (
+                    Format::Bit(
+                        bit.ok_or("expected a type: i16, u16, i32, u32, i64, u64, f32, f64, or bit=0 to bit=15")?,
+                    ),
+                    1,
+                )
+            }
+        };
+        address.checked_add(width - 1).ok_or("the value ends beyond address 65535")?;
+        let mut register = Self {
+            property: property.to_owned(),
+            table,
+            address,
+            width,
+            every: None,
+            deadband: 0.0,
+            is_writable: false,
+            writes_multiple: false,
+            format,
+            swaps_words: false,
+            swaps_bytes: false,
+            scale: Decimal::ONE,
+            offset: Decimal::ZERO,
+            min: f64::MIN,
+            max: f64::MAX,
+        };
+        words.try_for_each(|option| register.set(option))?;
+        if register.is_writable
+            && !(table == Table::Coil || table == Table::Holding && !matches!(format, Format::Bit(_)))
+        {
+            return Err("only coils and whole holding registers can be written".to_owned());
+        } else if register.scale == Decimal::ZERO || register.min > register.max {
+            return Err("scale must not be 0, and min must not be above max".to_owned());
+        }
+        Ok(register)
+    }
+
+    fn set(&mut self, option: &str) -> Result<(), String> {
+        let (name, value) = option.split_once('=').unwrap_or((option, ""));
+        let number = || value.parse::<Decimal>().map_err(|_| format!("{name} needs a number such as 0.1"));
+        match (name, value) {
+            ("write", "" | "multiple") => (self.is_writable, self.writes_multiple) = (true, !value.is_empty()),
+            ("every", _) => self.every = Some(duration(value)?),
+            _ if matches!(self.format, Format::Bit(_)) => return Err(format!("a bit has no option {option:?}")),
+            ("order", "ABCD" | "CDAB" | "BADC" | "DCBA") => {
+                (self.swaps_words, self.swaps_bytes) = (value.starts_with(['C', 'D']), value.starts_with(['B', 'D']));
+            }
+            ("scale", _) => self.scale = number()?,
+            ("offset", _) => self.offset = number()?,
+            ("deadband", _) => self.deadband = number()?.to_f64(),
+            ("min", _) => self.min = number()?.to_f64(),
+            ("max", _) => self.max = number()?.to_f64(),
+            _ => {
+                return Err(format!(
+                    "unknown option {option:?}: there are scale, offset, order=ABCD|CDAB|BADC|DCBA, deadband, every, write, min and max"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Converts `width` registers to a value.
+    pub(super) fn decode(&self, words: &[u16]) -> Result<Value, String> {
+        let bits = self.reordered(words.to_vec()).into_iter().fold(0_u64, |bits, word| bits << 16 | u64::from(word));
+        let unused = 64 - 16 * u32::from(self.width);
+        let raw = match self.format {
+            Format::Bit(bit) => return Ok((bits >> bit & 1 == 1).into()),
+            Format::Unsigned => Decimal::whole(bits.into()),
+            Format::Signed => Decimal::whole(((bits << unused).cast_signed() >> unused).into()),
+            Format::Float => {
+                // The shortest form, so that 0.1 in an f32 is not reported as 0.10000000149.
+                let text = if self.width == 2 {
+                    f32::from_bits(bits as u32).to_string()
+                } else {
+                    f64::from_bits(bits).to_string()
+                };
+                text.parse().map_err(|_| {
+                    format!(
+                        "{:e} is not a measurement: check the type and the byte order",
+                        text.parse().unwrap_or(f64::NAN)
+                    )
+                })?
+            }
+        };
+        let value = raw
+            .scaled(self.scale, self.offset)
+            .or_else(|| self.is_unscaled().then_some(raw))
+            .ok_or("the scaled value is out of range")?;
+        Ok(match value.to_integer() {
+            Some(integer) if integer.abs() <= INTEGER_MAX => (integer as i64).into(),
+            Some(integer) if self.format != Format::Float => integer.to_string().into(),
+            _ => value.to_f64().into(),
+        })
+    }
+
+    /// Converts a desired value to registers. It is refused unless reading them back gives the same value.
+    pub(super) fn encode(&self, value: &Value) -> Result<Vec<u16>, String> {
+        if let Format::Bit(_) = self.format {
+            return value.as_bool().map(|bit| vec![bit.into()]).ok_or_else(|| format!("{value} is not true or false"));
+        }
+        let number = value.as_f64().ok_or_else(|| format!("{value} is not a number"))?;
+        if number < self.min {
+            return Err(format!("{value} is below the minimum of {}", self.min));
+        } else if number > self.max {
+            return Err(format!("{value} is above the maximum of {}", self.max));
+        }
+        let bits = if self.format == Format::Float {
+            let raw = (number - self.offset.to_f64()) / self.scale.to_f64();
+            // Rounding to 15 digits removes the error of the division.
+            let raw = if self.is_unscaled() { raw } else { format!("{raw:.14e}").parse().unwrap_or(raw) };
+            Some(if self.width == 2 { (raw as f32).to_bits().into() } else { raw.to_bits() })
+        } else {
+            number
+                .to_string()
+                .parse::<Decimal>()
+                .ok()
+                .and_then(|number| number.unscaled(self.scale, self.offset))
+                .map(|raw| raw as u64)
+        };
+        let words = bits
+            .map(|bits: u64| self.reordered((0..self.width).rev().map(|word| (bits >> (16 * word)) as u16).collect()));
+        let is_exact = |words: &Vec<u16>| self.decode(words).is_ok_and(|back| crate::twins::is_same(&back, value));
+        words
+            .filter(is_exact)
+            .ok_or_else(|| format!("the register cannot hold {value} exactly (its scale is {})", self.scale))
+    }
+
+    fn is_unscaled(&self) -> bool {
+        (self.scale, self.offset) == (Decimal::ONE, Decimal::ZERO)
+    }
+
+    /// Converts between the device's order and big-endian, in either direction.
+    fn reordered(&self, mut words: Vec<u16>) -> Vec<u16> {
+        if self.swaps_words {
+            words.reverse();
+        }
+        if self.swaps_bytes {
+            for word in &mut *words {
+                *word = word.swap_bytes();
+            }
+        }
+        words
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn register(line: &str) -> Register {
+        Register::parse("x", &format!("holding 0 {line}")).unwrap()
+    }
+
+    #[test]
+    fn values_are_scaled_in_decimal_and_written_back_as_they_were_read() {
+        for (line, words, value) in [
+            ("i16 scale=0.1", &[3][..], json!(0.3)),
+            ("i16 scale=0.1", &[0xffff - 179], json!(-18)),
+            ("u16 scale=0.01 offset=-273.15", &[27_765], json!(4.5)),
+            ("u16 order=BADC", &[0x3412], json!(0x1234)),
+            ("u32", &[1, 2], json!(0x1_0002)),
+            ("i32 order=CDAB", &[0xfffe, 0xffff], json!(-2)),
+            ("f32", &[0x3dcc, 0xcccd], json!(0.1)),
+            ("f32 order=DCBA scale=0.1", &[0, 0x4040], json!(0.3)),
+            ("f64", &[0x3ff8, 0, 0, 0], json!(1.5)),
+        ] {
+            assert_eq!(register(line).decode(words), Ok(value.clone()), "{line}");
+            assert_eq!(register(line).encode(&value).as_deref(), Ok(words), "{line}");
+        }
+        assert_eq!(register("u64").decode(&[0xffff; 4]), Ok(json!("18446744073709551615")));
+        assert_eq!(register("bit=3").decode(&[8]), Ok(json!(true)));
+        assert!(register("f32").decode(&[0x7fc0, 0]).is_err(), "NaN");
+    }
+
+    #[test]
+    fn a_value_that_the_register_cannot_hold_exactly_is_refused() {
+        for (line, value) in [
+            ("i16 scale=0.1", json!(4.55)),
+            ("i16", json!(32_768)),
+            ("u16", json!(-1)),
+            ("u16", json!("4")),
+            ("i16 max=8", json!(9)),
+            ("i16 min=-25", json!(-26)),
+            ("f32", json!(0.123_456_789)),
+            ("u32", json!(1e300)),
+        ] {
+            assert!(register(line).encode(&value).is_err(), "{line}: {value}");
+        }
+    }
+
+    #[test]
+    fn a_doubtful_line_is_refused() {
+        for line in [
+            "",
+            "holding 40001x i16",
+            "holding 1",
+            "holding 65535 u32",
+            "input 1 i16 write",
+            "holding 1 bit=1 write",
+            "coil 1 scale=2",
+            "input 1 i16 scale=0",
+            "input 1 i16 scale=0,1",
+            "input 1 f32 order=AB",
+        ] {
+            assert!(Register::parse("x", line).is_err(), "{line}");
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The box's own twin. Its `desired` holds the maps, and its `reported` the self-test.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, interval};
+use twin_gateway::Version;
+
+use crate::agent::Agent;
+use crate::health::shortened;
+use crate::limits::{COUNTERS_EVERY, DISK_FREE_BYTES_MIN, SELF_TEST_TIMEOUT, TICK};
+use crate::maps::{LocalPermissions, Maps};
+use crate::mqtt::Broker;
+use crate::subscriptions::TwinPatterns;
+use crate::twins::Object;
+use crate::{modbus, mqtt};
+
+/// The running drivers.
+pub(crate) struct Drivers {
+    agent: Arc<Agent>,
+    permissions: LocalPermissions,
+    broker: Option<Broker>,
+    maps: Object,
+    tasks: JoinSet<()>,
+}
+
+impl Drivers {
+    /// Starts the drivers of the last good maps.
+    pub(crate) async fn start(
+        agent: Arc<Agent>,
+        permissions: LocalPermissions,
+        broker: Option<Broker>,
+    ) -> anyhow::Result<Self> {
+        let stored = agent.file.maps()?;
+        let mut drivers = Self { agent, permissions, broker, maps: Object::new(), tasks: JoinSet::new() };
+        let applied = drivers.apply(stored).await;
+        drivers.agent.health.set("maps", applied.map(drop));
+        Ok(drivers)
+    }
+
+    /// Applies or rejects each new version of the maps. Returns only if a driver has crashed.
+    pub(crate) async fn follow_maps(mut self) {
+        let agent = Arc::clone(&self.agent);
+        let subscriber = agent.subscribe(TwinPatterns(vec![agent.own_id.to_string()]), false);
+        loop {
+            tokio::select! {
+                _ = subscriber.next() => {}
+                Some(_) = self.tasks.join_next() => return,
+            }
+            let Some((maps, version)) = agent.desired(&agent.own_id) else { continue };
+            let (id, version, applied) = (&agent.own_id, Version::new(version), self.apply(maps).await);
+            let answered = match &applied {
+                Ok(is_new) => {
+                    if *is_new && let Err(error) = tokio::task::block_in_place(|| agent.file.save_maps(&self.maps)) {
+                        tracing::error!(%error, "failed to store the maps");
+                    }
+                    agent.gateway.ack_desired(id, version).await
+                }
+                Err(error) => {
+                    agent.gateway.reject_desired(id, &twin_gateway::Path::root(), version, &shortened(error)).await
+                }
+            };
+            if let Err(error) = answered {
+                tracing::warn!(%error, "failed to queue the answer to the maps");
+            }
+            agent.health.set("maps", applied.map(drop));
+        }
+    }
+
+    /// Restarts the drivers with new maps, and returns whether they were new. After an error the old ones keep running.
+    async fn apply(&mut self, desired: Object) -> Result<bool, String> {
+        if desired == self.maps {
+            return Ok(false);
+        }
+        let maps = Maps::parse(&desired, self.agent.site.as_str())?;
+        maps.check_permitted(&self.permissions)?;
+        self.tasks.shutdown().await;
+        self.agent.health.forget("modbus ");
+        self.agent.health.forget("mqtt ");
+        tracing::info!(buses = maps.buses.len(), topics = maps.rules.len(), "starting drivers");
+        for bus in maps.buses {
+            self.tasks.spawn(modbus::drive(Arc::clone(&self.agent), bus));
+        }
+        if let Some(broker) = self.broker.clone().filter(|_| !maps.rules.is_empty()) {
+            self.tasks.spawn(mqtt::drive(Arc::clone(&self.agent), broker, maps.rules));
+        }
+        self.maps = desired;
+        Ok(true)
+    }
+}
+
+/// Runs the checks of the disk and the node, and reports the self-test after the start and whenever it changes. Never returns.
+pub(crate) async fn report_health(agent: Arc<Agent>, state_dir: &Path) {
+    let (started, mut ticks) = (Instant::now(), interval(TICK / 4));
+    let (mut last, mut reported_at) = (Value::Null, started);
+    agent.health.expect("node");
+    loop {
+        ticks.tick().await;
+        let status = agent.gateway.status();
+        agent.health.set("disk", status.disk_failure.clone().map_or_else(|| check_space(state_dir), Err));
+        if status.connected {
+            let is_unknown = agent.gateway.link(&agent.own_id) == twin_gateway::TwinLink::NotRegistered;
+            let unknown = || {
+                format!(
+                    "it has no twin for this box: run twinctl twin put {} --site {} '{{}}'",
+                    agent.own_id, agent.site
+                )
+            };
+            agent.health.set("node", if is_unknown { Err(unknown()) } else { Ok(()) });
+        } else if let Some(failure) = status.failure {
+            agent.health.set("node", Err(failure));
+        }
+        let mut report = json!({
+            "agent": env!("CARGO_PKG_VERSION"), "starts": status.boot.get(),
+            "selfTest": agent.health.self_test(), "unreadable": agent.health.unreadable_values(),
+        });
+        let has_new_result =
+            ["ok", "failed", "passed"].iter().any(|member| report["selfTest"][member] != last["selfTest"][member]);
+        let is_first_unreadable = last["unreadable"]["count"] == 0 && report["unreadable"]["count"] != 0;
+        let is_due = has_new_result || is_first_unreadable || report != last && reported_at.elapsed() >= COUNTERS_EVERY;
+        if is_due && (agent.health.is_decided() || started.elapsed() >= SELF_TEST_TIMEOUT) {
+            (last, reported_at) = (report.clone(), Instant::now());
+            agent.report_soon(&agent.own_id, report.as_object_mut().map(std::mem::take).unwrap_or_default());
+        }
+    }
+}
+
+fn check_space(state_dir: &Path) -> Result<(), String> {
+    let space = rustix::fs::statvfs(state_dir).map_err(|error| error.to_string())?;
+    if space.f_bavail.saturating_mul(space.f_frsize) < DISK_FREE_BYTES_MIN {
+        return Err(format!("less than {} MiB are free", DISK_FREE_BYTES_MIN >> 20));
+    }
+    Ok(())
+}

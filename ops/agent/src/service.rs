@@ -1,0 +1,74 @@
+//! Starts the agent, and runs it until a signal or a failure.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, anyhow, bail};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
+use twin_gateway::{Credentials, Gateway, Lan, Options, TwinId};
+
+use crate::agent::Agent;
+use crate::cli::RunArgs;
+use crate::limits::TICK;
+use crate::maps::LocalPermissions;
+use crate::mqtt::Broker;
+use crate::own_twin::{Drivers, report_health};
+use crate::twin_file::TwinFile;
+use crate::{api, systemd};
+
+pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
+    let RunArgs { nodes: Some(nodes), credentials: Some(credentials), local, broker, buses, command_topics, lan } =
+        args
+    else {
+        bail!("--nodes and --credentials are required");
+    };
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let broker = broker.as_deref().filter(|url| !url.is_empty()).map(Broker::parse).transpose()?;
+    let credentials = Credentials::load(credentials)?;
+    let own_id = TwinId::new(&format!("{}@{}", credentials.name, credentials.site))
+        .context("the gateway's name and site are too long for a twin id")?;
+    let mut options = Options::new(nodes, credentials.clone(), &local.state_dir);
+    options.lan = lan.filter(|lan| !lan.is_empty()).map(Lan::new);
+    concat!("twin-agent/", env!("CARGO_PKG_VERSION")).clone_into(&mut options.agent);
+    // First, since it locks the state directory against a second agent.
+    let gateway = Gateway::open(options)?;
+    let (file, twins) = TwinFile::open(&local.state_dir, &credentials)?;
+    let agent = Agent::new(gateway, credentials.site, own_id, file, twins)?;
+    let (socket, state_dir) = (local.socket(), local.state_dir);
+    let listener = api::listen(&socket).with_context(|| format!("cannot listen on {}", socket.display()))?;
+    let permissions = LocalPermissions { buses, command_topics, has_broker: broker.is_some() };
+
+    let mut tasks = JoinSet::new();
+    tasks.spawn(Drivers::start(Arc::clone(&agent), permissions, broker).await?.follow_maps());
+    tasks.spawn(api::serve(Arc::clone(&agent), listener));
+    tasks.spawn(Arc::clone(&agent).follow_desired());
+    tasks.spawn(Arc::clone(&agent).flush_queued());
+    tasks.spawn(Arc::clone(&agent).maintain());
+    let reporter = Arc::clone(&agent);
+    tasks.spawn(async move { report_health(reporter, &state_dir).await });
+    println!(
+        "{}",
+        serde_json::json!({"event": "ready", "socket": socket.to_string_lossy(), "twin": agent.own_id.as_str()})
+    );
+    systemd::notify("READY=1");
+
+    let mut ticks = tokio::time::interval(TICK);
+    let outcome = loop {
+        tokio::select! {
+            _ = terminate.recv() => break Ok(()),
+            _ = interrupt.recv() => break Ok(()),
+            _ = tasks.join_next() => break Err(anyhow!("a part of the agent has crashed")),
+            // The watchdog follows the agent's own work, never the line.
+            _ = ticks.tick() => match agent.gateway.status().disk_failure {
+                Some(failure) => break Err(anyhow!("the outbox cannot be written: {failure}")),
+                None => systemd::notify("WATCHDOG=1"),
+            },
+        }
+    };
+    systemd::notify("STOPPING=1");
+    tasks.shutdown().await;
+    drop(std::fs::remove_file(socket));
+    let saved = agent.save(true).await;
+    agent.gateway.shutdown().await;
+    outcome.and(saved)
+}

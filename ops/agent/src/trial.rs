@@ -1,0 +1,98 @@
+//! `twin-agent try`: prints what maps would report. It writes to no device, and needs no node.
+
+use std::io::Read as _;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, ensure};
+use serde_json::Value;
+use tokio::time::{Instant, timeout_at};
+
+use crate::cli::TryArgs;
+use crate::health::shortened;
+use crate::limits::MAPS_BYTES_MAX;
+use crate::maps::Maps;
+use crate::modbus::{Link, Unit};
+use crate::mqtt::{Broker, Connection, Rule};
+use crate::twins::Object;
+
+/// Returns whether everything could be read.
+pub(crate) async fn run(args: TryArgs) -> anyhow::Result<bool> {
+    let maps = read_maps(&args).with_context(|| args.file.display().to_string())?;
+    let mut is_well = true;
+    for bus in maps.buses {
+        let mut link = Link::new(bus.link);
+        for unit in &bus.units {
+            is_well &= try_unit(&mut link, unit).await;
+        }
+    }
+    if !maps.rules.is_empty() {
+        let broker = Broker::parse(args.broker.as_deref().context("the maps have MQTT topics: give --broker")?)?;
+        is_well &= try_topics(&broker, &maps.rules, Duration::from_secs(args.seconds.into())).await?;
+    }
+    Ok(is_well)
+}
+
+fn read_maps(args: &TryArgs) -> anyhow::Result<Maps> {
+    let mut text = String::new();
+    std::fs::File::open(&args.file)?.take(MAPS_BYTES_MAX + 1).read_to_string(&mut text)?;
+    ensure!(text.len() as u64 <= MAPS_BYTES_MAX, "the file has more than {MAPS_BYTES_MAX} bytes");
+    let body: Object = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
+    // The same file serves as a patch of the box's twin.
+    let desired = body.get("desired").and_then(Value::as_object).unwrap_or(&body);
+    let maps = Maps::parse(desired, &args.site).map_err(|error| anyhow!(error))?;
+    ensure!(!(maps.buses.is_empty() && maps.rules.is_empty()), "it has neither Modbus units nor MQTT maps");
+    Ok(maps)
+}
+
+async fn try_unit(link: &mut Link, unit: &Unit) -> bool {
+    let (mut reported, mut is_well) = (Object::new(), true);
+    for block in &unit.blocks {
+        let values = match link.read_block(unit.address, block).await {
+            Ok(values) => values,
+            Err(error) => return failed(&unit.name, &error),
+        };
+        for (register, value) in block.registers.iter().zip(values) {
+            match value {
+                Ok(value) => drop(reported.insert(register.property.clone(), value)),
+                Err(error) => is_well = failed(&format!("{}.{}", unit.name, register.property), &error),
+            }
+        }
+    }
+    println!("{} {}", unit.twin, Value::from(reported));
+    is_well
+}
+
+async fn try_topics(broker: &Broker, rules: &[Rule], listen: Duration) -> anyhow::Result<bool> {
+    let client_id = format!("twin-agent-try-{}", std::process::id());
+    let mut connection =
+        Connection::open(broker, &client_id, true, rules).await.context("cannot connect to the broker")?;
+    let (until, mut is_well, mut is_heard) = (Instant::now() + listen, true, false);
+    eprintln!("listening for {} s", listen.as_secs());
+    while let Ok(messages) = timeout_at(until, connection.receive()).await {
+        let messages = messages?;
+        for message in &messages {
+            for reading in rules.iter().filter_map(|rule| rule.read(message)) {
+                is_heard = true;
+                match reading {
+                    Ok(reading) => {
+                        if !reading.reported.is_empty() {
+                            println!("{} {}", reading.twin, Value::from(reading.reported));
+                        }
+                        reading
+                            .events
+                            .iter()
+                            .for_each(|(name, payload)| println!("{} event {name} {payload}", reading.twin));
+                    }
+                    Err(error) => is_well = failed(&message.topic, &error),
+                }
+            }
+        }
+        connection.acknowledge(&messages).await?;
+    }
+    Ok((is_heard || failed("mqtt", "no message matched a map")) && is_well)
+}
+
+fn failed(source: &str, error: &str) -> bool {
+    eprintln!("{}: {}", shortened(source), shortened(error));
+    false
+}

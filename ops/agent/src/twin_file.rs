@@ -1,0 +1,84 @@
+//! `twins.redb`: the local twins and the last good maps, so that both are there after a start without a line.
+//!
+//! Format 1: the table `twins` has the JSON of a [`LocalTwin`] for each id, and the table `meta` has `format`, `owner` and `maps`.
+
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use twin_gateway::redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
+use twin_gateway::{Credentials, TwinId};
+
+use crate::twins::{LocalTwin, LocalTwins, Object};
+
+const FORMAT: &[u8] = b"1";
+const TWINS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("twins");
+const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
+/// The twins are in memory, so the file is read only at the start.
+const CACHE_BYTES: usize = 256 << 10;
+
+pub(crate) struct TwinFile(Database);
+
+impl TwinFile {
+    /// Opens the file and reads the twins. Those of another cluster, site or gateway are deleted.
+    pub(crate) fn open(state_dir: &Path, credentials: &Credentials) -> anyhow::Result<(Self, LocalTwins)> {
+        let path = state_dir.join("twins.redb");
+        let owner = format!("{} {} {}", credentials.product_key, credentials.site, credentials.name);
+        Self::open_as(&path, owner.as_bytes())
+            .with_context(|| format!("cannot open {} (it only holds copies, and may be deleted)", path.display()))
+    }
+
+    fn open_as(path: &Path, owner: &[u8]) -> anyhow::Result<(Self, LocalTwins)> {
+        let file = Self(Database::builder().set_cache_size(CACHE_BYTES).create(path)?);
+        let format = file.meta("format")?;
+        ensure!(format.as_deref().is_none_or(|format| format == FORMAT), "a newer release wrote it");
+        if file.meta("owner")?.as_deref() != Some(owner) {
+            let write = file.0.begin_write()?;
+            write.delete_table(TWINS)?;
+            write.delete_table(META)?;
+            write.open_table(TWINS)?;
+            for (key, value) in [("format", FORMAT), ("owner", owner)] {
+                write.open_table(META)?.insert(key, value)?;
+            }
+            write.commit()?;
+        }
+        let mut twins = LocalTwins::default();
+        for row in file.0.begin_read()?.open_table(TWINS)?.iter()? {
+            let (id, twin) = row?;
+            twins.by_id.insert(TwinId::new(id.value())?, serde_json::from_slice::<LocalTwin>(twin.value())?);
+        }
+        Ok((file, twins))
+    }
+
+    /// Stores twins as JSON, or deletes them. Blocks.
+    pub(crate) fn save(&self, twins: &[(TwinId, Option<Vec<u8>>)]) -> anyhow::Result<()> {
+        let write = self.0.begin_write()?;
+        let mut table = write.open_table(TWINS)?;
+        for (id, twin) in twins {
+            match twin {
+                Some(twin) => table.insert(id.as_str(), &twin[..])?,
+                None => table.remove(id.as_str())?,
+            };
+        }
+        drop(table);
+        Ok(write.commit()?)
+    }
+
+    /// The last maps that were accepted.
+    pub(crate) fn maps(&self) -> anyhow::Result<Object> {
+        Ok(self.meta("maps")?.map(|json| serde_json::from_slice(&json)).transpose()?.unwrap_or_default())
+    }
+
+    /// Blocks.
+    pub(crate) fn save_maps(&self, maps: &Object) -> anyhow::Result<()> {
+        let write = self.0.begin_write()?;
+        write.open_table(META)?.insert("maps", &serde_json::to_vec(maps)?[..])?;
+        Ok(write.commit()?)
+    }
+
+    fn meta(&self, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
+        match self.0.begin_read()?.open_table(META) {
+            Err(twin_gateway::redb::TableError::TableDoesNotExist(_)) => Ok(None),
+            table => Ok(table?.get(key)?.map(|value| value.value().to_vec())),
+        }
+    }
+}

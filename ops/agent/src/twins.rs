@@ -1,0 +1,108 @@
+//! The local copies of the twins that this box serves.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use twin_gateway::TwinId;
+
+use crate::limits::REPORTED_BYTES_MAX;
+
+/// A JSON object.
+pub(crate) type Object = Map<String, Value>;
+
+/// The values of a topic's placeholders.
+pub(crate) type Placeholders = BTreeMap<String, String>;
+
+/// The local copy of a twin.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct LocalTwin {
+    /// The version of `desired`; 0: the node has not sent it yet.
+    pub(crate) version: u64,
+    pub(crate) desired: Object,
+    /// The node has given the device to another gateway, or does not know it. `desired` may be outdated then, and is not handed out.
+    pub(crate) is_withheld: bool,
+    /// A cache of what was reported through this box.
+    pub(crate) reported: Object,
+    /// For each MQTT rule with commands, the placeholders under which the device was heard.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) topics: BTreeMap<String, Placeholders>,
+    /// Has the device reported since the agent started?
+    #[serde(skip)]
+    pub(crate) is_heard: bool,
+}
+
+impl LocalTwin {
+    /// The desired properties, if the device should follow them.
+    pub(crate) fn current_desired(&self) -> Option<&Object> {
+        (self.version > 0 && !self.is_withheld).then_some(&self.desired)
+    }
+}
+
+/// All served twins, and which of them differ from the file.
+#[derive(Debug, Default)]
+pub(crate) struct LocalTwins {
+    pub(crate) by_id: HashMap<TwinId, LocalTwin>,
+    /// Twins that must be saved or deleted at once.
+    pub(crate) unsaved: HashSet<TwinId>,
+    /// Twins whose `reported` is saved at the next interval.
+    pub(crate) unsaved_reports: HashSet<TwinId>,
+}
+
+impl LocalTwins {
+    /// Returns a twin, which is served from now on.
+    pub(crate) fn served(&mut self, id: &TwinId) -> &mut LocalTwin {
+        self.by_id.entry(id.clone()).or_insert_with(|| {
+            self.unsaved.insert(id.clone());
+            LocalTwin::default()
+        })
+    }
+
+    /// Merges a report into the cache.
+    pub(crate) fn note_report(&mut self, id: &TwinId, patch: Object) {
+        let twin = self.served(id);
+        twin.is_heard = true;
+        // The node refuses a section that is too large, but says so only later.
+        if merge(&mut twin.reported, patch)
+            && serde_json::to_vec(&twin.reported).is_ok_and(|json| json.len() > REPORTED_BYTES_MAX)
+        {
+            twin.reported.clear();
+        }
+        if !self.unsaved_reports.contains(id) {
+            self.unsaved_reports.insert(id.clone());
+        }
+    }
+}
+
+/// Applies an RFC 7396 merge patch. Returns whether it added a member.
+pub(crate) fn merge(target: &mut Object, patch: Object) -> bool {
+    let mut has_grown = false;
+    for (key, value) in patch {
+        match (target.get_mut(&key), value) {
+            (_, Value::Null) => drop(target.remove(&key)),
+            (Some(Value::Object(inner)), Value::Object(patch)) => has_grown |= merge(inner, patch),
+            (old, Value::Object(patch)) => {
+                has_grown |= old.is_none() || !patch.is_empty();
+                let mut inner = Object::new();
+                merge(&mut inner, patch);
+                target.insert(key, inner.into());
+            }
+            (Some(old), value) => *old = value,
+            (None, value) => has_grown |= target.insert(key, value).is_none(),
+        }
+    }
+    has_grown
+}
+
+/// Compares values as twins do: `4` equals `4.0`.
+pub(crate) fn is_same(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Number(one), Value::Number(other)) => one.as_f64() == other.as_f64(),
+        (Value::Object(one), Value::Object(other)) => {
+            one.len() == other.len()
+                && one.iter().all(|(key, value)| other.get(key).is_some_and(|other| is_same(value, other)))
+        }
+        _ => one == other,
+    }
+}

@@ -1,0 +1,7 @@
+//! The agent as a process, with a real node, broker and Modbus server.
+
+mod api;
+mod examples;
+mod modbus;
+mod mqtt;
+mod store;

@@ -1,0 +1,77 @@
+//! The MQTT driver against mosquitto.
+
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use serde_json::json;
+use twin_client::ConvergenceState;
+use twin_testkit::blocking::{until, wait_for};
+use twin_testkit::ports::free_port;
+use twin_visible_skip::skipped;
+
+use crate::store::{BOX, Process, Store};
+
+const MOSQUITTO: &str = "/usr/sbin/mosquitto";
+
+#[test]
+fn a_bridge_reports_gets_commands_and_loses_nothing_while_the_agent_restarts() {
+    if !Path::new(MOSQUITTO).exists() || !Path::new("/usr/bin/mosquitto_pub").exists() {
+        return skipped("the MQTT driver: mosquitto or its clients are not installed");
+    }
+    let port = free_port().to_string();
+    let _broker = Process::start(Command::new(MOSQUITTO).args(["-p", &port]).stderr(Stdio::null()));
+    until("the broker", || TcpStream::connect(format!("127.0.0.1:{port}")));
+    let client = |program: &str, topic: &str| {
+        let mut command = Command::new(program);
+        command.args(["-h", "127.0.0.1", "-p", &port, "-q", "1", "-t", topic]);
+        command
+    };
+    let publish = |topic: &str, payload: &str| {
+        assert!(client("mosquitto_pub", topic).args(["-m", payload]).status().unwrap().success())
+    };
+    let mut store =
+        Store::start(&["--broker", &format!("mqtt://127.0.0.1:{port}"), "--command-topics", "zigbee2mqtt/"]);
+
+    store.desire(BOX, json!({"mqtt": {"plugs": {"preset": "tasmota"}}}));
+    assert!(store.until_state(BOX, "/mqtt", ConvergenceState::Rejected).contains("TWIN_AGENT_COMMAND_TOPICS=cmnd/"));
+    store.desire(BOX, json!({"mqtt": {"plugs": {"readOnly": true}, "zigbee": {"preset": "zigbee2mqtt"}}}));
+    store.until_state(BOX, "/mqtt/zigbee", ConvergenceState::Applied);
+    wait_for("the subscription", || store.ask("GET /v1/status", "").1, |status| status["selfTest"]["ok"] == true);
+
+    let oversized = store.dir.path().join("oversized");
+    std::fs::write(&oversized, format!(r#"{{"text": "{}"}}"#, "x".repeat(1 << 20))).unwrap();
+    assert!(client("mosquitto_pub", "zigbee2mqtt/large").arg("-f").arg(oversized).status().unwrap().success());
+    publish("zigbee2mqtt/door light", "<html>");
+    publish("zigbee2mqtt/door light", r#"{"state": "OFF", "linkquality": 87}"#);
+    assert_eq!(
+        store.until_reported("s1-door_light", |reported| reported["state"].is_string()),
+        json!({"state": "OFF"})
+    );
+    store.until_reported(BOX, |reported| reported["unreadable"]["count"].as_u64() > Some(0));
+    let unreadable = store.ask("GET /v1/status", "").1["unreadable"].take();
+    assert_eq!(unreadable["count"], 2);
+    assert!(unreadable["latest"][0].as_str().unwrap().contains("zigbee2mqtt/door light"), "{unreadable}");
+
+    // The broker keeps the commands for this session.
+    let commands = |flags: &[&str]| {
+        client("mosquitto_sub", "zigbee2mqtt/+/set/#")
+            .args(["-v", "-c", "-i", "bridge", "-W", "60"])
+            .args(flags)
+            .output()
+            .unwrap()
+            .stdout
+    };
+    commands(&["-E"]);
+    store.desire("s1-door_light", json!({"state": "ON"}));
+    assert_eq!(String::from_utf8(commands(&["-C", "1"])).unwrap(), "zigbee2mqtt/door light/set/state ON\n");
+    store.until_state("s1-door_light", "/state", ConvergenceState::Delivered);
+
+    store.stop_node();
+    publish("zigbee2mqtt/door light", r#"{"state": "ON"}"#);
+    store.restart_agent();
+    publish("stat/plug-3/RESULT", r#"{"POWER": "ON"}"#);
+    store.start_node();
+    store.until_state("s1-door_light", "/state", ConvergenceState::Applied);
+    store.until_reported("s1-plug-3", |reported| reported["POWER"] == true);
+}
