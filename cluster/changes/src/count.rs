@@ -45,7 +45,10 @@ impl Changes {
         let row = self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
         let clock = self.cell.clock();
         let known = self.state.counted.lock().get(id).cloned();
-        if let Some(known) = known.filter(|known| (known.number, known.is_over) == (row.number, row.is_over())) {
+        // Counts from before a pause would misreport what a resume changes next.
+        let paused_in = row.hold.as_ref().map(|_| row.wave);
+        let stage = (row.number, row.is_over(), paused_in);
+        if let Some(known) = known.filter(|known| (known.number, known.is_over, known.paused_in) == stage) {
             let age = clock.monotonic().saturating_sub(known.at);
             if age < (known.took * CHANGE_COUNT_PAUSE_TIMES).min(CHANGE_COUNTS_AGE_MAX) {
                 return Ok(known.counts);
@@ -59,6 +62,7 @@ impl Changes {
             took: at.saturating_sub(begun),
             number: row.number,
             is_over: row.is_over(),
+            paused_in,
             counts: counts.clone(),
         };
         self.state.counted.lock().insert(id.clone(), counted);

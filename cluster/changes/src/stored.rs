@@ -52,6 +52,8 @@ pub(crate) struct CachedChangeCounts {
     pub(crate) number: u64,
     /// Had the change ended before the count?
     pub(crate) is_over: bool,
+    /// The wave in which the change was paused before the count.
+    pub(crate) paused_in: Option<u32>,
     pub(crate) counts: Arc<ChangeCounts>,
 }
 
