@@ -67,7 +67,7 @@ fn a_back_office_of_the_sdk_for_node_registers_steers_and_calls() {
                     cloudToDeviceMessageCount as CloudToDeviceMessageCount,\n    connectionState as ConnectionState,\n    \
                     capabilities.iotEdge as IotEdge,\n    modelId as ModelId\n    FROM devices WHERE STARTSWITH(devices.deviceId, 'lamp-8')";
     let listed = json!([{ "DeviceId": "lamp-8", "Status": "enabled", "AuthenticationType": "sas", "CloudToDeviceMessageCount": 0,
-                          "ConnectionState": "Disconnected", "IotEdge": false }]);
+                          "ConnectionState": "Disconnected", "IotEdge": false, "LastActivityTime": "0001-01-01T00:00:00.000Z", "ModelId": "" }]);
     assert_eq!(office.do_(json!(["ask", explorer])), listed);
     let count = "SELECT COUNT() AS numberOfDevices FROM devices WHERE tags.hall = 'north'";
     assert_eq!(office.do_(json!(["ask", count])), json!([{ "numberOfDevices": 1 }]));
