@@ -95,6 +95,9 @@ pub const OPEN_CALLS_MAX: usize = 8;
 /// this time is in its reach. Longer than a node's or a box's restart takes, and short enough that nobody drives to the store.
 pub const TAKEOVER_AFTER: Duration = Duration::from_secs(60);
 
+/// Retry time of a takeover that waits for another gateway's backlog. Short beside the interval of heartbeats, which end the wait.
+pub const TAKEOVER_RETRY_MS: u64 = 1000;
+
 /// Longest idempotency key: a UUID has 36 characters.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
 /// Idempotency keys that a twin remembers of changes, and as many of method calls: what its clients may be in doubt about at a time.

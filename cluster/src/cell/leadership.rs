@@ -107,6 +107,10 @@ impl OwningCell for CellLeadership {
         self.cell.observers.is_away(gateway, twin, self.begun)
     }
 
+    fn awaits_backlog(&self, holder: &GatewayId, taker: &GatewayId) -> bool {
+        self.cell.observers.awaits_backlog(holder, taker, self.begun)
+    }
+
     fn closed(&self, twin: &TwinId, site: Option<&SiteId>) -> Option<Refusal> {
         self.cell.directory.get()?.closed_to(twin, site)
     }

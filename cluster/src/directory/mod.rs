@@ -39,6 +39,7 @@ pub(crate) use nodes::gateway_address;
 pub use nodes::{is_founder_of_others, is_of_member};
 pub use owned_rows::next_row_number;
 pub(crate) use owned_rows::{site_in_value, site_row_types, twin_row_types, twins_of_rows};
+pub(crate) use reservations::MQTT_GATEWAY;
 pub use roster::JoinedCluster;
 pub(crate) use roster::MemberRoster;
 pub(crate) use rows::{CellRow, ClusterRow, FormerDeviceKey, InvitationRow, NodeRow, SiteRow};

@@ -12,7 +12,7 @@ use super::certificates::DeviceCertificateRow;
 use super::directory::{Directory, unreadable};
 
 /// Name of the gateway that the node is for a site's MQTT devices.
-const MQTT_GATEWAY: &str = "mqtt";
+pub(crate) const MQTT_GATEWAY: &str = "mqtt";
 
 impl Directory {
     /// A device's row of credentials. `latest`: what its grain has committed last, which may not be applied yet.

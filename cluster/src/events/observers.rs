@@ -45,6 +45,9 @@ pub(crate) trait ConnectedGateways: Send + Sync {
     /// Has this gateway had no session for [`TAKEOVER_AFTER`](twin_core::limits::TAKEOVER_AFTER), or one in which it does not serve this
     /// device? What was before `since` counts for nothing: this node did not see it.
     fn is_away(&self, gateway: &GatewayId, twin: &TwinId, since: Duration) -> bool;
+
+    /// May `holder` still have reports from an outage, which `taker` has to wait for? This node has led `since` then.
+    fn awaits_backlog(&self, holder: &GatewayId, taker: &GatewayId, since: Duration) -> bool;
 }
 
 /// Spreads committed events.
@@ -128,6 +131,11 @@ impl EventBroadcaster {
     /// Clients that watch single twins.
     pub(crate) fn watchers(&self) -> &Arc<TwinWatchers> {
         &self.watchers
+    }
+
+    /// See [`ConnectedGateways::awaits_backlog`].
+    pub(crate) fn awaits_backlog(&self, holder: &GatewayId, taker: &GatewayId, since: Duration) -> bool {
+        self.sessions.awaits_backlog(holder, taker, since)
     }
 
     /// See [`ConnectedGateways::is_away`].

@@ -297,8 +297,9 @@ impl CellGateways {
             writing.confirm().await.map_err(plain)?;
             return Err((Refusal::CredentialInUse { gateway: hello.gateway.to_string() }, standing));
         }
+        let is_returning = verdict != HelloKind::NewOutbox;
         match commit_hello(&writing, hello, row, verdict).await {
-            Ok(()) => Ok(CommittedHello { standing, _writing: writing }),
+            Ok(()) => Ok(CommittedHello { standing, is_returning, _writing: writing }),
             Err(refusal) => Err((refusal, standing)),
         }
     }
@@ -340,6 +341,8 @@ pub(super) async fn put(writing: &WriteGuard<'_>, gateway: &GatewayId, row: &Gat
 pub(crate) struct CommittedHello<'a> {
     /// The origin of an open session of another outbox, which is about to be closed.
     pub standing: Option<String>,
+    /// The gateway's outbox has had a session before.
+    pub is_returning: bool,
     _writing: WriteGuard<'a>,
 }
 

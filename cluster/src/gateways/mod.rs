@@ -2,6 +2,7 @@
 
 mod gateways;
 mod methods;
+mod outage;
 mod removal;
 mod rows;
 mod sessions;

@@ -19,7 +19,9 @@ use twin_transports::frames::uplink::{HolderAsked, Uplink};
 use twin_transports::link::LinkRoute;
 use twin_transports::server::{CallPayloadLimits, Downlink, VerifiedHello};
 
+use super::outage::{Holder, OutageRecovery};
 use super::summary::{GatewayStatus, GatewaysSummary};
+use crate::directory::MQTT_GATEWAY;
 use crate::events::ConnectedGateways;
 use crate::events::event_ring::GatewayChange;
 
@@ -33,6 +35,7 @@ pub(crate) struct GatewaySession {
     pub opened_at: WallTime,
     /// The same moment by the node's monotonic clock.
     opened: Duration,
+    recovery: OutageRecovery,
     downlink: Arc<dyn Downlink>,
 }
 
@@ -112,11 +115,13 @@ impl GatewaySessions {
     }
 
     /// Puts a session in place. An older one of the same gateway is closed as replaced. One that began in an earlier generation ends at once.
+    /// `is_returning`: the gateway's outbox has had a session before.
     pub(crate) fn open(
         &self,
         (number, generation): (u64, u64),
         hello: VerifiedHello,
         downlink: Arc<dyn Downlink>,
+        is_returning: bool,
         now: WallTime,
     ) {
         let (gateway, outbox, peer) = (hello.gateway.clone(), hello.outbox, hello.peer.clone());
@@ -132,10 +137,13 @@ impl GatewaySessions {
                 Some((downlink, true))
             } else {
                 table.on_old_keys.remove(&gateway);
-                let way = hello.way.clone();
+                let (way, opened) = (hello.way.clone(), self.clock.monotonic());
+                let ended = table.heard.get(&gateway).map(|heard| heard.ended).unwrap_or_default();
+                let ended = if table.open.contains_key(&gateway) { opened } else { ended };
+                let recovery = OutageRecovery::new(opened, is_returning.then_some(ended));
                 let old = table.open.insert(
                     gateway.clone(),
-                    GatewaySession { number, hello, opened_at: now, opened: self.clock.monotonic(), downlink },
+                    GatewaySession { number, hello, opened_at: now, opened, recovery, downlink },
                 );
                 if old.as_ref().is_none_or(|old| old.hello.way != way) {
                     self.changed(&gateway, Some(way));
@@ -361,7 +369,8 @@ impl GatewaySessions {
     /// A heartbeat arrived on a session.
     pub(crate) fn heartbeat(&self, gateway: &GatewayId, number: u64, heartbeat: &Heartbeat, now: WallTime) {
         let mut table = self.table.write();
-        if table.open.get(gateway).is_some_and(|session| session.number == number) {
+        if let Some(session) = table.open.get_mut(gateway).filter(|session| session.number == number) {
+            session.recovery.heartbeat(self.clock.monotonic(), heartbeat.backlog_messages);
             let status = Some(GatewayStatus {
                 uptime_ms: heartbeat.uptime_ms,
                 backlog_messages: heartbeat.backlog_messages,
@@ -429,6 +438,19 @@ impl ConnectedGateways for GatewaySessions {
     fn is_away(&self, gateway: &GatewayId, twin: &TwinId, since: Duration) -> bool {
         let serves = self.look(gateway, |session, _| session.map(|session| session.downlink.serves(twin)));
         serves.map_or_else(|| self.is_gone(gateway, since), |serves| !serves)
+    }
+
+    fn awaits_backlog(&self, holder: &GatewayId, taker: &GatewayId, since: Duration) -> bool {
+        // MQTT devices have no backlog, and a device's own connection proves that it has moved.
+        if [holder, taker].iter().any(|gateway| gateway.name.as_str() == MQTT_GATEWAY) {
+            return false;
+        }
+        let holder = self.look(holder, |session, heard| match session {
+            Some(session) => Holder::Connected(session.recovery),
+            None => Holder::OfflineSince(heard.map_or(since, |heard| heard.ended)),
+        });
+        let taker = self.look(taker, |session, _| session.map(|session| session.recovery));
+        taker.is_some_and(|taker| taker.waits_for(holder, since, self.clock.monotonic()))
     }
 
     fn desired_became(&self, gateway: &GatewayId, twin: &TwinId, version: Version, ops: &[Op]) {

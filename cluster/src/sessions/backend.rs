@@ -263,7 +263,13 @@ impl SessionBackend for GatewayBackend {
         let (key, takes_part) = (hello.key, hello.lan.is_some());
         // Calls that went down an older session will not be answered on this one.
         self.cell.methods.link_lost(&gateway);
-        self.cell.sessions.open((number, generation), hello, downlink, self.cell.node.clock.wall());
+        self.cell.sessions.open(
+            (number, generation),
+            hello,
+            downlink,
+            welcomed.is_returning,
+            self.cell.node.clock.wall(),
+        );
         drop(welcomed);
         // The credentials may have been removed or their key may have ended while the hello was committed: that request looked
         // for a session before this one was open, so it is this side that must look again.

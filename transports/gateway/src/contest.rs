@@ -3,6 +3,7 @@
 //! - A device that was heard here within the last minute is in reach: it is asked for under the other's attachment number, and so taken
 //!   over.
 //! - Of any other device the node decides, by whether the other gateway is still there: it is asked for ever more seldom, at least once a minute.
+//! - Messages from early in an outage take no device over, even if the application repeats `attach`: they would overwrite newer reports.
 //! - **No ping-pong:** who loses a device leaves it to the other for a while, twice as long each time. So two gateways that both hear a
 //!   device pass it on ever more seldom, and one to which it comes back later begins anew.
 
@@ -11,7 +12,9 @@ use std::time::Duration;
 use twin_core::limits::TAKEOVER_AFTER;
 use twin_core::numbers::AttachmentNo;
 
-use crate::limits::{ASK_PAUSE_MAX, CONTEST_PAUSE_MAX, CONTEST_PAUSE_MIN, CONTEST_SETTLED_PAUSES};
+use crate::limits::{
+    ASK_PAUSE_MAX, CONTEST_PAUSE_MAX, CONTEST_PAUSE_MIN, CONTEST_SETTLED_PAUSES, OUTAGE_HEARING_AGE_MAX,
+};
 
 /// The state of this gateway's competition with other gateways for one device.
 #[derive(Clone, Debug, Default)]
@@ -20,12 +23,23 @@ pub(crate) struct DeviceContention {
     newest: AttachmentNo,
     /// When the device was heard here.
     heard_at: Option<Duration>,
+    last_message: LastMessage,
     /// After losing the device, the gateway does not ask to attach it before this time.
     yields_until: Duration,
     /// The last pause after a loss.
     loss_pause: Duration,
     /// The last pause after a refusal.
     ask_pause: Duration,
+}
+
+/// The device's last message since it was won or lost.
+#[derive(Clone, Copy, Debug, Default)]
+enum LastMessage {
+    #[default]
+    None,
+    At(Duration),
+    /// An outage ended long after it.
+    Outdated,
 }
 
 fn doubled(pause: Duration, most: Duration) -> Duration {
@@ -35,7 +49,19 @@ fn doubled(pause: Duration, most: Duration) -> Duration {
 impl DeviceContention {
     /// The device was heard here.
     pub(crate) fn heard(&mut self, now: Duration) {
+        (self.heard_at, self.last_message) = (Some(now), LastMessage::At(now));
+    }
+
+    /// The application says again that it serves the device.
+    pub(crate) fn claimed(&mut self, now: Duration) {
         self.heard_at = Some(now);
+    }
+
+    /// The gateway has a session again.
+    pub(crate) fn reconnected(&mut self, now: Duration) {
+        if matches!(self.last_message, LastMessage::At(at) if now.saturating_sub(at) > OUTAGE_HEARING_AGE_MAX) {
+            self.last_message = LastMessage::Outdated;
+        }
     }
 
     /// The latest attachment of another gateway that the node named.
@@ -54,7 +80,8 @@ impl DeviceContention {
     }
 
     fn is_in_reach(&self, now: Duration) -> bool {
-        self.heard_at.is_some_and(|heard_at| now.saturating_sub(heard_at) < TAKEOVER_AFTER)
+        !matches!(self.last_message, LastMessage::Outdated)
+            && self.heard_at.is_some_and(|heard_at| now.saturating_sub(heard_at) < TAKEOVER_AFTER)
     }
 
     /// The latest attachment, as the node says.
@@ -84,14 +111,14 @@ impl DeviceContention {
             self.loss_pause = doubled(self.loss_pause, CONTEST_PAUSE_MAX);
             self.yields_until = now + self.loss_pause;
             // The other heard it later.
-            self.heard_at = None;
+            (self.heard_at, self.last_message) = (None, LastMessage::None);
         }
         self.yields_until
     }
 
     /// The device is attached here.
     pub(crate) fn won(&mut self) {
-        self.ask_pause = Duration::ZERO;
+        (self.ask_pause, self.last_message) = (Duration::ZERO, LastMessage::None);
     }
 }
 
@@ -161,6 +188,20 @@ mod tests {
         contest.heard(at(11));
         assert_eq!(contest.lost(at(11)), until, "told twice");
         assert_eq!(contest.names(n(1), until), n(2), "it is heard here again");
+    }
+
+    #[test]
+    fn a_message_from_early_in_an_outage_takes_no_device_over_until_it_is_heard_again() {
+        let mut contest = DeviceContention::default();
+        contest.learn(n(2));
+        contest.heard(at(2));
+        contest.reconnected(at(4));
+        assert_eq!(contest.names(n(0), at(4)), n(2), "a failover is too short");
+        contest.reconnected(at(20));
+        contest.claimed(at(21));
+        assert_eq!(contest.names(n(0), at(21)), n(0));
+        contest.heard(at(22));
+        assert_eq!(contest.names(n(0), at(22)), n(2));
     }
 
     #[test]

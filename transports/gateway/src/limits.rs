@@ -190,6 +190,9 @@ pub const CREDENTIALS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub const UNREGISTERED_RETRY: Duration = Duration::from_secs(5);
 /// Delay before attaching again when the node forgot the attachment twice.
 pub const REATTACH_AFTER: Duration = Duration::from_millis(200);
+/// A device whose last message is older than this when an outage ends is not taken over until it is heard again: another gateway may have
+/// newer reports. Longer than a failover, so that a device which roams during one is not held up.
+pub const OUTAGE_HEARING_AGE_MAX: Duration = Duration::from_secs(10);
 /// First pause before a device is asked for again that another gateway serves, or took: twice as long each time.
 pub const CONTEST_PAUSE_MIN: Duration = Duration::from_secs(2);
 /// Longest pause after a loss: two gateways that both hear a device pass it on six times an hour.

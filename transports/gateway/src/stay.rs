@@ -76,6 +76,8 @@ pub(crate) struct DeviceStays {
     link: AttachState,
     /// The node forgot the attachment since the last message that it took.
     forgotten: bool,
+    /// A session has ended since the device was last asked for.
+    was_offline: bool,
     contest: DeviceContention,
 }
 
@@ -133,6 +135,10 @@ impl DeviceStays {
     /// The device was heard: another gateway's is taken over, unless it has just been lost to it.
     pub(crate) fn heard(&mut self, now: Duration) {
         self.contest.heard(now);
+        self.ask_soon(now);
+    }
+
+    fn ask_soon(&mut self, now: Duration) {
         match &mut self.link {
             AttachState::Conflict { until } => *until = (*until).min(self.contest.yields_until()),
             AttachState::Refused { until } => *until = now,
@@ -144,7 +150,8 @@ impl DeviceStays {
     /// of another gateway it means that.
     pub(crate) fn claimed(&mut self, now: Duration) {
         if matches!(self.link, AttachState::Conflict { .. } | AttachState::Refused { .. }) {
-            self.heard(now);
+            self.contest.claimed(now);
+            self.ask_soon(now);
         }
     }
 
@@ -242,6 +249,9 @@ impl DeviceStays {
     /// The attach of this stay goes out. Gives the attachment number to ask with.
     pub(crate) fn attaching(&mut self, stay: Stay, now: Duration) -> AttachmentNo {
         self.link = AttachState::Attaching(stay);
+        if std::mem::take(&mut self.was_offline) {
+            self.contest.reconnected(now);
+        }
         self.named = if stay.boot == self.boot { self.contest.names(self.saw, now) } else { self.saw };
         self.named
     }
@@ -322,6 +332,7 @@ impl DeviceStays {
 
     /// The session is over. What waits goes on waiting: a reconnect is no hearing of the device.
     pub(crate) fn disconnected(&mut self) {
+        self.was_offline = true;
         if matches!(self.link, AttachState::Attaching(_) | AttachState::Attached(_)) {
             self.link = AttachState::Idle;
         }

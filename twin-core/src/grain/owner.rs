@@ -60,6 +60,11 @@ pub trait OwningCell: Send + Sync + 'static {
     /// the device? Asked when another wants its device.
     fn is_away(&self, gateway: &GatewayId, twin: &TwinId) -> bool;
 
+    /// May `holder` still have reports from an outage, which `taker` has to wait for before it takes a device over?
+    fn awaits_backlog(&self, _holder: &GatewayId, _taker: &GatewayId) -> bool {
+        false
+    }
+
     /// Why no command may be carried out on the twin now. `site`: the one that it is in; `None`: there is no such twin. Asked in every turn, with
     /// the grain held.
     fn closed(&self, _twin: &TwinId, _site: Option<&SiteId>) -> Option<Refusal> {

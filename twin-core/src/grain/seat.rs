@@ -196,6 +196,15 @@ impl GrainState {
         if let Some(refusal) = owner.closed(twin.id(), twin.site()) {
             return TurnResult { answer: Err(refusal), change: None };
         }
+        if let TwinCommand::Attach { sender, .. } = &command
+            && let Some(holder) = twin.displaced_by(sender)
+            && owner.awaits_backlog(holder, &sender.gateway)
+        {
+            let message =
+                format!("gateway {} serves this device, and may still have reports from an outage", holder.name);
+            let refusal = Refusal::Unavailable { message, retry_after_ms: crate::limits::TAKEOVER_RETRY_MS };
+            return TurnResult { answer: Err(refusal), change: None };
+        }
         let reservation = match reservation_after(owner, twin, &command, self.registered.as_deref()) {
             Ok(reservation) => reservation,
             Err(refusal) => return TurnResult { answer: Err(refusal), change: None },

@@ -11,6 +11,7 @@ use super::life::ExistingTwin;
 use super::{CommandEffect, StepContext, Twin};
 use crate::command::{CommandAnswer, LatestAttachment, MessageSender};
 use crate::event::TwinEventKind;
+use crate::ids::GatewayId;
 use crate::mark::{HighWaterMark, StayRelation};
 use crate::numbers::{AttachmentNo, Seq};
 use crate::recovery::carried_over;
@@ -27,6 +28,13 @@ pub(super) struct AttachAttempt {
 }
 
 impl Twin {
+    /// The other gateway that would lose the device if this stay were attached.
+    pub(crate) fn displaced_by(&self, sender: &MessageSender) -> Option<&GatewayId> {
+        let life = self.life.as_deref()?;
+        let is_new_stay = life.mark_of(sender).is_none_or(|mark| mark.stay_of(sender) == StayRelation::Unknown);
+        life.gateway().filter(|holder| is_new_stay && **holder != sender.gateway && holder.site == sender.gateway.site)
+    }
+
     pub(super) fn attach(
         &mut self,
         attaching: &AttachAttempt,

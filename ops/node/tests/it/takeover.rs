@@ -13,6 +13,7 @@ use twin_core::ids::TwinId;
 use twin_core::limits::TAKEOVER_AFTER;
 use twin_core::numbers::WallTime;
 use twin_gateway::{Credentials, Gateway, Options, TwinLink, WaitingDevice};
+use twin_wires::{PartitionKind, TestNetwork};
 
 use crate::http::Client;
 use crate::looks::until;
@@ -235,5 +236,51 @@ async fn a_device_that_two_gateways_hear_does_not_go_to_and_fro() {
     for gateway in gateways {
         gateway.shutdown().await;
     }
+    shop.world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_that_is_back_first_after_an_outage_costs_the_other_no_report() {
+    let shop = Shop::open().await;
+    let sessions = |count: u64| until(|| shop.client.metric::<u64>("twinmesh_gateway_sessions"), |open| *open == count);
+    let (stayed, moved, states) = (id("stayed"), id("moved"), [folder(), folder()]);
+    let (node, lines) = (shop.world.node.quic_addr(), [(); 2].map(|()| TestNetwork::new().unwrap()));
+    let [g1, g2] = [0, 1].map(|at| {
+        let (line, credentials) = (lines[at].to(node).unwrap().to_string(), shop.credentials(["g1", "g2"][at]));
+        Gateway::open(Options { clock: shop.clock.clone(), ..Options::new(line, credentials, states[at].path()) })
+            .unwrap()
+    });
+    example(&g1, &stayed, 1.0).await;
+    example(&g1, &moved, 1.0).await;
+    sessions(2);
+
+    lines.iter().for_each(|line| line.cut(node, PartitionKind::BothWays));
+    until(|| [&g1, &g2].map(|gateway| gateway.status().connected), |connected| *connected == [false; 2]);
+    g2.attach(&stayed).unwrap();
+    g2.report(&stayed, &json!({"price": 0})).await.unwrap();
+    let mut receipts = Vec::new();
+    for price in 2..=20 {
+        receipts.push(g1.report(&stayed, &json!({ "price": price })).await.unwrap());
+        receipts.push(g1.report(&moved, &json!({ "price": price })).await.unwrap());
+        shop.pass(Duration::from_secs(1));
+    }
+    lines[1].heal();
+    until(|| g2.status().connected, |connected| *connected);
+    receipts.push(g2.report(&moved, &json!({"price": 21})).await.unwrap());
+    g2.attach(&stayed).unwrap();
+    shop.pass(Duration::from_secs(10));
+    assert!(why(&g2, &moved).contains("reports from an outage"), "{:?}", g2.status().waiting);
+
+    lines[0].heal();
+    for receipt in receipts {
+        tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("the report is acked").unwrap();
+    }
+    elsewhere(&g2, &stayed);
+    g2.attach(&stayed).unwrap();
+    example(&g2, &moved, 22.0).await;
+    assert_eq!((shop.reported(&stayed, "price"), shop.reported(&moved, "price").as_f64()), (json!(20), Some(22.0)));
+    assert_eq!((g1.dead_letters().len(), g2.dead_letters().len()), (0, 0));
+    g1.shutdown().await;
+    g2.shutdown().await;
     shop.world.node.shutdown().await;
 }

@@ -1,0 +1,99 @@
+//! After an outage, a device stays with its gateway until that gateway has delivered its backlog.
+//!
+//! A takeover supersedes the former gateway's stay, and makes dead letters of the reports that it still has queued. The gateways of a store
+//! reconnect at different times, so the first one back must not take devices from the others.
+
+use std::time::Duration;
+
+use twin_core::limits::TAKEOVER_AFTER;
+
+/// A session's progress in recovering from an outage. Times are of the node's monotonic clock.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OutageRecovery {
+    opened: Duration,
+    /// When the gateway's previous session ended; `None`: its outbox is new, so this session follows no outage.
+    offline_since: Option<Duration>,
+    /// The time and the backlog of the last heartbeat.
+    heartbeat: Option<(Duration, u64)>,
+    is_draining: bool,
+}
+
+/// The gateway that serves a device.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Holder {
+    Connected(OutageRecovery),
+    OfflineSince(Duration),
+}
+
+impl OutageRecovery {
+    pub(super) fn new(opened: Duration, offline_since: Option<Duration>) -> Self {
+        Self { opened, offline_since, heartbeat: None, is_draining: offline_since.is_some() }
+    }
+
+    /// A backlog that no longer shrinks consists of current traffic, or of messages that cannot be delivered.
+    pub(super) fn heartbeat(&mut self, now: Duration, backlog: u64) {
+        self.is_draining &= backlog > 0 && self.heartbeat.is_none_or(|(_, before)| backlog < before);
+        self.heartbeat = Some((now, backlog));
+    }
+
+    /// Must this session wait before it takes a device from `holder`? The node has led `since` then.
+    pub(super) fn waits_for(&self, holder: Holder, since: Duration, now: Duration) -> bool {
+        // A session that looks open may be one that the outage has cut.
+        let heard_at = match holder {
+            Holder::Connected(holder) => holder.heartbeat.map_or(holder.opened, |(at, _)| at),
+            Holder::OfflineSince(ended) => ended.max(since),
+        };
+        if matches!(holder, Holder::Connected(holder) if holder.is_draining) {
+            return now < heard_at + TAKEOVER_AFTER;
+        }
+        let shared_the_outage = |offline_since: Duration| offline_since.max(since) < heard_at + TAKEOVER_AFTER;
+        heard_at <= self.opened
+            && now < self.opened + TAKEOVER_AFTER
+            && self.offline_since.is_some_and(shared_the_outage)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn at(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn the_first_gateway_back_waits_a_minute_for_one_that_shared_its_outage() {
+        let first_back = OutageRecovery::new(at(1080), Some(at(1000)));
+        let waits = |holder, now| first_back.waits_for(holder, at(0), at(now));
+        assert!(waits(Holder::OfflineSince(at(1001)), 1139));
+        assert!(!waits(Holder::OfflineSince(at(1001)), 1140));
+        assert!(!waits(Holder::OfflineSince(at(900)), 1081), "it was gone before the outage");
+        assert!(!waits(Holder::OfflineSince(at(1090)), 1091), "it has been back since");
+        let mut cut = OutageRecovery::new(at(0), None);
+        cut.heartbeat(at(999), 0);
+        assert!(waits(Holder::Connected(cut), 1081));
+        cut.heartbeat(at(1082), 0);
+        assert!(!waits(Holder::Connected(cut), 1082));
+    }
+
+    #[test]
+    fn a_new_leader_waits_for_gateways_that_it_has_not_seen_but_not_for_a_replaced_box() {
+        let unseen = Holder::OfflineSince(at(0));
+        assert!(OutageRecovery::new(at(5000), Some(at(0))).waits_for(unseen, at(4990), at(5001)));
+        assert!(!OutageRecovery::new(at(5000), None).waits_for(unseen, at(4990), at(5001)));
+    }
+
+    #[test]
+    fn a_gateway_that_is_back_keeps_its_devices_while_its_backlog_shrinks() {
+        let other = OutageRecovery::new(at(0), None);
+        for (backlogs, expected) in [([90, 0, 5], [true, false, false]), ([90, 40, 40], [true, true, false])] {
+            let mut back = OutageRecovery::new(at(1000), Some(at(900)));
+            assert!(other.waits_for(Holder::Connected(back), at(0), at(1000)));
+            let waits = backlogs.map(|backlog| {
+                back.heartbeat(at(1100), backlog);
+                other.waits_for(Holder::Connected(back), at(0), at(1100))
+            });
+            assert_eq!(waits, expected);
+        }
+    }
+}
