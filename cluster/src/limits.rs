@@ -25,6 +25,12 @@ pub const CELL_SITES_SHOWN_MAX: usize = 3;
 pub const RETRY_CELL_MS: u64 = 200;
 /// Retry time of a caller whose site is between two cells: a small site is there for less.
 pub const RETRY_MOVE_MS: u64 = 50;
+/// A move that has kept its site closed for so long is reported with its likely cause, and with [`RETRY_SLOW_MOVE_MS`].
+pub const MOVE_SLOW_AFTER: Duration = Duration::from_secs(5);
+/// Retry time during such a move: about as long as an election and the move's next step take once the nodes are back.
+pub const RETRY_SLOW_MOVE_MS: u64 = 2000;
+/// A cell whose leader has been silent for so long counts as down. Two rounds of checks over its three voters, and longer than an election.
+pub const CELL_DOWN_AFTER: Duration = Duration::from_secs(3);
 /// Longest time that a gateway's hello waits for its cell to elect a leader, which takes some 1.5 s.
 pub const GATEWAY_ELECTION_WAIT: Duration = Duration::from_secs(2);
 /// Interval at which such a hello looks who leads.

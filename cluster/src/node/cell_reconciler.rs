@@ -63,6 +63,7 @@ impl NodeHandle {
                 self.redirects_gateways.send_replace(true);
             }
             turn += 1;
+            self.check_leaders_of_replicas();
             let cells = registry.cells().unwrap_or_default();
             for row in cells.into_iter().filter(|row| row.cell != FIRST_CELL) {
                 if !self.cell_recovery().reconcile_recovery(&row, &mut recoveries).await {
@@ -100,7 +101,10 @@ impl NodeHandle {
         let Some(voter) = row.voters.get(turn % row.voters.len().max(1)) else { return };
         let question = MemberRequest::Leader(row.cell);
         let asked = timeout(CELLS_LOOK_INTERVAL, self.ask_node::<Option<ReplicaId>>(*voter, &question));
-        if let Ok(Ok(leader)) = asked.await {
+        let answer = asked.await;
+        // Only the leader's own word counts: its followers go on naming it after it is lost.
+        self.note_leader_check(row.cell, matches!(answer, Ok(Ok(Some(leader))) if leader == *voter));
+        if let Ok(Ok(leader)) = answer {
             let leader = leader.and_then(|leader| self.membership.by_replica(leader));
             let mut leaders = self.leaders.lock();
             match leader {

@@ -40,6 +40,8 @@ pub struct SharedNodeState {
     pub(crate) further_cells: Mutex<BTreeMap<CellId, CellHandle>>,
     /// Leaders of the cells in which this node has no part, as one of their voters said last.
     pub(crate) leaders: Mutex<BTreeMap<CellId, ClusterMember>>,
+    /// For each cell, the number of checks in a row at which its leader was not heard.
+    pub(crate) missed_leader_checks: Mutex<BTreeMap<CellId, u32>>,
     /// This node leads a further cell.
     pub(crate) leads_further_cell: watch::Sender<bool>,
     /// This node knows of further cells, and so of where to send any gateway.

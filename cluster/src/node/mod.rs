@@ -3,12 +3,14 @@
 mod address_conflict;
 mod cell_reconciler;
 mod cell_removal;
+mod cell_silence;
 mod cell_voters;
 mod handle;
 mod membership;
 mod old_directory;
 mod options;
 mod peer_requests;
+mod relay;
 mod round_trips;
 mod start;
 mod stop;

@@ -12,6 +12,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::consensus::ReplicaId;
 
 use super::handle::NodeHandle;
+use super::relay::RelayRequest;
 use crate::auto_placement::AutoMoveRequest;
 use crate::directory::ClaimRow;
 use crate::directory::moves::PlacedBy;
@@ -89,6 +90,11 @@ impl NodeHandle {
         cell: CellId,
         question: &MemberRequest,
     ) -> Result<A, Refusal> {
+        if self.is_cell_down(cell)
+            && let Some(answer) = Box::pin(self.ask_through_others(cell, question)).await
+        {
+            return answer;
+        }
         let NodeRole::Standby { active: Some(leader) } = self.role_in(cell) else { return Err(owner_changed()) };
         self.ask_node(leader.replica, question).await
     }
@@ -97,7 +103,7 @@ impl NodeHandle {
     pub(crate) async fn ask_node<A: DeserializeOwned>(
         &self,
         node: ReplicaId,
-        question: &MemberRequest,
+        question: &(impl Serialize + Sync),
     ) -> Result<A, Refusal> {
         let peers = self.peers.as_ref().ok_or_else(owner_changed)?;
         match timeout(QUESTION_TIMEOUT, peers.ask(node, question)).await {
@@ -110,7 +116,7 @@ impl NodeHandle {
         }
     }
 
-    async fn answer(&self, question: MemberRequest) -> Vec<u8> {
+    pub(super) async fn answer(&self, question: MemberRequest) -> Vec<u8> {
         match question {
             MemberRequest::RaiseFormat => encode_response(&self.raise_format_for_cells().await),
             MemberRequest::Zone(replica, zone) => {
@@ -178,6 +184,9 @@ pub(super) async fn answer_peer(first: Weak<CellState>, request: Vec<u8>) -> Vec
     };
     if let Some(response) = answer_feature_request(&node, &request).await {
         return response;
+    }
+    if let Ok(RelayRequest::Relay(cell, request)) = rmp_serde::from_slice(&request) {
+        return Box::pin(node.relay(cell, request)).await;
     }
     match rmp_serde::from_slice(&request) {
         Ok(request) => node.answer(request).await,

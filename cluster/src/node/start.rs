@@ -94,6 +94,7 @@ impl NodeHandle {
             storage: Mutex::new(Some(storage)),
             further_cells: Mutex::default(),
             leaders: Mutex::default(),
+            missed_leader_checks: Mutex::default(),
             leads_further_cell: watch::Sender::new(false),
             redirects_gateways: watch::Sender::new(false),
             granting: IdsBeingGranted::default(),

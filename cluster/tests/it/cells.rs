@@ -110,3 +110,18 @@ async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
     drop(berlin);
     three.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_cell_creates_twins_while_the_link_between_its_leader_and_the_registrys_is_cut() {
+    let three = Three::start().await;
+    let leads_registry = three.active(|_| true).await;
+    let berlin = add_cell(&three, "berlin", (leads_registry + 1) % 3).await;
+    let site = SiteId::new("store").unwrap();
+    make_site(&berlin, &site).await;
+    make(&berlin, "before", &site).await.unwrap();
+    let ends = [three.active(|_| true).await, leader(&berlin, |_| true).await];
+    three.wires.cut_link(three.nodes[ends[0]].socket, three.nodes[ends[1]].socket);
+    make(&berlin, "during", &site).await.unwrap();
+    three.wires.heal();
+    three.stop().await;
+}

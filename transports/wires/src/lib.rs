@@ -43,6 +43,8 @@ pub struct NetworkImpairment {
 #[derive(Debug, Default)]
 struct NetworkState {
     cut: HashMap<SocketAddr, PartitionKind>,
+    /// Pairs of sender and receiver between which nothing passes.
+    cut_links: HashSet<(SocketAddr, SocketAddr)>,
     weather: NetworkImpairment,
     /// Sockets in another place than all others. Where there are some, only packets between the two places are late.
     apart: HashSet<SocketAddr>,
@@ -53,7 +55,7 @@ impl NetworkState {
     fn passes(&self, from: SocketAddr, to: SocketAddr) -> bool {
         let hears = !matches!(self.cut.get(&to), Some(PartitionKind::BothWays | PartitionKind::Deaf));
         let is_heard = !matches!(self.cut.get(&from), Some(PartitionKind::BothWays | PartitionKind::Mute));
-        hears && is_heard
+        hears && is_heard && !self.cut_links.contains(&(from, to))
     }
 
     /// How late the next packet arrives; `None` if it is lost.
@@ -113,6 +115,11 @@ impl TestNetwork {
         self.state.lock().cut.insert(node, how);
     }
 
+    /// Cuts only the link between two nodes, by the addresses of their own sockets.
+    pub fn cut_link(&self, a: SocketAddr, b: SocketAddr) {
+        self.state.lock().cut_links.extend([(a, b), (b, a)]);
+    }
+
     /// Puts a socket into a second place: from now on the weather delays only packets between the two.
     pub fn set_apart(&self, socket: SocketAddr) {
         self.state.lock().apart.insert(socket);
@@ -120,7 +127,9 @@ impl TestNetwork {
 
     /// No node is cut off any more.
     pub fn heal(&self) {
-        self.state.lock().cut.clear();
+        let mut state = self.state.lock();
+        state.cut.clear();
+        state.cut_links.clear();
     }
 
     /// Packets that came so far, in both directions.

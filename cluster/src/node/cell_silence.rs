@@ -1,0 +1,43 @@
+//! How long each cell's leader has been silent, so that requests need not wait for a cell that is down.
+//!
+//! Silence is only a hint for routing. No answer's correctness depends on it.
+
+use std::time::Duration;
+
+use twin_core::numbers::CellId;
+
+use super::handle::NodeHandle;
+use crate::limits::{CELL_DOWN_AFTER, CELLS_LOOK_INTERVAL};
+
+impl NodeHandle {
+    /// Records whether a cell's leader was heard. Checks are counted and not timed: a node that was held up has learnt nothing meanwhile.
+    pub(super) fn note_leader_check(&self, cell: CellId, was_heard: bool) {
+        let mut missed = self.missed_leader_checks.lock();
+        if was_heard {
+            missed.remove(&cell);
+        } else {
+            let count = missed.entry(cell).or_default();
+            *count = count.saturating_add(1);
+        }
+    }
+
+    /// Checks the leaders of the cells that this node has replicas of.
+    pub(super) fn check_leaders_of_replicas(&self) {
+        for (_, replica) in self.replicas() {
+            self.note_leader_check(replica.id, replica.role().is_active() || replica.route.hears_leader());
+        }
+    }
+
+    /// The least time for which this node has not heard a leader of the cell. Zero in a cluster of one cell.
+    pub fn cell_silence(&self, cell: CellId) -> Duration {
+        if self.role_in(cell).is_active() {
+            return Duration::ZERO;
+        }
+        CELLS_LOOK_INTERVAL * self.missed_leader_checks.lock().get(&cell).copied().unwrap_or_default()
+    }
+
+    /// Has the cell been silent for longer than an election takes?
+    pub fn is_cell_down(&self, cell: CellId) -> bool {
+        self.cell_silence(cell) >= CELL_DOWN_AFTER
+    }
+}

@@ -1,0 +1,55 @@
+//! Requests to a cell's leader through a third node, while the direct link is cut.
+//!
+//! **Invariant:** a request is relayed at most once on its way, and only by a node that hears the leader.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use twin_consensus::refusals::owner_changed;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+
+use super::handle::NodeHandle;
+use super::peer_requests::{MemberRequest, encode_response};
+use crate::limits::QUESTION_TIMEOUT;
+use crate::routing::NodeRole;
+
+/// Encoded like a variant of [`MemberRequest`], but a type of its own so that it cannot nest. Earlier releases answer [`Refusal::Invalid`].
+#[derive(Serialize, Deserialize)]
+pub(super) enum RelayRequest<R> {
+    /// Pass this request to the leader of this cell.
+    Relay(CellId, R),
+}
+
+impl NodeHandle {
+    /// Tries the other nodes in turn. `None`: none of them got a final answer from the leader.
+    pub(super) async fn ask_through_others<A: DeserializeOwned>(
+        &self,
+        cell: CellId,
+        request: &MemberRequest,
+    ) -> Option<Result<A, Refusal>> {
+        let silent = match self.role_in(cell) {
+            NodeRole::Standby { active } => active.map(|leader| leader.replica),
+            NodeRole::Active | NodeRole::TakingOver => return None,
+        };
+        for node in self.other_nodes().into_iter().filter(|node| Some(node.replica) != silent) {
+            match self.ask_node(node.replica, &RelayRequest::Relay(cell, request)).await {
+                Err(Refusal::Unavailable { .. } | Refusal::Invalid { .. }) => {}
+                answer => return Some(answer),
+            }
+        }
+        None
+    }
+
+    /// Passes a request to the leader of a cell, and returns its encoded response.
+    pub(super) async fn relay(&self, cell: CellId, request: MemberRequest) -> Vec<u8> {
+        let response = match (self.role_in(cell), &self.peers) {
+            (NodeRole::Active, _) => return self.answer(request).await,
+            (NodeRole::Standby { active: Some(leader) }, Some(peers)) if !self.is_cell_down(cell) => {
+                timeout(QUESTION_TIMEOUT, peers.ask_encoded(leader.replica, &request)).await.ok().and_then(Result::ok)
+            }
+            _ => None,
+        };
+        response.unwrap_or_else(|| encode_response::<()>(&Err(owner_changed())))
+    }
+}
