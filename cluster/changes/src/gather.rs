@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use twin_cluster::FIRST_CELL;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use twin_cluster::limits::MOVE_RETRY_PAUSE;
 use twin_cluster::rows::encode;
 use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
-use twin_core::ids::ChangeId;
+use twin_core::ids::{ChangeId, SiteId};
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
@@ -31,9 +32,9 @@ impl Changes {
         cursor: Option<TargetSearchCursor>,
     ) -> Result<ChangeDriverStep, Refusal> {
         let Some(placement) = self.cell.placement()? else { return Ok(ChangeDriverStep::After(MOVE_RETRY_PAUSE)) };
-        let cells = self.cell.cell_ids()?;
+        let cells = self.target_cells(&row.plan.targets)?;
         let cursor = cursor.filter(|cursor| cursor.placement == placement && cells.contains(&cursor.cell));
-        let (cell, after) = cursor.map_or((FIRST_CELL, None), |cursor| (cursor.cell, cursor.after));
+        let (cell, after) = cursor.map_or((cells[0], None), |cursor| (cursor.cell, cursor.after));
         // A list's twins were counted when it was sent.
         let known = if row.stage == ChangeStage::Gathering(None) && row.list_keys.is_some() { 0 } else { row.twins };
         let (added, next) = if let Some(keys) = &row.list_keys {
@@ -78,6 +79,24 @@ impl Changes {
         })
     }
 
+    /// Counts the twins that the cells have found, by site. A list of ids needs only the cells that have its twins.
+    async fn found_twins_by_site(&self, row: &ChangeRow) -> Result<BTreeMap<SiteId, u64>, Refusal> {
+        let ask = |cell| self.cell.ask::<Self>(cell, ChangeTask::Sites { number: row.number });
+        let mut answers: FuturesUnordered<_> = self.target_cells(&row.plan.targets)?.into_iter().map(ask).collect();
+        let is_list_of_ids = row.plan.targets == ChangeTargets::List && row.list_keys.is_none();
+        let (mut sites, mut failure) = (BTreeMap::new(), None);
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(ChangeTaskDone::Sites(of_cell)) => sites.extend(of_cell),
+                other => failure = Some(other.err().unwrap_or_else(owner_changed)),
+            }
+            if is_list_of_ids && sites.values().sum::<u64>() == row.twins {
+                return Ok(sites);
+            }
+        }
+        failure.map_or(Ok(sites), Err)
+    }
+
     /// Gives each site its wave, unless one has changed its cell since the pass began at `placement`.
     async fn begin_waves(
         &self,
@@ -86,14 +105,7 @@ impl Changes {
         row: &ChangeRow,
         placement: u64,
     ) -> Result<ChangeDriverStep, Refusal> {
-        let (number, mut sites) = (row.number, BTreeMap::new());
-        for cell in self.cell.cell_ids()? {
-            let ChangeTaskDone::Sites(of_cell) = self.cell.ask::<Self>(cell, ChangeTask::Sites { number }).await?
-            else {
-                return Err(owner_changed());
-            };
-            sites.extend(of_cell);
-        }
+        let (number, sites) = (row.number, self.found_twins_by_site(row).await?);
         if self.cell.proven_placement().await? != Some(placement) {
             return Ok(ChangeDriverStep::Next);
         }

@@ -35,6 +35,7 @@ mod retention;
 mod schedule;
 mod site_rows;
 mod stored;
+mod target_cells;
 mod tasks;
 mod view;
 mod wave;

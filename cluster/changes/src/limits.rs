@@ -70,3 +70,5 @@ pub const LISTED_COUNTS_MAX: usize = 20;
 pub const LISTED_COUNT_PAUSE_TIMES: u32 = 100;
 /// Longest wait for these counts. Those that take longer appear in a later list.
 pub const LISTED_COUNTS_WAIT: Duration = Duration::from_secs(2);
+/// How long a new list waits for the cells to delete the rows of replaced lists. They go on deleting afterwards.
+pub const LIST_SWEEP_WAIT: Duration = Duration::from_secs(2);

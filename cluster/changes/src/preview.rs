@@ -151,7 +151,7 @@ impl Changes {
 
     async fn preview_in_all_cells(&self, plan: &ChangePlan) -> Result<ChangePreview, Refusal> {
         let (placement, mut preview) = (self.cell.proven_placement().await?, ChangePreview::default());
-        for cell in self.cell.cell_ids()? {
+        for cell in self.target_cells(&plan.targets)? {
             let mut after = None;
             loop {
                 let task = ChangeTask::Preview { plan: Box::new(plan.clone()), after };

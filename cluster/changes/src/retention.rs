@@ -94,10 +94,8 @@ impl Changes {
         let rows = self.read_blocking(Self::change_rows).await?;
         let kept = rows.iter().filter(|(_, row)| !row.is_archived).map(|(_, row)| row.number).collect();
         let sweep = ChangeTask::Sweep { up_to: next_number(&rows) - 1, kept };
-        for cell in self.cell.cell_ids()? {
-            self.cell.ask::<Self>(cell, sweep.clone()).await?;
-        }
-        Ok(())
+        let swept = self.cell.cell_ids()?.into_iter().map(|cell| self.cell.ask::<Self>(cell, sweep.clone()));
+        futures_util::future::join_all(swept.collect::<Vec<_>>()).await.into_iter().try_for_each(|done| done.map(drop))
     }
 
     /// Deletes this cell's rows of twins and list lines of all changes up to a number, but for the `kept` ones. No number is used twice, so it may be done late.

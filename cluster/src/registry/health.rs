@@ -42,6 +42,7 @@ impl RegistryHandle {
         let rows: Vec<CellRow> = self.node.registry.cells()?.into_iter().filter(|row| row.cell != FIRST_CELL).collect();
         let asked = rows.iter().map(async |row: &CellRow| match self.node.cell(row.cell) {
             Some(part) if part.role().is_active() => self.health_of_cell(row.cell),
+            _ if self.node.is_cell_down(row.cell) => Err(owner_changed()),
             _ => {
                 let question = MemberRequest::Health(row.cell);
                 let asked = timeout(CELL_HEALTH_TIMEOUT, self.node.ask_leader(row.cell, &question)).await;

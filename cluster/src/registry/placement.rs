@@ -88,6 +88,7 @@ impl RegistryHandle {
     }
 
     /// The cell for a new site where none is asked for: the further one with the fewest sites, so that the first cell has the registry to itself.
+    /// Cells that are down are passed over.
     pub fn cell_for_new_site(&self) -> Result<CellId, Refusal> {
         let registry = &self.node.registry;
         if !registry.has_further_cells() {
@@ -100,9 +101,15 @@ impl RegistryHandle {
         }
         let Some((_, sites)) = &mut *counted else { return Ok(FIRST_CELL) };
         let further = registry.cells()?.into_iter().map(|row| row.cell).filter(|cell| *cell != FIRST_CELL);
+        let further = further.filter(|cell| !self.node.is_cell_down(*cell));
         let fewest = further.min_by_key(|cell| sites.get(cell).copied().unwrap_or_default()).unwrap_or(FIRST_CELL);
         *sites.entry(fewest).or_default() += 1;
         Ok(fewest)
+    }
+
+    /// The number of a cell's sites, as this node knows it.
+    pub fn site_count_of(&self, cell: CellId) -> Result<usize, Refusal> {
+        Ok(self.node.registry.sites_by_cell()?.get(&cell).copied().unwrap_or_default())
     }
 
     /// The cell that has or may have a twin of this id, as this node knows it.

@@ -320,3 +320,6 @@ pub const SITES_FOUND_MAX: usize = 20;
 
 /// How long an answer of all cells waits for sites that are changing their cells: each takes some moments.
 pub const PLACEMENT_PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long a partial list of sites waits for a cell, so that the console and `doctor` answer within 5 s of a cell's failure.
+pub const PARTIAL_LIST_WAIT: Duration = Duration::from_secs(3);

@@ -25,7 +25,7 @@ use twin_storage::families::{Family, cluster as cluster_family, twin_head};
 use super::TwinLocation;
 use crate::control::check_patches;
 use crate::feature::Changes;
-use crate::limits::CHANGE_TWINS_MAX;
+use crate::limits::{CHANGE_TWINS_MAX, LIST_SWEEP_WAIT};
 use crate::model::{ChangeStage, ChangeTwinRow};
 use crate::stored::{commit_in_parts, next_number};
 use crate::tasks::{ChangeTask, ChangeTaskDone};
@@ -106,7 +106,8 @@ impl Changes {
             return Err(unread.map_or_else(|| ChangeError::Begun(id.clone()), ChangeError::from));
         };
         list.number = row.number;
-        self.sweep_cells(&lead).await?;
+        // A cell that is down must not hold up the list: a later sweep deletes its rows.
+        drop(tokio::time::timeout(LIST_SWEEP_WAIT, self.sweep_cells(&lead)).await);
         Ok(list)
     }
 }

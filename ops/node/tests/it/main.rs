@@ -15,6 +15,7 @@ mod batch;
 mod batch_clients;
 mod batch_get;
 mod batch_stream;
+mod cell_down;
 mod cells;
 mod cells_batches;
 mod cells_events;

@@ -206,7 +206,8 @@ fn each_fault_is_a_line_with_its_remedy() {
     assert!(!ran.stdout.contains("log not purged"), "{}", ran.stdout);
     assert_eq!(ran.stderr, "twinctl: 2 wrong, 19 to look at\n");
     let asked: Vec<String> = (0..6).map(|_| server.asked().line).collect();
-    let paths = ["/healthz", "/openapi.json", "/metrics", "/readyz", "/api/v1/nodes", "/api/v1/sites?limit=1000"];
+    let paths =
+        ["/healthz", "/openapi.json", "/metrics", "/readyz", "/api/v1/nodes", "/api/v1/sites?limit=1000&partial=true"];
     assert_eq!(asked, paths.map(|path| format!("GET {path}")), "it reads, and changes nothing");
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::pages::{CellPage, merge};
-use super::{OldestCopyAge, ask_each, not_read, query};
+use super::{MissingCell, OldestCopyAge, ask_each, not_read, query};
 use crate::limits::SITES_PART;
 use crate::rest::RestState;
 use crate::rest::answer_memory::counted_response;
@@ -39,6 +39,8 @@ struct TwinKey {
 struct TwinsBody {
     twins: Vec<Box<RawValue>>,
     next: Option<String>,
+    #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
+    missing: Vec<MissingCell>,
 }
 
 /// A cell's page of sites.
@@ -57,6 +59,8 @@ struct SiteKey {
 struct SitesBody {
     sites: Vec<Box<RawValue>>,
     next: Option<String>,
+    #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
+    missing: Vec<MissingCell>,
 }
 
 /// A cell's sites in a few numbers.
@@ -74,6 +78,8 @@ struct SummaryBody {
     at: Option<String>,
     counted_at: Option<String>,
     sites: Vec<Box<RawValue>>,
+    #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
+    missing: Vec<MissingCell>,
 }
 
 fn get(path: &str, parameters: &[(&str, Option<&str>)], is_stale: bool) -> CellRequest {
@@ -90,7 +96,7 @@ pub(crate) async fn list_twins(
     is_stale: bool,
 ) -> Result<HttpResponse, HttpProblem> {
     let asked = get("/twins", &[("limit", Some(&limit.to_string())), ("cursor", after)], is_stale);
-    let (answers, staleness) = ask_each(rest, request, &asked).await?;
+    let (answers, staleness, missing) = ask_each(rest, request, &asked).await?;
     let mut pages = Vec::with_capacity(answers.len());
     for (cell, answer) in answers {
         let read = || {
@@ -110,7 +116,7 @@ pub(crate) async fn list_twins(
     let CellPage { items, next } = merge(pages, limit as usize);
     let twins = items.into_iter().map(|(_, twin)| twin).collect();
     let next = next.map(|(site, id)| format!("{site}/{id}"));
-    Ok(staleness.tell(counted_response(rest, render(&TwinsBody { twins, next })?)?))
+    Ok(staleness.tell(counted_response(rest, render(&TwinsBody { twins, next, missing })?)?))
 }
 
 /// `GET /api/v1/sites`. `limit` is `None` for all.
@@ -120,10 +126,10 @@ pub(crate) async fn list_sites(
     (limit, after): (Option<usize>, Option<&str>),
     is_stale: bool,
 ) -> Result<HttpResponse, HttpProblem> {
-    let (page, staleness) = site_page(request, rest, (limit.unwrap_or(SITES_PART), after), is_stale).await?;
+    let (page, staleness, missing) = site_page(request, rest, (limit.unwrap_or(SITES_PART), after), is_stale).await?;
     let answer = if limit.is_some() || page.next.is_none() {
         let sites = page.items.into_iter().map(|(_, site)| site).collect();
-        json(StatusCode::OK, &SitesBody { sites, next: page.next })?
+        json(StatusCode::OK, &SitesBody { sites, next: page.next, missing })?
     } else {
         let parts = all_sites(request.clone(), rest.clone(), is_stale, page);
         HttpResponse::Ok().content_type(JSON).insert_header((header::CACHE_CONTROL, "no-store")).streaming(parts)
@@ -138,9 +144,9 @@ async fn site_page(
     rest: &RestState,
     (limit, after): (usize, Option<&str>),
     is_stale: bool,
-) -> Result<(SitePage, OldestCopyAge), HttpProblem> {
+) -> Result<(SitePage, OldestCopyAge, Vec<MissingCell>), HttpProblem> {
     let asked = get("/sites", &[("limit", Some(&limit.to_string())), ("cursor", after)], is_stale);
-    let (answers, staleness) = ask_each(rest, request, &asked).await?;
+    let (answers, staleness, missing) = ask_each(rest, request, &asked).await?;
     let mut pages = Vec::with_capacity(answers.len());
     for (cell, answer) in answers {
         let read = || {
@@ -149,7 +155,7 @@ async fn site_page(
         };
         pages.push(read().map_err(|error: serde_json::Error| not_read(rest, cell, error))?);
     }
-    Ok((merge(pages, limit), staleness))
+    Ok((merge(pages, limit), staleness, missing))
 }
 
 fn by_id(sites: Vec<Box<RawValue>>) -> Result<Vec<(String, Box<RawValue>)>, serde_json::Error> {
@@ -207,7 +213,7 @@ pub(crate) async fn summarize_sites(
     rest: &RestState,
     gateway_title: Option<&str>,
 ) -> Result<HttpResponse, HttpProblem> {
-    let (answers, _) =
+    let (answers, _, missing) =
         ask_each(rest, request, &get("/sites:summary", &[("gatewayTitle", gateway_title)], false)).await?;
     let (mut at, mut counted_at) = (Vec::new(), Vec::new());
     let mut pages = Vec::with_capacity(answers.len());
@@ -225,5 +231,5 @@ pub(crate) async fn summarize_sites(
     let sites = merge(pages, usize::MAX).items.into_iter().map(|(_, site)| site).collect();
     // Of the oldest part: they have one format and zone, and so compare as texts. None comes first: a cell has not counted yet.
     let (at, counted_at) = (at.into_iter().min().flatten(), counted_at.into_iter().min().flatten());
-    json(StatusCode::OK, &SummaryBody { at, counted_at, sites })
+    json(StatusCode::OK, &SummaryBody { at, counted_at, sites, missing })
 }

@@ -7,13 +7,15 @@
 //! - [`exports`] merges streams of twins, and [`events`] those of events;
 //! - [`backups`] makes one of all cells, which restores into one.
 //!
-//! **Invariant:** an answer has the part of every cell, or it is an error that names the cell which gave none.
+//! **Invariant:** an answer has the part of every cell, or it is an error that names the cell which gave none. Only a caller that
+//! asks for a [`partial`] answer gets one.
 
 mod backups;
 mod events;
 mod exports;
 mod lists;
 mod pages;
+mod partial;
 mod questions;
 
 use std::fmt::Write as _;
@@ -22,10 +24,11 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::HeaderValue;
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::future::try_join_all;
-use tokio::time::interval;
+use tokio::time::{interval, timeout};
 use twin_core::numbers::CellId;
 
-use crate::limits::{COPY_LOOK_INTERVAL, FORWARD_RETRY_AFTER, PLACEMENT_PATIENCE};
+use self::partial::Omissions;
+use crate::limits::{COPY_LOOK_INTERVAL, FORWARD_RETRY_AFTER, PARTIAL_LIST_WAIT, PLACEMENT_PATIENCE};
 use crate::rest::RestState;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::stale::STALENESS;
@@ -35,6 +38,7 @@ pub(crate) use backups::back_up_all_cells;
 pub(crate) use events::{EVENTS, EXISTENCE, observe};
 pub(crate) use exports::export;
 pub(crate) use lists::{list_sites, list_twins, summarize_sites};
+pub(crate) use partial::{MissingCell, PARTIAL};
 pub(crate) use questions::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
 
 /// Age of the oldest copy that an answer was read from.
@@ -60,6 +64,7 @@ impl OldestCopyAge {
 async fn whole<T>(
     rest: &RestState,
     is_stale: bool,
+    omissions: &Omissions,
     ask: impl AsyncFn() -> Result<T, HttpProblem>,
 ) -> Result<T, HttpProblem> {
     if is_stale {
@@ -67,11 +72,13 @@ async fn whole<T>(
     }
     let begun = rest.clock.monotonic();
     while rest.clock.monotonic().saturating_sub(begun) < PLACEMENT_PATIENCE {
-        let before = settled(rest).await?;
+        // A move may be waiting for the very cell that is omitted.
+        let before = if omissions.are_allowed { rest.cluster.placement()? } else { Some(settled(rest).await?) };
         let answer = ask().await?;
-        if rest.cluster.registry()?.proven_placement().await? == Some(before) {
+        if !omissions.is_empty() || before.is_some() && rest.cluster.registry()?.proven_placement().await? == before {
             return Ok(answer);
         }
+        settled(rest).await?;
     }
     Err(unsettled())
 }
@@ -99,14 +106,18 @@ async fn ask_each(
     rest: &RestState,
     request: &HttpRequest,
     asked: &CellRequest,
-) -> Result<(Vec<(CellId, Vec<u8>)>, OldestCopyAge), HttpProblem> {
-    whole(rest, asked.is_stale, async || ask_each_once(rest, request, asked).await).await
+) -> Result<(Vec<(CellId, Vec<u8>)>, OldestCopyAge, Vec<MissingCell>), HttpProblem> {
+    let omissions = Omissions::of(request);
+    let ask = async || ask_each_once(rest, request, asked, &omissions).await;
+    let (answers, staleness) = whole(rest, asked.is_stale, &omissions, ask).await?;
+    Ok((answers, staleness, omissions.into_missing(rest)?))
 }
 
 async fn ask_each_once(
     rest: &RestState,
     request: &HttpRequest,
     asked: &CellRequest,
+    omissions: &Omissions,
 ) -> Result<(Vec<(CellId, Vec<u8>)>, OldestCopyAge), HttpProblem> {
     let cells = rest.cluster.cell_ids()?;
     let ask = async |cell: CellId| {
@@ -115,8 +126,15 @@ async fn ask_each_once(
         let bytes = answer.bytes().await.map_err(|error| unavailable(rest, cell, &error))?;
         Ok::<_, HttpProblem>((cell, bytes, staleness_ms))
     };
+    let in_time = async |cell: CellId| {
+        if !omissions.are_allowed {
+            return ask(cell).await;
+        }
+        timeout(PARTIAL_LIST_WAIT, ask(cell)).await.unwrap_or_else(|_| Err(unavailable(rest, cell, "timed out")))
+    };
+    let parts = cells.into_iter().map(|cell| omissions.part(rest, (cell, asked.is_stale), in_time(cell)));
     let mut staleness = OldestCopyAge::default();
-    let answers = try_join_all(cells.into_iter().map(ask)).await?.into_iter().map(|(cell, bytes, staleness_ms)| {
+    let answers = try_join_all(parts).await?.into_iter().flatten().map(|(cell, bytes, staleness_ms)| {
         staleness.add(staleness_ms);
         (cell, bytes)
     });

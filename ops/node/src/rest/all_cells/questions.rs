@@ -3,19 +3,23 @@
 use actix_web::web::Bytes;
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{self, FuturesUnordered, Stream};
 use serde_json::json;
+use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
-use twin_query::{QueriedCollection, QueryResultError};
+use twin_query::{QueriedCollection, QueryResultError, ScanScope};
 use twin_query_engine::{MergedAnswer, MergedRow, PartialAnswer, QueryError, QueryRequest, QueryRow};
 
-use super::{OldestCopyAge, not_read, whole};
+use super::partial::Omissions;
+use super::{MissingCell, OldestCopyAge, not_read, whole};
 use crate::rest::RestState;
 use crate::rest::answer_memory::answer_slot;
 use crate::rest::request::document::render;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::questions::{check_cursor, unanswered};
-use crate::rest::routing::forward::{CellRequest, PART_HEADER, QUESTION, ask_cell, unavailable};
+use crate::rest::routing::forward::{
+    CellAnswer, CellFailure, CellRequest, PART_HEADER, PART_SITE_HEADER, QUESTION, ask_cell, ask_cell_once, unavailable,
+};
 use crate::rest::routing::routes::API;
 
 /// Content type of a cell's part of an answer.
@@ -74,6 +78,7 @@ pub(crate) struct MergedQueryPage {
     pub(crate) rows: Vec<MergedRow>,
     pub(crate) next: Option<String>,
     pub(crate) staleness: OldestCopyAge,
+    missing: Vec<MissingCell>,
 }
 
 impl MergedQueryPage {
@@ -83,6 +88,10 @@ impl MergedQueryPage {
         self.write_rows(body)?;
         body.extend_from_slice(b",\"next\":");
         body.extend(render(&self.next)?);
+        if !self.missing.is_empty() {
+            body.extend_from_slice(b",\"missingCells\":");
+            body.extend(render(&self.missing)?);
+        }
         body.push(b'}');
         Ok(())
     }
@@ -113,33 +122,60 @@ pub(crate) async fn ask_all_cells(
 ) -> Result<MergedQueryPage, HttpProblem> {
     check_cursor(ask)?;
     let _slot = answer_slot(rest, None, asking.is_stale).await?;
-    whole(rest, asking.is_stale, async || ask_all_cells_once(request, rest, &asking, ask).await).await
+    let (asked, omissions) = (asking.request(ask), Omissions::of(request));
+    if let Some(part) = ask_cell_of_site(request, rest, &asked, ask).await? {
+        return merge_parts(rest, ask, stream::iter([Ok(Some(part))])).await;
+    }
+    let ask_once = async || {
+        let mut cells = rest.cluster.cell_ids()?;
+        // Devices have no modules.
+        cells.retain(|_| ask.question.collection() == QueriedCollection::Devices);
+        let part = async |cell| Ok((cell, ask_cell(rest, request, cell, &asked).await?));
+        let parts = cells.into_iter().map(|cell| omissions.part(rest, (cell, asked.is_stale), part(cell)));
+        merge_parts(rest, ask, parts.collect::<FuturesUnordered<_>>()).await
+    };
+    let page = whole(rest, asking.is_stale, &omissions, ask_once).await?;
+    Ok(MergedQueryPage { missing: omissions.into_missing(rest)?, ..page })
 }
 
-async fn ask_all_cells_once(
+/// Sends a query about one site to that site's cell alone, so that it needs no other cell. `None`: all cells have to be asked.
+async fn ask_cell_of_site(
     request: &HttpRequest,
     rest: &RestState,
-    asking: &CellQueryRequest<'_>,
+    asked: &CellRequest,
     ask: &QueryRequest,
-) -> Result<MergedQueryPage, HttpProblem> {
-    let mut staleness = OldestCopyAge::default();
-    // Devices have no modules, and nothing was planned for many of them.
-    if ask.question.collection() != QueriedCollection::Devices {
-        return Ok(MergedQueryPage { rows: Vec::new(), next: None, staleness });
+) -> Result<Option<(CellId, CellAnswer)>, HttpProblem> {
+    let (QueriedCollection::Devices, ScanScope::Site(site)) = (ask.question.collection(), ask.question.reach()) else {
+        return Ok(None);
+    };
+    let Ok(site) = SiteId::new(&site) else { return Ok(None) };
+    let cell = rest.cluster.cell.registry().cell_of_site(&site)?;
+    let Some(cell) = cell.filter(|cell| asked.is_stale || !rest.cluster.cell.node().is_cell_down(*cell)) else {
+        return Ok(None);
+    };
+    let mut asked = asked.clone();
+    asked.headers.push((PART_SITE_HEADER, site.to_string()));
+    match ask_cell_once(rest, request, cell, &asked).await {
+        Ok(answer) => Ok(Some((cell, answer))),
+        Err(CellFailure::Lost(why)) => Err(unavailable(rest, cell, &why)),
+        // The site may have moved.
+        Err(CellFailure::Unreached(_) | CellFailure::Refused(_)) => Ok(None),
     }
-    let asked = asking.request(ask);
-    let part = async |cell: CellId| {
-        let answer = ask_cell(rest, request, cell, &asked).await?;
+}
+
+async fn merge_parts(
+    rest: &RestState,
+    ask: &QueryRequest,
+    mut parts: impl Stream<Item = Result<Option<(CellId, CellAnswer)>, HttpProblem>> + Unpin,
+) -> Result<MergedQueryPage, HttpProblem> {
+    let (mut merged, mut staleness, mut has_parts) = (MergedAnswer::new(ask), OldestCopyAge::default(), false);
+    while let Some(part) = parts.next().await {
+        let Some((cell, answer)) = part? else { continue };
         if answer.content_type != PART {
             return Err(not_read(rest, cell, format_args!("it is {}", answer.content_type)));
         }
-        Ok((cell, answer))
-    };
-    let mut parts: FuturesUnordered<_> = rest.cluster.cell_ids()?.into_iter().map(part).collect();
-    let mut merged = MergedAnswer::new(ask);
-    while let Some(part) = parts.next().await {
-        let (cell, answer) = part?;
         staleness.add(answer.staleness_ms);
+        has_parts = true;
         // One body at a time: the others stay with their cells.
         let part = answer.bytes().await.map_err(|error| unavailable(rest, cell, &error))?;
         merged.add(&part).map_err(|error| match error {
@@ -147,8 +183,8 @@ async fn ask_all_cells_once(
             error => unanswered(error),
         })?;
     }
-    let (rows, next) = merged.finish().map_err(unanswered)?;
-    Ok(MergedQueryPage { rows, next, staleness })
+    let (rows, next) = if has_parts { merged.finish().map_err(unanswered)? } else { (Vec::new(), None) };
+    Ok(MergedQueryPage { rows, next, staleness, missing: Vec::new() })
 }
 
 /// This cell's part, for the node that merges. `render` gives a row as clients see it.

@@ -22,6 +22,7 @@ use utoipa::ToSchema;
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX, UNHEARD_MAX};
 use crate::rest::RestState;
 use crate::rest::all_cells::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
+use crate::rest::all_cells::{MissingCell, PARTIAL};
 use crate::rest::answer_memory::{answer_slot, counted_response};
 use crate::rest::azure::ask_device_jobs;
 use crate::rest::connections::strangers::AnonymousConnection;
@@ -30,7 +31,7 @@ use crate::rest::request::document::{ConnectionState, render, render_view};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
-use crate::rest::routing::forward::wanted_part;
+use crate::rest::routing::forward::{wanted_part, wanted_site};
 
 /// A question.
 #[derive(ToSchema)]
@@ -66,6 +67,10 @@ pub(crate) struct AnswerBody {
     items: (),
     /// Cursor of the next page, which may be empty; null: this was the last.
     next: Option<String>,
+    /// With `partial`: the cells that were left out. Absent if there are none.
+    #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    missing: Vec<MissingCell>,
 }
 
 #[utoipa::path(
@@ -73,7 +78,10 @@ pub(crate) struct AnswerBody {
     summary = "Asks the fleet a question, and gives one answer",
     description = "The language is a subset of Azure IoT Hub's. The answer shows what was committed when the request came, or later; each twin \
                    is of one moment. It is never cut: past 10,000 groups or 16 MiB it is an error.",
-    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
+    params(
+        ("partial" = Option<bool>, Query, description = "`true`: leave out cells that are unavailable, and name them in `missingCells`"),
+        ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
+    ),
     request_body(content = QueryBody, content_type = "application/json"),
     responses((status = 200, description = "The answer, or a page of it", body = AnswerBody)),
 )]
@@ -82,7 +90,9 @@ pub(crate) async fn query(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
+    let parameters = QueryParameters::read(&request, &[CONSISTENCY, PARTIAL])?;
+    parameters.flag(PARTIAL)?;
+    let copy = StaleReadSource::asked(&parameters, &rest)?;
     let mut given = members(
         read_json(&request, payload, AcceptedContentType::Json).await?.value,
         &["query", "limit", "cursor"],
@@ -192,6 +202,7 @@ pub(crate) async fn part_of_answer(
     ask: QueryRequest,
 ) -> Result<PartialAnswer, HttpProblem> {
     check_cursor(&ask)?;
+    let ask = QueryRequest { site: wanted_site(request), ..ask };
     let _slot = slot_unless_scan(rest, &ask, copy.is_some()).await?;
     while_waited_for(request, rest.cluster.query_part(ask, copy.is_some())).await
 }

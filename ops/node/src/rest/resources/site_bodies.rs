@@ -305,6 +305,10 @@ pub(crate) struct SitesBody {
     pub(crate) sites: Vec<SiteBody>,
     /// Cursor of the next page; null: no more sites come.
     pub(crate) next: Option<String>,
+    /// With `partial`: the cells that were left out. Absent if there are none.
+    #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub(crate) missing: Vec<crate::rest::all_cells::MissingCell>,
 }
 
 impl From<GatewayStatus> for StatusBody {

@@ -14,7 +14,7 @@ use twin_core::ids::SiteId;
 use super::site_bodies::{SiteBody, SitesBody};
 use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, SITES_PART};
 use crate::rest::RestState;
-use crate::rest::all_cells::list_sites;
+use crate::rest::all_cells::{PARTIAL, list_sites};
 use crate::rest::request::body::JSON;
 use crate::rest::request::document::json;
 use crate::rest::request::problem::HttpProblem;
@@ -28,15 +28,17 @@ use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
     params(
         ("limit" = Option<u64>, Query, description = "Most sites of the page; 100 if only `cursor` is given", minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "`next` of the page before", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+        ("partial" = Option<bool>, Query, description = "`true`: leave out cells that are unavailable, and name them in `missingCells`. The answer is then a page"),
         ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
     ),
     responses((status = 200, description = "The sites", body = SitesBody)),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["limit", "cursor", CONSISTENCY])?;
+    let query = QueryParameters::read(&request, &["limit", "cursor", CONSISTENCY, PARTIAL])?;
     let copy = StaleReadSource::asked(&query, &rest)?;
     let after = query.get("cursor").map(cursor).transpose()?;
-    let limit = query.number("limit", 1..=PAGE_LIMIT_MAX)?.or(after.as_ref().map(|_| PAGE_LIMIT_DEFAULT));
+    let is_paged = query.flag(PARTIAL)? == Some(true) || after.is_some();
+    let limit = query.number("limit", 1..=PAGE_LIMIT_MAX)?.or(is_paged.then_some(PAGE_LIMIT_DEFAULT));
     if rest.is_for_all_cells {
         let after = after.as_ref().map(SiteId::as_str);
         return list_sites(&request, &rest, (limit.map(|limit| limit as usize), after), copy.is_some()).await;
@@ -48,7 +50,10 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     };
     let answer = if limit.is_some() || page.next.is_none() {
         let next = page.next.as_ref().map(ToString::to_string);
-        json(StatusCode::OK, &SitesBody { sites: bodies(&rest, copy.is_some(), page).collect(), next })?
+        json(
+            StatusCode::OK,
+            &SitesBody { sites: bodies(&rest, copy.is_some(), page).collect(), next, missing: Vec::new() },
+        )?
     } else {
         let parts = parts(rest.clone(), rest.cluster.sites()?, copy.is_some(), page);
         HttpResponse::Ok().content_type(JSON).insert_header((header::CACHE_CONTROL, "no-store")).streaming(parts)

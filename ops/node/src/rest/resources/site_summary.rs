@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 
 use crate::limits::TITLE_CHARS_MAX;
 use crate::rest::RestState;
-use crate::rest::all_cells::summarize_sites;
+use crate::rest::all_cells::{MissingCell, PARTIAL, summarize_sites};
 use crate::rest::request::document::time;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
@@ -32,6 +32,10 @@ pub(crate) struct SummaryBody<'a> {
     pub(crate) counted_at: Option<&'a str>,
     /// By id.
     pub(crate) sites: &'a [SiteSummaryBody],
+    /// With `partial`: the cells that were left out. Absent if there are none.
+    #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub(crate) missing: Vec<MissingCell>,
 }
 
 /// A site in a few numbers.
@@ -178,6 +182,7 @@ impl SiteSummaryBody {
     description = "For screens that show all sites. It is computed at most every 10 seconds, once for all who ask, and only while somebody does.",
     params(
         ("site" = Option<String>, Query, description = "Only this one", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+        ("partial" = Option<bool>, Query, description = "`true`: leave out cells that are unavailable, and name them in `missingCells`"),
         ("gatewayTitle" = Option<String>, Query, description = "Only sites with a gateway whose title holds this text, in any case: the first 20 of each cell", max_length = 100),
     ),
     responses(
@@ -186,7 +191,8 @@ impl SiteSummaryBody {
     ),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["site", "gatewayTitle"])?;
+    let query = QueryParameters::read(&request, &["site", "gatewayTitle", PARTIAL])?;
+    query.flag(PARTIAL)?;
     let only = query.get("site").map(parse_site).transpose()?;
     let sought = query.get("gatewayTitle");
     if sought.is_some_and(|text| text.chars().count() > TITLE_CHARS_MAX) {

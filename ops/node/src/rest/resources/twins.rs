@@ -22,6 +22,7 @@ use super::steer::{WriteOptions, steer};
 use super::written_elsewhere::{TwinRequestBody, as_patch, in_our_form, of_twin, tell_ignored};
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, REQUEST_BYTES};
 use crate::rest::RestState;
+use crate::rest::all_cells::PARTIAL;
 use crate::rest::all_cells::{CellQueryRequest, ask_all_cells, list_twins};
 use crate::rest::answer_memory::{answer_slot, counted_response};
 use crate::rest::openapi::section_schema::SectionInput;
@@ -96,12 +97,14 @@ pub(crate) async fn document_of(
         ("where" = Option<String>, Query, description = "Only twins for which this condition holds, in the order of their ids. As behind `WHERE` of `POST /api/v1/query`", max_length = 8192, example = "tags.kind = 'label' AND properties.reported.battery < 20"),
         ("limit" = Option<u64>, Query, description = "Most twins of the page; 100 unless given", minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "`next` of the page before", max_length = 512),
+        ("partial" = Option<bool>, Query, description = "`true`: leave out cells that are unavailable, and name them in `missingCells`"),
         ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
     ),
     responses((status = 200, description = "A page", body = PageBody<'_>), (status = 404, description = "There is no such site")),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["site", "where", "limit", "cursor", CONSISTENCY])?;
+    let query = QueryParameters::read(&request, &["site", "where", "limit", "cursor", CONSISTENCY, PARTIAL])?;
+    query.flag(PARTIAL)?;
     let copy = StaleReadSource::asked(&query, &rest)?;
     let site = query.get("site").map(parse_site).transpose()?;
     let limit = query.number("limit", 1..=PAGE_LIMIT_MAX)?.unwrap_or(PAGE_LIMIT_DEFAULT);

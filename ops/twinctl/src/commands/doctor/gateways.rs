@@ -19,6 +19,14 @@ use crate::limits::{
 struct SitePage {
     sites: Vec<SiteGateways>,
     next: Option<String>,
+    #[serde(default, rename = "missingCells")]
+    missing: Vec<MissingCell>,
+}
+
+#[derive(Deserialize)]
+struct MissingCell {
+    name: String,
+    sites: u64,
 }
 
 #[derive(Deserialize)]
@@ -111,6 +119,10 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
             let remedy = "use the twinctl of the node's release";
             return findings.add(FindingSeverity::Warning, "gateways", "the list of sites is not understood", remedy);
         };
+        for MissingCell { name, sites } in page.missing.into_iter().filter(|_| cursor.is_none()) {
+            let found = format!("status unknown in {sites} site(s): cell {name} is unavailable");
+            findings.add(FindingSeverity::Warning, "gateways", &found, "`twinctl cell ls` shows the cell's nodes")?;
+        }
         sites.extend(page.sites);
         // The same cursor twice would never end.
         if page.next.is_none() || page.next == cursor {
@@ -239,7 +251,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
 }
 
 fn look_at_page(client: &Client, cursor: Option<&str>) -> Result<RawResponse, CommandError> {
-    let seen = client.look(page_path(cursor))?;
+    let seen = client.look(page_path(cursor).query("partial", "true"))?;
     let status = seen.status.as_u16();
     if sends_no_pages(status, Problem::read(status, None, seen.body.as_bytes()).code.as_deref()) {
         return client.look(ApiPath::new("sites"));

@@ -112,7 +112,7 @@ impl CachedSummary {
 
     fn body_of<'a>(&'a self, sites: &'a [SiteSummaryBody]) -> SummaryBody<'a> {
         let counted_at = self.counts.as_ref().and_then(|counts| counts.counted_at.as_deref());
-        SummaryBody { at: time(self.at), counted_at, sites }
+        SummaryBody { at: time(self.at), counted_at, sites, missing: Vec::new() }
     }
 }
 

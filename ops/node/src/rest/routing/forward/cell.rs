@@ -11,11 +11,12 @@ use serde::Deserialize;
 use tokio::io::duplex;
 use tokio::time::{Instant, sleep_until};
 use twin_cluster::membership::role::NodeRole;
+use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 
 use super::bodies::{ForwardedRequestBody, ForwardedResponseBody};
 use super::connect::{connect, over};
-use super::heads::{CELL_HEADER, PART_HEADER};
+use super::heads::{CELL_HEADER, PART_HEADER, PART_SITE_HEADER};
 use crate::limits::{
     CELL_ANSWER_BYTES_MAX, CELL_STREAM_BYTES, FORWARD_REPEAT_INTERVAL, FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER,
 };
@@ -120,6 +121,10 @@ pub(crate) async fn ask_cell(
     cell: CellId,
     asked: &CellRequest,
 ) -> Result<CellAnswer, HttpProblem> {
+    let silence = if asked.is_stale { std::time::Duration::ZERO } else { rest.cluster.cell.node().cell_silence(cell) };
+    if silence >= FORWARD_REPEAT_PATIENCE {
+        return Err(unavailable(rest, cell, &format!("no leader has been heard for {} s", silence.as_secs())));
+    }
     let give_up_at = Instant::now() + FORWARD_REPEAT_PATIENCE;
     loop {
         let why = match ask_cell_once(rest, request, cell, asked).await {
@@ -206,6 +211,12 @@ pub(crate) async fn ask_cell_once(
         refused.limit.into_iter().fold(HttpProblem::new(status, code, refused.detail), HttpProblem::with_limit);
     let after = refused.retry_after_ms.map(std::time::Duration::from_millis);
     Err(CellFailure::Refused(after.into_iter().fold(problem, HttpProblem::retry_after)))
+}
+
+/// The site to which another node limits this one's part. The cell then refuses unless it serves that site.
+pub(crate) fn wanted_site(request: &HttpRequest) -> Option<SiteId> {
+    wanted_part(request)?;
+    SiteId::new(request.headers().get(PART_SITE_HEADER)?.to_str().ok()?).ok()
 }
 
 /// The form in which another node wants this one's part of an answer; `None`: a client wants an answer.

@@ -17,6 +17,8 @@ pub(crate) const CELL_HEADER: &str = "twinmesh-cell";
 
 /// The form in which a node wants a cell's part of an answer that it merges. Nobody else says so.
 pub(crate) const PART_HEADER: &str = "twinmesh-part";
+/// Beside [`PART_HEADER`]: the only site that a query is about.
+pub(crate) const PART_SITE_HEADER: &str = "twinmesh-part-site";
 
 /// Headers that each connection makes for itself. `expect` was answered when the first byte of the body was asked for.
 const OF_CONNECTION: [&str; 11] = [

@@ -23,9 +23,9 @@ mod tests;
 pub(crate) use ask::{ask, look};
 pub(crate) use bodies::ForwardedResponseBody;
 pub(crate) use cell::{
-    CellAnswer, CellFailure, CellRequest, QUESTION, ask_cell, ask_cell_once, unavailable, wanted_part,
+    CellAnswer, CellFailure, CellRequest, QUESTION, ask_cell, ask_cell_once, unavailable, wanted_part, wanted_site,
 };
-pub(crate) use heads::{CELL_HEADER, PART_HEADER};
+pub(crate) use heads::{CELL_HEADER, PART_HEADER, PART_SITE_HEADER};
 pub(crate) use lead::{another_leads, lead_lost, until_another_leads};
 pub(crate) use nodes::{
     ActiveNode, AllCellsRouting, ClusterRouting, NodeRouting, RemoteCellRouting, SingleNodeRouting,

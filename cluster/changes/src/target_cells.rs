@@ -1,0 +1,36 @@
+//! The cells that can have twins of a change. A change needs no other cell, so it works while one of those is down.
+
+use std::collections::BTreeSet;
+
+use twin_cluster::FIRST_CELL;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_query::ScanScope;
+
+use crate::feature::Changes;
+use crate::find::question;
+use crate::model::ChangeTargets;
+
+impl Changes {
+    /// In order, and never empty. Runs on the registry's leader, and holds until a site moves.
+    pub(crate) fn target_cells(&self, targets: &ChangeTargets) -> Result<Vec<CellId>, Refusal> {
+        let cells: Result<BTreeSet<CellId>, Refusal> = match targets {
+            _ if !self.cell.has_further_cells() => return Ok(vec![FIRST_CELL]),
+            ChangeTargets::Where(condition) => match question(condition)?.reach() {
+                ScanScope::Site(site) => SiteId::new(&site).iter().map(|site| self.cell_with_rows_of(site)).collect(),
+                ScanScope::Twins(ids) => {
+                    ids.iter().filter_map(|id| TwinId::new(id).ok()).map(|id| self.cell.cell_of_twin(&id)).collect()
+                }
+                ScanScope::All | ScanScope::Prefix(_) => Ok(BTreeSet::new()),
+            },
+            ChangeTargets::Revert(reverted) => {
+                let shares = self.change_row(reverted)?.map(|row| self.change_shares(row.number)).transpose()?;
+                shares.into_iter().flatten().map(|(site, _)| self.cell_with_rows_of(&site)).collect()
+            }
+            ChangeTargets::List => Ok(BTreeSet::new()),
+        };
+        let cells = cells?;
+        if cells.is_empty() { self.cell.cell_ids() } else { Ok(cells.into_iter().collect()) }
+    }
+}

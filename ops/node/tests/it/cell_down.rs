@@ -1,0 +1,66 @@
+//! A further cell without a majority affects only the requests that need its sites.
+
+use serde_json::{Value, json};
+use twin_node::JoinOptions;
+
+use crate::cells::{answered, put, start, three};
+use crate::looks::until;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_for_other_sites_work_and_partial_answers_name_the_cell() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut nodes, clients) = three(folder.path()).await;
+    let client = &clients[0];
+    for name in ["n4", "n5"] {
+        let at = answered(|| client.get("nodes"), &[200])["nodes"][0]["peer"].as_str().unwrap().to_owned();
+        let token = answered(|| client.post("nodes:invite", json!({})), &[201])["token"].as_str().unwrap().to_owned();
+        let join = Some(JoinOptions { at, token });
+        nodes.push(start(folder.path(), name, join, |options| options.cluster.zone = Some("berlin".to_owned())).await);
+    }
+    let in_berlin =
+        |listed: &Value| listed["nodes"].as_array().unwrap().iter().filter(|node| node["zone"] == "berlin").count();
+    until(|| in_berlin(&answered(|| client.get("nodes"), &[200])), |count| *count == 2);
+    // 400: it was added, and the answer was lost.
+    answered(|| client.post("cells", json!({"name": "berlin", "near": "n4"})), &[201, 400]);
+    for (site, cell) in [("up", "first"), ("down", "berlin")] {
+        put(client, &format!("sites/{site}"), &json!({"place": {"cell": cell}}));
+        put(client, &format!("twins/in-{site}"), &json!({"site": site, "desired": {"price": 1}}));
+    }
+    for node in nodes.drain(3..) {
+        node.shutdown().await;
+    }
+
+    let missing = json!([{"name": "berlin", "sites": 1}]);
+    for (path, list, count) in [("sites", "sites", 2), ("sites:summary", "sites", 2), ("twins", "twins", 1)] {
+        let partial = || answered(|| client.get(&format!("{path}?partial=true")), &[200]);
+        let answer = until(partial, |answer| answer["missingCells"] == missing);
+        assert_eq!(answer[list].as_array().unwrap().len(), count, "{answer}");
+    }
+    let query = |parameters: &str, condition: &str, status: u16| {
+        let query = json!({"query": format!("SELECT deviceId FROM devices WHERE {condition}")});
+        answered(|| client.post(&format!("query{parameters}"), query.clone()), &[status])
+    };
+    let (up, anywhere) = (json!([{"deviceId": "in-up"}]), "properties.desired.price = 1");
+    assert_eq!(query("", "site = 'up'", 200)["items"], up);
+    let partial = until(|| query("?partial=true", anywhere, 200), |answer| answer["missingCells"] == missing);
+    assert_eq!(partial["items"], up);
+    assert!(query("", anywhere, 503)["detail"].as_str().unwrap().contains("berlin"));
+
+    let completed = |id: &str, price: u32| {
+        until(|| answered(|| client.get(&format!("changes/{id}")), &[200]), |change| change["state"] == "completed");
+        assert_eq!(answered(|| client.get("twins/in-up/desired/price"), &[200]), price);
+    };
+    let change = json!({"id": "where", "where": "site = 'up'", "desired": {"price": 2}, "settle": "PT0S"});
+    answered(|| client.post("changes", change.clone()), &[200, 201]);
+    completed("where", 2);
+    let reverting = answered(|| client.send("POST", "changes/where/revert", &[], None), &[200, 201]);
+    completed(reverting["id"].as_str().unwrap(), 1);
+    answered(|| client.post("changes", json!({"id": "list", "list": true, "settle": "PT0S"})), &[200, 201]);
+    let list = Some(&b"id,price\nin-up,3\n"[..]);
+    answered(|| client.send("PUT", "changes/list/list", &[("Content-Type", "text/csv")], list), &[200, 409]);
+    completed("list", 3);
+    put(client, "sites/new", &json!({}));
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
