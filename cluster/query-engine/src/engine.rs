@@ -29,7 +29,7 @@ impl QueryEngine {
     /// hold all permits to scan.
     pub async fn query(&self, request: QueryRequest) -> Result<QueryPage, QueryError> {
         self.cell.confirm_committed().await?;
-        self.run(request, true, answer).await
+        self.run(request, false, answer).await
     }
 
     /// Answers a query from this node's own copy. Only the leader knows whether devices are connected.
@@ -37,7 +37,7 @@ impl QueryEngine {
     /// # Errors
     /// As [`Self::query`].
     pub async fn query_stale(&self, request: QueryRequest) -> Result<QueryPage, QueryError> {
-        self.run(request, self.cell.is_leader(), answer).await
+        self.run(request, true, answer).await
     }
 
     /// Computes this cell's part of an answer over all cells. `is_stale`: from this node's own copy.
@@ -48,16 +48,18 @@ impl QueryEngine {
         if !is_stale {
             self.cell.confirm_committed().await?;
         }
-        self.run(request, !is_stale || self.cell.is_leader(), partial_answer).await
+        self.run(request, is_stale, partial_answer).await
     }
 
     async fn run<A: Send + 'static>(
         &self,
         request: QueryRequest,
-        is_active: bool,
+        is_stale: bool,
         answer: fn(&GroupReader, &QueryRequest, TwinRecordContext<'_>, &CancellationToken) -> Result<A, QueryError>,
     ) -> Result<A, QueryError> {
-        request.site.as_ref().map_or(Ok(()), |site| self.cell.check_site(site))?;
+        let check = if is_stale { FeatureContext::check_site_is_readable } else { FeatureContext::check_site };
+        request.site.iter().try_for_each(|site| check(&self.cell, site))?;
+        let is_active = !is_stale || self.cell.is_leader();
         let is_wide = is_wide(&request.question.reach(), request.site.as_ref());
         let permit = if is_wide { Some(self.cell.scan_permit().await?) } else { None };
         let (cell, cancel) = (self.cell.clone(), CancellationToken::new());

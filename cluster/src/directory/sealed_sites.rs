@@ -1,19 +1,23 @@
 //! Sites that are sealed in this cell: on their way to another one, or gone there with their rows not yet deleted.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
+use tokio::time::Instant;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 
-use crate::limits::RETRY_MOVE_MS;
+use crate::limits::{MOVE_SLOW_AFTER, RETRY_MOVE_MS, RETRY_SLOW_MOVE_MS};
 
 /// Known to the leader. Looked at in each turn of a grain, which costs one read of memory where there is none.
 #[derive(Debug, Default)]
 pub(crate) struct SealedSites {
     is_any: AtomicBool,
-    sites: RwLock<HashSet<SiteId>>,
+    /// Each with the time since which this leader has known it as sealed.
+    sites: RwLock<HashMap<SiteId, Instant>>,
+    /// For sites on their way here: the number of the latest move, and when a request first met it.
+    arrivals: Mutex<HashMap<SiteId, (u64, Instant)>>,
 }
 
 impl SealedSites {
@@ -21,13 +25,13 @@ impl SealedSites {
     pub(super) fn load(&self, sealed: HashSet<SiteId>) {
         let mut sites = self.sites.write();
         self.is_any.store(!sealed.is_empty(), Ordering::SeqCst);
-        *sites = sealed;
+        *sites = sealed.into_iter().map(|site| (site, Instant::now())).collect();
     }
 
     /// Seals a site: nothing begins in it from now on.
     pub(crate) fn insert(&self, site: &SiteId) {
         let mut sites = self.sites.write();
-        sites.insert(site.clone());
+        sites.entry(site.clone()).or_insert_with(Instant::now);
         self.is_any.store(true, Ordering::SeqCst);
     }
 
@@ -38,13 +42,36 @@ impl SealedSites {
     }
 
     pub(crate) fn holds(&self, site: &SiteId) -> bool {
-        self.is_any.load(Ordering::SeqCst) && self.sites.read().contains(site)
+        self.is_any.load(Ordering::SeqCst) && self.sites.read().contains_key(site)
     }
 
     /// Refuses for a moment what concerns a sealed site.
     pub(crate) fn check(&self, site: &SiteId) -> Result<(), Refusal> {
-        if self.holds(site) { Err(moves(site)) } else { Ok(()) }
+        let sealed = self.is_any.load(Ordering::SeqCst).then(|| self.sites.read().get(site).copied());
+        sealed.flatten().map_or(Ok(()), |since| Err(closed_since(site, since)))
     }
+
+    /// The answer for a site that this move has given to the cell, but has not opened yet.
+    pub(super) fn not_opened(&self, site: &SiteId, number: u64) -> Refusal {
+        let mut arrivals = self.arrivals.lock();
+        let known = arrivals.get(site).filter(|(known, _)| *known == number);
+        let since = known.map_or_else(Instant::now, |(_, since)| *since);
+        arrivals.insert(site.clone(), (number, since));
+        closed_since(site, since)
+    }
+}
+
+/// Writes stay closed however long it takes: only the registry knows whether the other cell has the site by now.
+fn closed_since(site: &SiteId, since: Instant) -> Refusal {
+    if since.elapsed() < MOVE_SLOW_AFTER {
+        return moves(site);
+    }
+    let message = format!(
+        "site {site} has been moving to another cell for {} s, and nothing was changed. A move needs a majority in both cells and in cell \
+         `first`: run `twinctl doctor`. Reads work with ?consistency=stale",
+        since.elapsed().as_secs()
+    );
+    Refusal::Unavailable { message, retry_after_ms: RETRY_SLOW_MOVE_MS }
 }
 
 /// The answer while a site is between two cells. Gateways of all releases wait and send again.
@@ -52,5 +79,26 @@ pub(crate) fn moves(site: &SiteId) -> Refusal {
     Refusal::Busy {
         what: format!("the room for requests to site {site}, while it moves to another cell,"),
         retry_after_ms: RETRY_MOVE_MS,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_move_names_its_cause_and_a_longer_retry_time() {
+        let (sealed, site) = (SealedSites::default(), SiteId::default_site());
+        sealed.insert(&site);
+        let retries =
+            |number| [sealed.check(&site).unwrap_err(), sealed.not_opened(&site, number)].map(|no| no.retry_after());
+        let [quick, slow] = [RETRY_MOVE_MS, RETRY_SLOW_MOVE_MS].map(|ms| Some(Duration::from_millis(ms)));
+        assert_eq!(retries(1), [quick, quick]);
+        tokio::time::advance(MOVE_SLOW_AFTER).await;
+        assert_eq!(retries(1), [slow, slow]);
+        assert_eq!(retries(2), [slow, quick], "the next move begins anew");
+        assert!(sealed.check(&site).unwrap_err().to_string().contains("majority"));
     }
 }

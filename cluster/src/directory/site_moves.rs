@@ -125,13 +125,21 @@ impl Directory {
             return elsewhere();
         }
         let comes = |row: &MoveRow| row.to == self.id && row.step == MoveStep::Opening && !self.has_opened(site, row);
-        if self.latest_move(site)?.is_some_and(|row| comes(&row)) {
-            return Err(moves(site));
+        if let Some(row) = self.latest_move(site)?.filter(comes) {
+            return Err(self.sealed.not_opened(site, row.number));
         }
         if self.registry.is_some() && self.mark(site)?.is_some_and(|mark| mark.gone_epoch >= placed.epoch) {
             return elsewhere();
         }
         Ok(())
+    }
+
+    /// Refuses a stale read of a site of which this replica has no rows. A site that is leaving or arriving can be read.
+    pub(crate) fn check_readable(&self, site: &SiteId) -> Result<(), Refusal> {
+        if self.latest_move(site)?.is_some_and(|row| row.to == self.id && row.step == MoveStep::Opening) {
+            return Ok(());
+        }
+        self.site(site)?.map(drop).ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })
     }
 
     fn has_opened(&self, site: &SiteId, row: &MoveRow) -> bool {

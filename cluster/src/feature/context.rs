@@ -265,6 +265,11 @@ impl FeatureContext {
         self.cell.check_site(Some(site))
     }
 
+    /// Refuses a stale read of a site of which this replica has no rows.
+    pub fn check_site_is_readable(&self, site: &SiteId) -> Result<(), Refusal> {
+        self.cell.directory.check_readable(site)
+    }
+
     /// Refuses unless the site is in this cell, and is neither being moved nor deleted.
     pub fn check_site_is_open(&self, site: &SiteId) -> Result<(), Refusal> {
         self.cell.directory.open_site(site).map(drop)

@@ -39,11 +39,7 @@ impl CellHandle {
     /// # Errors
     /// As [`CellHandle::list_twins`].
     pub async fn list_copy(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
-        if let Some(site) = &query.site
-            && self.directory.site(site)?.is_none()
-        {
-            return Err(Refusal::SiteNotFound { site: site.clone() });
-        }
+        query.site.iter().try_for_each(|site| self.directory.check_readable(site))?;
         let cell = self.store.clone();
         tokio::task::spawn_blocking(move || listing::page(&cell, &query)).await.unwrap_or_else(|_| Err(owner_changed()))
     }

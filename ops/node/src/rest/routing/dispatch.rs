@@ -228,7 +228,8 @@ async fn answer(
     // Before the token, which the active node checks.
     let is_answered_here = |place: &RoutedPath| {
         let is_named = |parameter| place.reads(request.method()) && names(request.query_string(), parameter);
-        place.is_local || place.names_node || place.here_with.is_some_and(is_named)
+        let has_replica = || leads.cell.is_none_or(|cell| rest.cluster.cell.node().has_replica_of(cell));
+        place.is_local || place.names_node || place.here_with.is_some_and(is_named) && has_replica()
     };
     if (needs_token || place.is_some_and(|place| place.is_of_active))
         && leads.nodes.active() != ActiveNode::Here
