@@ -15,7 +15,9 @@ async fn requests_for_other_sites_work_and_partial_answers_name_the_cell() {
         let at = answered(|| client.get("nodes"), &[200])["nodes"][0]["peer"].as_str().unwrap().to_owned();
         let token = answered(|| client.post("nodes:invite", json!({})), &[201])["token"].as_str().unwrap().to_owned();
         let join = Some(JoinOptions { at, token });
-        nodes.push(start(folder.path(), name, join, |options| options.cluster.zone = Some("berlin".to_owned())).await);
+        nodes.push(
+            start(folder.path(), name, join, |options| options.cluster.zone = Some("berlin".parse().unwrap())).await,
+        );
     }
     let in_berlin =
         |listed: &Value| listed["nodes"].as_array().unwrap().iter().filter(|node| node["zone"] == "berlin").count();

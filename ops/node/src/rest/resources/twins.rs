@@ -22,8 +22,8 @@ use super::steer::{WriteOptions, steer};
 use super::written_elsewhere::{TwinRequestBody, as_patch, in_our_form, of_twin, tell_ignored};
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, REQUEST_BYTES};
 use crate::rest::RestState;
-use crate::rest::all_cells::PARTIAL;
 use crate::rest::all_cells::{CellQueryRequest, ask_all_cells, list_twins};
+use crate::rest::all_cells::{MissingCell, PARTIAL};
 use crate::rest::answer_memory::{answer_slot, counted_response};
 use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::{AcceptedContentType, JsonBody, members, read_json, without_reserved};
@@ -74,6 +74,10 @@ pub(crate) struct PageBody<'a> {
     twins: Vec<TwinBody<'a>>,
     /// Cursor of the next page; null: this was the last.
     next: Option<String>,
+    /// With `partial`: the cells that were left out. Absent if there are none.
+    #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    missing: Vec<MissingCell>,
 }
 
 /// Gives the command to the twin's grain; the answer is a document.
@@ -149,10 +153,11 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     })?;
     let Some(copy) = copy else {
         let twins = page.twins.iter().map(|twin| TwinBody::new(twin, rest.cluster.is_connected(twin))).collect();
-        return counted_response(&rest, render(&PageBody { twins, next: page.next })?);
+        return counted_response(&rest, render(&PageBody { twins, next: page.next, missing: Vec::new() })?);
     };
     let twins = page.twins.iter().map(|twin| copy.body(twin)).collect();
-    counted_response(&rest, render(&PageBody { twins, next: page.next })?).map(|answer| copy.tell(answer))
+    counted_response(&rest, render(&PageBody { twins, next: page.next, missing: Vec::new() })?)
+        .map(|answer| copy.tell(answer))
 }
 
 #[utoipa::path(
