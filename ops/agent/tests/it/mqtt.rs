@@ -28,7 +28,7 @@ fn a_bridge_reports_gets_commands_and_loses_nothing_while_the_agent_restarts() {
         command
     };
     let publish = |topic: &str, payload: &str| {
-        assert!(client("mosquitto_pub", topic).args(["-m", payload]).status().unwrap().success())
+        assert!(client("mosquitto_pub", topic).args(["-m", payload]).status().unwrap().success());
     };
     let mut store =
         Store::start(&["--broker", &format!("mqtt://127.0.0.1:{port}"), "--command-topics", "zigbee2mqtt/"]);

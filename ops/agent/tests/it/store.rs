@@ -15,20 +15,20 @@ use twin_node::{Node, NodeOptions};
 use twin_testkit::blocking::{until, wait_for};
 use twin_testkit::ports::free_local;
 
-pub const AGENT: &str = env!("CARGO_BIN_EXE_twin-agent");
-pub const BOX: &str = "bs-1@s1";
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const AGENT: &str = env!("CARGO_BIN_EXE_twin-agent");
+pub(crate) const BOX: &str = "bs-1@s1";
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A child process that is killed when dropped.
-pub struct Process(pub Child);
+pub(crate) struct Process(pub Child);
 
 impl Process {
-    pub fn start(command: &mut Command) -> Self {
+    pub(crate) fn start(command: &mut Command) -> Self {
         Self(command.stdout(Stdio::piped()).spawn().unwrap())
     }
 
     /// Reads the next line of its output, and nothing beyond it.
-    pub fn line(&mut self) -> String {
+    pub(crate) fn line(&mut self) -> String {
         let mut line = String::new();
         BufReader::with_capacity(1, self.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         line.trim_end().to_owned()
@@ -41,18 +41,18 @@ impl Drop for Process {
     }
 }
 
-pub struct Store {
+pub(crate) struct Store {
     agent: Option<Process>,
     node: Option<Node>,
     runtime: Runtime,
     quic: SocketAddr,
     flags: Vec<String>,
-    pub dir: TempDir,
+    pub(crate) dir: TempDir,
 }
 
 impl Store {
     /// Returns once the box's twin has its first self-test.
-    pub fn start(flags: &[&str]) -> Self {
+    pub(crate) fn start(flags: &[&str]) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let (flags, dir) = (flags.iter().map(ToString::to_string).collect(), tempfile::tempdir().unwrap());
         let mut store = Self { agent: None, node: None, runtime, quic: free_local(), flags, dir };
@@ -65,19 +65,19 @@ impl Store {
         store
     }
 
-    pub fn start_node(&mut self) {
+    pub(crate) fn start_node(&mut self) {
         let options = NodeOptions { quic: self.quic, ..NodeOptions::local(self.dir.path().join("data")) };
         let node = self.runtime.block_on(Node::start(options)).unwrap();
         self.runtime.block_on(node.ready());
         self.node = Some(node);
     }
 
-    pub fn stop_node(&mut self) {
+    pub(crate) fn stop_node(&mut self) {
         self.runtime.block_on(self.node.take().unwrap().shutdown());
     }
 
     /// Kills the agent, if it runs, and starts it.
-    pub fn restart_agent(&mut self) {
+    pub(crate) fn restart_agent(&mut self) {
         self.agent = None;
         let mut command = Command::new(AGENT);
         command.args(["--credentials", "bs-1.json", "--state-dir", "state", "--nodes", &self.quic.to_string()]);
@@ -86,19 +86,19 @@ impl Store {
         self.agent = Some(agent);
     }
 
-    pub fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         let node = self.node.as_ref().unwrap();
         let options = Options::new(node.http_url().parse().unwrap(), node.admin_token());
         Client::new(Options { retry_for: TIMEOUT, connect_timeout: TIMEOUT, answer_timeout: TIMEOUT, ..options })
             .unwrap()
     }
 
-    pub fn socket(&self) -> PathBuf {
+    pub(crate) fn socket(&self) -> PathBuf {
         self.dir.path().join("state/agent.sock")
     }
 
     /// Sends a request such as `GET /v1/status` to the local API.
-    pub fn send(&self, request: &str, body: &str) -> BufReader<UnixStream> {
+    pub(crate) fn send(&self, request: &str, body: &str) -> BufReader<UnixStream> {
         let mut stream = UnixStream::connect(self.socket()).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream
@@ -108,7 +108,7 @@ impl Store {
     }
 
     /// The status and the JSON body of a response.
-    pub fn ask(&self, request: &str, body: &str) -> (u16, Value) {
+    pub(crate) fn ask(&self, request: &str, body: &str) -> (u16, Value) {
         let mut response = String::new();
         self.send(request, body).read_to_string(&mut response).unwrap();
         let body = response.split_once("\r\n\r\n").unwrap().1;
@@ -116,7 +116,7 @@ impl Store {
     }
 
     /// Patches `desired`, once the twin exists.
-    pub fn desire(&self, id: &str, desired: Value) {
+    pub(crate) fn desire(&self, id: &str, desired: Value) {
         until(id, || self.client().twin(id).unwrap());
         self.client().patch_twin(id, &Update::desired(desired)).unwrap();
     }
@@ -129,7 +129,7 @@ impl Store {
 
     /// Returns `reported` without its metadata.
     #[track_caller]
-    pub fn until_reported(&self, id: &str, mut accept: impl FnMut(&Value) -> bool) -> Value {
+    pub(crate) fn until_reported(&self, id: &str, mut accept: impl FnMut(&Value) -> bool) -> Value {
         let mut reported = self.until_twin(id, |twin| accept(&twin.properties.reported)).properties.reported;
         reported.as_object_mut().unwrap().retain(|key, _| !key.starts_with('$'));
         reported
@@ -137,7 +137,7 @@ impl Store {
 
     /// Waits until a property at or below `path` has this state, and returns the reason.
     #[track_caller]
-    pub fn until_state(&self, id: &str, path: &str, state: ConvergenceState) -> String {
+    pub(crate) fn until_state(&self, id: &str, path: &str, state: ConvergenceState) -> String {
         let reason = |twin: &Twin| {
             let found = twin.convergence.iter().find(|(key, found)| key.starts_with(path) && found.state == state);
             found.map(|(_, found)| found.reason.clone().unwrap_or_default())
