@@ -6,11 +6,11 @@
 
 mod beside;
 mod etcd;
-mod mosquitto;
+pub(crate) mod mosquitto;
 mod nats;
 mod pipelined;
 mod postgres;
-mod process;
+pub(crate) mod process;
 mod redis;
 
 use std::net::SocketAddr;

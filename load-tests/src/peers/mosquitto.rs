@@ -11,7 +11,7 @@ use crate::peers::ClientWriteSequence;
 use crate::peers::pipelined::{PipelinedClient, PipelinedProtocol};
 use crate::peers::process::{PeerProcess, free_addr};
 
-pub(super) async fn start(program: &Path, dir: &Path) -> anyhow::Result<(PeerProcess, SocketAddr)> {
+pub(crate) async fn start(program: &Path, dir: &Path) -> anyhow::Result<(PeerProcess, SocketAddr)> {
     start_as(program, dir, "").await
 }
 

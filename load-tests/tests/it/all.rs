@@ -168,3 +168,12 @@ fn a_price_list_is_compared_with_a_tenth_of_it() {
         assert!(median(&report, "L1", &format!("CPU for ten times the lines, by {key}")) > 0.0, "{report}");
     }
 }
+
+#[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
+fn the_agent_is_compared_with_the_sdk_alone() {
+    let (_, report, _) = tiny("G1");
+    for name in ["resident, idle", "start after a kill", "local read", "reports by HTTP / by the SDK"] {
+        assert!(median(&report, "G1", name) > 0.0, "{name} in {report}");
+    }
+}
