@@ -1,7 +1,7 @@
-//! The cluster: what turns storage and transport into a twin service.
+//! The cluster layer, which builds the twin service from storage and transports.
 //!
 //! Each cell is a Raft group (`twin_consensus`) whose leader hosts the grains of its twins and serves their gateways. The first cell runs on
-//! all nodes, and also holds the registry. Three handles say what a caller may touch:
+//! all nodes, and also holds the registry. Three handles define what a caller can access:
 //!
 //! - [`NodeHandle`]: this node, with its storage, its links to other nodes and its replicas;
 //! - [`CellHandle`]: this node's replica of one cell, with its twins, [`Sites`], [`GatewayBackend`] and [`MqttDevices`];

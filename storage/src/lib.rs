@@ -1,15 +1,15 @@
-//! The files of a node: the Raft log with group commit, and the state with timed checkpoints.
+//! A node's storage: the Raft log with group commit, and the state with periodic checkpoints.
 //!
-//! - [`Storage`] opens the files and hands out, per group, what openraft needs to run a replica;
-//! - [`consensus`] is our side of openraft: its types, named once;
-//! - [`EntryData`] is what an entry carries, chained by [`ChainLink`] (the chain rule is in `chain`);
-//! - [`families`] are the key families, one file each, and declare who owns each type of row;
-//! - [`ClusterFeature`] names what a cluster may store only once all nodes support it;
-//! - `log` holds the journal and its rounds, `state` the state file and its checkpoints;
-//! - [`BackupSource`] reads a backup while all goes on, and [`Restorer`] makes a node's files of it;
-//! - [`LogTail`] reads what the log has beyond that, where a node's disk is all that is left of a cluster;
-//! - [`SealOptions`] says how values are sealed at rest;
-//! - [`StateReader`] reads rows, [`StorageBudgets`] is asked before proposing, [`StorageStats`] counts.
+//! - [`Storage`] opens the files and provides, per group, the log store and state machine that openraft needs;
+//! - [`consensus`] defines our openraft types;
+//! - [`EntryData`] is the payload of a log entry, chained by [`ChainLink`] (the chain rule is in `chain`);
+//! - [`families`] are the key families, one file each, and declare the owner of each row type;
+//! - [`ClusterFeature`] names data that a cluster may store only once all nodes support it;
+//! - `log` holds the journal and its group commits, `state` the state file and its checkpoints;
+//! - [`BackupSource`] reads an online backup, and [`Restorer`] creates a node's files from a backup;
+//! - [`LogTail`] reads the log entries after the last checkpoint, to recover a cluster from one node's disk;
+//! - [`SealOptions`] configures encryption at rest;
+//! - [`StateReader`] reads rows, [`StorageBudgets`] applies backpressure to proposals, and [`StorageStats`] holds the counters.
 
 pub mod consensus;
 pub mod families;

@@ -1,9 +1,9 @@
-//! The device twin itself.
+//! The device twin's data model and state machine.
 //!
-//! The pure part knows no tokio, no I/O and no clock: documents and their rules ([`value`], [`section`]),
-//! path operations ([`op`]), numbering of what gateways send ([`mark`]), and the step function
-//! ([`twin`]) that turns a [`command::TwinCommand`] into an answer, changed rows and events. [`grain`] runs
-//! that step function, one turn after the other, over the two small traits it needs.
+//! The pure part uses no tokio, I/O or clock: documents and their rules ([`value`], [`section`]),
+//! path operations ([`op`]), sequence numbers of gateway messages ([`mark`]), and the step function
+//! ([`twin`]) that turns a [`command::TwinCommand`] into a response, changed rows and events. [`grain`] runs
+//! that step function one command at a time, through two small traits.
 
 pub mod alarm;
 pub mod clock;

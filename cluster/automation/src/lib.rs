@@ -5,7 +5,7 @@
 //!
 //! - `scheduler` wakes twins at their deadlines, and stores the sites' clocks;
 //! - `sweep` wakes the twins that an edited definition affects;
-//! - `sender`, one for each sink, empties that sink's `queues`.
+//! - `sender`, one for each sink, drains that sink's `queues`.
 //!
 //! **Invariant:** every row belongs to one site or to the registry, so moves, backups and recoveries need no conversion of times or queues.
 

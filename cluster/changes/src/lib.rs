@@ -1,12 +1,12 @@
 //! Changes of many twins: rollouts in waves, price lists, method jobs and their reverts. [`Changes`] is the handle, and a cluster
 //! [feature](twin_cluster::feature).
 //!
-//! The leader of the first cell keeps each change with its waves and its rule. The cell of a site keeps a row for each of the site's twins,
-//! changes the twins and counts them.
+//! The leader of the first cell stores each change with its waves and its rollout rule. A site's cell stores a progress row for each of the
+//! site's twins, patches the twins and counts the outcomes.
 //!
 //! - `model` has the rows and the pure rules, and `stored` reads and writes the rows;
-//! - `control` starts, pauses, resumes, cancels and reverts a change, `list` takes its list, and `preview` tries it;
-//! - `driver` carries one change from stage to stage: `schedule`, `gather`, `wave`, and at last `retention`;
+//! - `control` starts, pauses, resumes, cancels and reverts a change, `list` receives its list, and `preview` does a dry run;
+//! - `driver` advances one change through its stages: `schedule`, `gather`, `wave`, and finally `retention`;
 //! - `tasks` are the driver's requests to cells: `find`, `apply` or `calls` (within `call_slots`), `count` and `outcomes`;
 //! - `open_changes` orders changes, so that none overwrites a later write;
 //! - `site_rows` keeps a site's rows consistent while the site moves;

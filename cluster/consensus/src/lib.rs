@@ -1,8 +1,9 @@
-//! A group replicated by Raft. It knows no twins: what computes on its state is a [`LeadershipHooks`], which is given a [`LeaderHandle`] while this node leads.
+//! A Raft group, independent of twins. The application implements [`LeadershipHooks`], and receives a [`LeaderHandle`] while this node is the
+//! leader.
 //!
-//! - `group` starts a replica and keeps its log short;
-//! - `commit` turns many changes into one entry, under the chain rule, and proves that reads are the newest;
-//! - [`peers`] is what nodes say to each other.
+//! - `group` starts a replica and purges its log;
+//! - `commit` batches many changes into one entry, under the chain rule, and makes reads linearizable;
+//! - [`peers`] is the protocol between nodes.
 
 mod commit;
 mod counters;

@@ -1,8 +1,8 @@
 //! Runs queries and exports over the committed rows of a cell. No grain is activated.
 //!
-//! [`QueryEngine`] is the handle. `scan` walks the twins that a query reaches, page by page; `record` gives their fields; `answer` makes rows
-//! of those that match. With several cells, `partial` merges their answers. `conditions` filters events, and `export` pages through twins by
-//! site. The language is in `twin-query`.
+//! [`QueryEngine`] is the handle. `scan` reads the twins in a query's scope, page by page; `record` exposes their fields; `answer` builds
+//! result rows from the matching twins. With several cells, `partial` merges their results. `conditions` filters events, and `export` pages
+//! through twins by site. The language is in `twin-query`.
 
 mod answer;
 mod conditions;

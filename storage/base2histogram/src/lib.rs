@@ -1,9 +1,8 @@
-//! The histogram that openraft counts with.
+//! A lightweight replacement for the histogram crate that openraft uses.
 //!
-//! openraft records the sizes of its batches whether or not they are read. The published crate that it does so with fills tables of
-//! 26 MB at the first sample; this one has the names that openraft uses and no tables. The workspace's `[patch.crates-io]` puts it in
-//! that place. Where the patch does not apply, in a program outside the workspace, the published crate works as well and costs its
-//! memory.
+//! openraft records the sizes of its batches whether or not anyone reads them. The published `base2histogram` crate allocates 26 MB of lookup
+//! tables at the first sample; this crate provides the API that openraft uses, without tables. The workspace's `[patch.crates-io]` substitutes
+//! it. A program outside the workspace gets the published crate, which works equally well but uses that memory.
 
 mod chart;
 mod histogram;

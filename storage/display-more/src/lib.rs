@@ -1,6 +1,6 @@
-//! How openraft writes options, results and lists into its log.
+//! A lightweight replacement for the crate with which openraft formats options, results and lists in its log messages.
 //!
-//! The published crate also writes points in time, and brings a database of time zones and its code generator for that.
+//! The published crate also formats timestamps, for which it depends on a time zone database and its code generator.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};

@@ -1,7 +1,7 @@
-//! A disk in memory that can lose power, run full and be slow: for tests of whatever keeps its data in redb.
+//! An in-memory disk that can lose power, fill up and be slow, for testing code that stores its data in redb.
 //!
-//! It keeps what was synced apart from what was only written. When the power goes, each write since the last sync is lost, kept or
-//! torn at a sector, whatever came before or after it.
+//! The disk tracks synced and unsynced writes separately. On a power failure, each write since the last sync is independently lost, kept, or
+//! torn at a sector boundary.
 
 mod content;
 mod cuts;

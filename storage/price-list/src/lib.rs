@@ -4,8 +4,8 @@
 //! each column. From these, [`PriceList::column_readings`] gives each column one type and one number format, with which
 //! [`PriceList::patches`] converts a row.
 //!
-//! **Invariant:** nothing is guessed. Doubt about the file or a column is a [`ListProblem`] that rejects the whole list, and a cell that does
-//! not fit its column is one that rejects its line.
+//! **Invariant:** nothing is guessed. An ambiguous file or column is a [`ListProblem`] that rejects the whole list. A cell that does not
+//! fit its column rejects only its line.
 
 mod cell;
 mod columns;

@@ -1,10 +1,10 @@
-//! Files that are configuration, and files that must be files: looked at before they are read, bounded, and never waited for.
+//! Reads configuration files safely: checks the file type first, limits the size, and never blocks on a named pipe.
 //!
-//! A pipe in the place of a file would block the thread that opens it until another process writes into it, and a device may never end.
-//! What stands in a data directory is read with [`read_small_file`]; what a user names on a command line with [`read_given_text`], as a
-//! shell's `<(...)` is a pipe; [`check_regular`] is for what is too large for either.
+//! Opening a named pipe blocks until another process writes to it, and a device file may be endless. Use [`read_small_file`] for files in a
+//! data directory; [`read_given_text`] for paths from the command line, where a shell's `<(...)` is a pipe; and [`check_regular`] for files
+//! that are too large for either.
 //!
-//! All of them take what Windows writes: a UTF-8 byte-order mark, or UTF-16 with one.
+//! The readers accept files written on Windows: UTF-8 or UTF-16 with a byte-order mark.
 
 mod mark;
 mod read;

@@ -1,19 +1,19 @@
-//! A file of redb's with a sum of each page, looked at whenever the page is read from the disk.
+//! A redb file with a checksum for each page, verified whenever the page is read from disk.
 //!
-//! redb has sums of its own, but looks at them only when it repairs a file. So a bit that flips at rest is a row that is gone, or another
-//! value, without a word. [`ChecksummedFile`] stands between redb and the file: what is not as it was written is an error, [`ChecksumMismatch`].
+//! redb has its own checksums, but verifies them only when it repairs a file. A bit that flips at rest would therefore silently lose a row or
+//! change a value. [`ChecksummedFile`] sits between redb and the file, and reports corruption as a [`ChecksumMismatch`].
 //!
-//! # Why a power cut is no damage
+//! # Why a power failure does not look like corruption
 //!
-//! A sum is in another place than its page, so a cut may leave one without the other. That is safe, because redb writes no page over that
-//! its last durable commit leads to, and after a cut reads no other:
+//! A checksum is stored apart from its page, so a power failure may persist one without the other. That is safe, because redb never overwrites
+//! a page that is reachable from its last durable commit, and reads no other page after a crash:
 //!
-//! - sums are written before the sync that makes their pages durable, so a durable commit leads to pages that have their sums;
-//! - a block of sums is written over with the same bytes where its pages did not change, so however it is torn, those keep theirs;
-//! - redb's header is the one thing that is written over in place: its sum is beside it, in the same line of the cache (`place`).
+//! - checksums are written before the sync that makes their pages durable, so every page of a durable commit has its checksum;
+//! - rewriting a block of checksums leaves the bytes for unchanged pages the same, so a torn write cannot damage their checksums;
+//! - only redb's header is overwritten in place, and its checksum is stored next to it, in the same cache line (`place`).
 //!
-//! The second condition is redb's two-phase commit, which quick-repair brings with it: **set it on each commit to such a file.**
-//! With one phase redb finds out by reading which of two commits is whole, and may find the sum of a torn one wrong.
+//! The second condition, that redb reads no other page, needs two-phase commit, which quick-repair implies: **enable it on every commit to such
+//! a file.** With one-phase commit, redb reads both of the last two commits to find the complete one, and a torn commit may fail its checksum.
 
 mod damage;
 mod file;

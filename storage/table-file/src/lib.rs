@@ -1,8 +1,8 @@
-//! Tables as programs, spreadsheets and people save them: recordings, lists of devices.
+//! Reads CSV-like tables as programs, spreadsheets and people save them, such as recordings and device lists.
 //!
-//! [`TableText`] is a file in whatever encoding; [`TableStart`] finds where its table begins and what separates its columns; [`TableRows`] reads the rows from
-//! there on and [`ReverseRowReader`] from the last to the first, both in bounded memory. What a cell means is for the reader to say: [`DecimalSeparator`] tells `1.250` from `1,250`, and [`cell`] knows what
-//! spreadsheets write in the place of values.
+//! [`TableText`] decodes a file in any supported encoding, and [`TableStart`] detects where its table begins and its column separator.
+//! [`TableRows`] reads the rows forwards and [`ReverseRowReader`] backwards, both in bounded memory. The caller interprets the cells:
+//! [`DecimalSeparator`] distinguishes `1.250` from `1,250`, and [`cell`] recognizes the placeholders that spreadsheets write instead of values.
 
 mod backwards;
 mod bounded_read;

@@ -1,7 +1,7 @@
-//! A file whose writes wait for room on the disk, so that redb, which ends with the first error, never sees one that passes.
+//! A file whose writes block while the disk is full. redb treats any I/O error as fatal, so it must never see this transient one.
 //!
-//! [`SpaceWaitingFile`] is the backend that redb is given, [`FreeSpace`] watches the disk and says whether to wait, and [`WriteWaitSwitch`] is how it waits.
-//! Nodes and gateways keep their data in such files. [`hand_on_locks`] is for whatever else stands in front of a file.
+//! [`SpaceWaitingFile`] is the redb backend, [`FreeSpace`] monitors the disk and decides whether to wait, and [`WriteWaitSwitch`] controls the
+//! waiting. Nodes and gateways keep their data in such files. [`hand_on_locks`] forwards the locking methods for other backends that wrap a file.
 
 mod file;
 mod locks;

@@ -1,6 +1,6 @@
-//! What makes twins act: rules, filters, series, reminders, alarms and the items of sinks. No I/O and no clock.
+//! The logic of twin automation: rules, filters, series, reminders, alarms and sink items. It uses no I/O and no clock.
 //!
-//! [`DefinitionSet`] holds what users have defined, and compiles to [`Definitions`]. [`TwinAutomation::take_turn`] runs them around a twin's
+//! [`DefinitionSet`] holds the users' definitions, and compiles to [`Definitions`]. [`TwinAutomation::take_turn`] runs them around a twin's
 //! command. It keeps the twin's state in an [`Agenda`], and returns the [`Effects`] to commit with the twin's rows.
 //! `twin-automation-engine` stores those, wakes twins and feeds sinks.
 

@@ -1,5 +1,5 @@
-//! A fuzzer's corpus as a test: its files, cut and damaged, go through the fuzzer's functions without the fuzzer, so that what was
-//! found once is looked at in every run of the tests, on any toolchain.
+//! Runs a fuzz corpus as an ordinary test. Its files, and truncated and corrupted variants of them, go through the fuzz targets without the
+//! fuzzer, so every test run checks past findings, on any toolchain.
 
 mod damage;
 

@@ -1,22 +1,22 @@
-//! The language in which a fleet is asked: a subset of Azure IoT Hub's, whole or refused by name and position.
+//! The twin query language: a subset of Azure IoT Hub's. Unsupported syntax is refused, with its name and position.
 //!
 //! ```text
 //! SELECT [TOP n] * | item, … FROM devices [WHERE condition] [GROUP BY path, …] [ORDER BY path [DESC], …]
 //! ```
 //!
-//! A text becomes a [`ParsedQuery`]; where the twins come from is not its business: each is a [`FieldSource`], which gives single fields. What a
-//! question wants of it says [`ParsedQuery::wants`]:
+//! Parsing yields a [`ParsedQuery`]. The caller supplies each twin as a [`FieldSource`], which returns individual fields.
+//! [`ParsedQuery::wants`] gives the shape of the result. To evaluate a query:
 //!
-//! - [`ParsedQuery::holds`] is the condition, in three-valued logic ([`truth`]);
-//! - [`ParsedQuery::fields_of`] is the row of an answer that has one for each twin;
-//! - [`GroupAggregator`] counts, sums and compares by group;
-//! - [`TopRows`] keeps the first of an order.
+//! - [`ParsedQuery::holds`] evaluates the condition, in three-valued logic ([`truth`]);
+//! - [`ParsedQuery::fields_of`] builds the row of a result that has one row per twin;
+//! - [`GroupAggregator`] computes aggregates by group;
+//! - [`TopRows`] keeps the first rows in sort order.
 //!
 //! Each of the last three counts bytes before it allocates them, and fails beyond [`limits::ANSWER_BYTES_MAX`].
 //!
-//! Where twins lie in several cells, each cell gives its [`PartialGroup`]s or ranked rows, and these are added up exactly.
+//! With several cells, each cell returns its [`PartialGroup`]s or sorted rows, and these are merged into an exact result.
 //!
-//! [`ParsedQuery::reach`] says which twins have to be looked at at all.
+//! [`ParsedQuery::reach`] tells which twins have to be scanned.
 
 mod arithmetic;
 mod condition;

@@ -1,6 +1,6 @@
-//! A test that cannot do all that it is for, because of the machine that it runs on, says so where it is seen.
+//! Reports, visibly in the test output, that a test was skipped or cut short because of the machine it runs on.
 //!
-//! libtest keeps to itself what a test that passes prints with `println!` and `eprintln!`, so a skipped test would look like one that ran.
+//! libtest captures `println!` and `eprintln!` of a passing test, so a skipped test would otherwise look like one that ran.
 
 use std::ffi::OsStr;
 use std::fs::OpenOptions;
