@@ -37,8 +37,8 @@ use crate::rows::{RowError, decode, encode};
 pub enum RecoveryError {
     /// The new lineage is not above the backup's.
     #[error(
-        "lineage {to} cannot follow lineage {from} of the backup: give one from {} to {}, and above every lineage that was ever restored \
-         from this or an older backup",
+        "lineage {to} cannot follow the backup's lineage {from}: choose a lineage from {} to {} that is higher than \
+         any ever restored from this or an older backup",
         from + 1,
         from + LINEAGES_PASSED_MAX
     )]
@@ -49,9 +49,7 @@ pub enum RecoveryError {
         to: u64,
     },
     /// A cell of another lineage than the backup says it is of.
-    #[error(
-        "the backup says that it is of lineage {expected}, but cell {cell} in it is of {found}: take another backup"
-    )]
+    #[error("the backup declares lineage {expected}, but its cell {cell} has lineage {found}: use another backup")]
     Mixed {
         /// The cell whose row disagrees.
         cell: CellId,
@@ -61,18 +59,19 @@ pub enum RecoveryError {
         found: u64,
     },
     /// The rows name a further cell, which those of a whole cluster never do.
-    #[error("the rows are those of one cell of several: take a backup of the whole cluster")]
+    #[error("the data covers only one of several cells: use a backup of the whole cluster")]
     SeveralCells,
     /// Cells that have sites are on none of the disks.
     #[error(
-        "there is no copy of {cells}: add the data directory of one of these nodes by --also DIR. If all of them are lost, restore a backup"
+        "no replica of {cells} was found: add the data directory of one of these nodes with --also DIR. If all of \
+         them are lost, restore a backup"
     )]
     CellsMissing {
         /// Each with the nodes that have copies of it.
         cells: String,
     },
     /// A further disk does not belong to the first one.
-    #[error("directory number {number} of --also is not that of a node of this cluster")]
+    #[error("--also directory number {number} does not belong to a node of this cluster")]
     OtherCluster {
         /// Position of the disk among the further disks, from 1.
         number: usize,
@@ -81,16 +80,16 @@ pub enum RecoveryError {
     #[error("rows of type {0} belong to a feature that this release does not support: use the release that wrote them")]
     UnsupportedRows(&'static str),
     /// A row of a twin.
-    #[error("in the backup {0}")]
+    #[error("invalid backup: {0}")]
     Twin(#[from] TwinRowError),
     /// The history of a twin.
-    #[error("in the backup {0}")]
+    #[error("invalid backup: {0}")]
     History(#[from] HistoryError),
     /// A row of the cluster.
-    #[error("in the backup {0}")]
+    #[error("invalid backup: {0}")]
     Row(#[from] RowError),
     /// A key.
-    #[error("in the backup {0}")]
+    #[error("invalid backup: {0}")]
     Key(#[from] KeyError),
     /// A node's log.
     #[error(transparent)]

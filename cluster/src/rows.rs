@@ -19,7 +19,7 @@ pub enum RowError {
         what: &'static str,
     },
     /// Written by a newer release.
-    #[error("a {what} row has format {found}, this release knows {FORMAT}: upgrade the node")]
+    #[error("a {what} row has format {found}, but this release reads format {FORMAT}: upgrade the node")]
     Format {
         /// The kind of row.
         what: &'static str,
@@ -27,7 +27,7 @@ pub enum RowError {
         found: u8,
     },
     /// The row is not a record of its kind.
-    #[error("a {what} row is damaged: {source}; restore a backup with `twind restore --from FILE --data-dir DIR`")]
+    #[error("a {what} row is corrupt: {source}; restore a backup with `twind restore --from FILE --data-dir DIR`")]
     Damaged {
         /// The kind of row.
         what: &'static str,

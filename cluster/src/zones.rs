@@ -14,7 +14,8 @@ pub struct Zone(String);
 /// A text that is no [`Zone`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a zone looks like eu/berlin: up to {ZONE_BYTES_MAX} letters, digits, dots, dashes and underscores, in parts with one slash between them"
+    "a zone must look like eu/berlin: up to {ZONE_BYTES_MAX} letters, digits, dots, dashes and underscores, in \
+     segments separated by single slashes"
 )]
 pub struct InvalidZone;
 

@@ -14,7 +14,8 @@ use crate::space::DiskSpace;
 pub enum Backpressure {
     /// Applied rows wait for a checkpoint.
     #[error(
-        "{used_bytes} bytes of applied rows wait for a checkpoint, the budget is {max_bytes}: try again after the next one"
+        "{used_bytes} bytes of applied rows are waiting for a checkpoint, and the budget is {max_bytes}: try again \
+         after the next checkpoint"
     )]
     Dirty {
         /// Bytes waiting.
@@ -23,7 +24,7 @@ pub enum Backpressure {
         max_bytes: u64,
     },
     /// The log waits to be purged.
-    #[error("{used_bytes} bytes of log are not purged, the budget is {max_bytes}: try again after the next purge")]
+    #[error("the log has {used_bytes} unpurged bytes, and the budget is {max_bytes}: try again after the next purge")]
     Log {
         /// Bytes of log kept.
         used_bytes: u64,
@@ -32,8 +33,8 @@ pub enum Backpressure {
     },
     /// The disk is full, or nearly so.
     #[error(
-        "the disk of {directory} has {free_bytes} bytes left, and {reserve_bytes} are kept for what was accepted before: \
-         make room on it, writes are taken again within seconds"
+        "the disk of {directory} has {free_bytes} bytes left, and {reserve_bytes} are reserved for writes already \
+         accepted: make room on the disk, and writes resume within seconds"
     )]
     Disk {
         /// The data directory.

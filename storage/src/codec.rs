@@ -9,9 +9,9 @@ const VERSION: u8 = 1;
 /// A record could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CodecError {
-    #[error("an empty record")]
+    #[error("empty record")]
     Empty,
-    #[error("record version {0}, this release reads {VERSION}")]
+    #[error("the record has version {0}, but this release reads version {VERSION}")]
     Version(u8),
     #[error(transparent)]
     Decode(#[from] rmp_serde::decode::Error),

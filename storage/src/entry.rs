@@ -76,13 +76,13 @@ pub enum EntryChange {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// The batch is too large.
-    #[error("an entry holds at most {ENTRY_BYTES_MAX} bytes of rows, this batch has {size_bytes}: split it")]
+    #[error("a batch of {size_bytes} bytes exceeds the log entry limit of {ENTRY_BYTES_MAX} bytes: split it")]
     TooLarge {
         /// The entry's size, see [`RowChange::size_bytes`].
         size_bytes: u64,
     },
     /// A key is empty or too long.
-    #[error("a row key has 1 to {KEY_BYTES_MAX} bytes, one in family {family} has {length}")]
+    #[error("a row key must have 1 to {KEY_BYTES_MAX} bytes, but a key in family {family} has {length}")]
     Key {
         /// The family of the row.
         family: Family,

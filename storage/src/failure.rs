@@ -44,7 +44,7 @@ impl fmt::Display for DataFileKind {
 
 /// Why a node's storage stopped for good.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{file} failed: {cause}; nothing is acked from here on, {}", self.way_out())]
+#[error("{file} failed: {cause}; no further writes are acknowledged: {}", self.way_out())]
 pub struct StorageFailure {
     /// The file.
     pub file: DataFileKind,
@@ -61,9 +61,9 @@ impl StorageFailure {
         if self.damaged {
             RESTORE_A_BACKUP
         } else if self.no_room {
-            "make room on its disk and start the node again"
+            "make room on the disk and restart the node"
         } else {
-            "mend the disk and start the node again"
+            "repair the disk and restart the node"
         }
     }
 }
@@ -130,7 +130,7 @@ impl FailureFlag {
         if is_first {
             tracing::error!(%failure, "storage failed");
         } else {
-            tracing::debug!(%failure, "storage failed before");
+            tracing::debug!(%failure, "storage has already failed");
         }
         failure
     }

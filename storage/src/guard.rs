@@ -48,7 +48,7 @@ pub(crate) fn guarded<T, E: From<redb::StorageError>>(work: impl FnOnce() -> Res
 pub(crate) fn contradiction(panic: &(dyn Any + Send)) -> redb::StorageError {
     let said = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
     let said = said.and_then(|said| said.lines().next()).unwrap_or("no reason given");
-    redb::StorageError::Corrupted(format!("its structure contradicts itself: {said}"))
+    redb::StorageError::Corrupted(format!("inconsistent file structure: {said}"))
 }
 
 /// A file of redb's that is open.
@@ -129,7 +129,7 @@ impl Drop for OpenDatabase {
     fn drop(&mut self) {
         // There is no caller to return it to, as where a start was refused for another reason.
         if let Err(error) = self.let_go() {
-            tracing::error!(file = %self.file, %error, "the file is damaged, which was found when it was closed");
+            tracing::error!(file = %self.file, %error, "detected a corrupt file while closing it");
         }
     }
 }

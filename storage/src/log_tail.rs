@@ -56,7 +56,7 @@ impl LogTail {
                 let (from, to) = (self.left.start, self.left.end);
                 self.ready.extend(self.log.limited_get_log_entries(from, to).await?);
                 if self.ready.front().is_none_or(|first| first.log_id.index != from) {
-                    return Err(io::Error::other(format!("entry {from} is not there")).into());
+                    return Err(io::Error::other(format!("entry {from} is missing")).into());
                 }
                 self.left.start += self.ready.len() as u64;
             }

@@ -145,12 +145,14 @@ fn refused(path: PathBuf, error: DatabaseError) -> OpenError {
     match error {
         DatabaseError::DatabaseAlreadyOpen => OpenError::InUse { path },
         DatabaseError::UpgradeRequired(version) => {
-            OpenError::Foreign { path, cause: format!("a redb file of the old version {version}") }
+            OpenError::Foreign { path, cause: format!("outdated redb format version {version}") }
         }
         DatabaseError::Storage(redb::StorageError::Io(cause)) => match cause.kind() {
             _ if ChecksumMismatch::is_in(&cause) => OpenError::Damaged { path, cause: cause.to_string() },
             io::ErrorKind::InvalidData => OpenError::Foreign { path, cause: cause.to_string() },
-            io::ErrorKind::UnexpectedEof => OpenError::Damaged { path, cause: format!("it is cut short: {cause}") },
+            io::ErrorKind::UnexpectedEof => {
+                OpenError::Damaged { path, cause: format!("the file is truncated: {cause}") }
+            }
             _ => OpenError::Io { path, cause },
         },
         other => OpenError::Damaged { path, cause: other.to_string() },
@@ -210,13 +212,13 @@ fn check_format(
     let format = match read.open_table(FORMAT) {
         Ok(table) => table,
         Err(TableError::TableDoesNotExist(_) | TableError::TableTypeMismatch { .. }) => {
-            return Err(foreign("a redb file without our format row".to_owned()));
+            return Err(foreign("a redb file without a Twinmesh format marker".to_owned()));
         }
         Err(other) => return Err(damaged(other.into())),
     };
     let found = match format.get(kind(file)) {
         Ok(Some(row)) => row.value(),
-        Ok(None) => return Err(foreign(format!("a file of ours, but not a {}", file.file_name()))),
+        Ok(None) => return Err(foreign(format!("a different Twinmesh file, not a {}", file.file_name()))),
         Err(error) => return Err(damaged(error.into())),
     };
     if found > FORMAT_READ {

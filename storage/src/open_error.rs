@@ -12,7 +12,9 @@ use crate::failure::{DataFileKind, RESTORE_A_BACKUP, is_no_room};
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Directory or file could not be made or read.
-    #[error("cannot open {path}: {cause}; check that the data directory exists, is writable by this user and has room")]
+    #[error(
+        "cannot open {path}: {cause}; check that the data directory exists, is writable by this user and has free space"
+    )]
     Io {
         /// The file.
         path: PathBuf,
@@ -21,8 +23,8 @@ pub enum OpenError {
     },
     /// The disk has no room for what a start writes.
     #[error(
-        "the disk of {path} is full: {} bytes are free, and with less than {needed_bytes} a node takes no writes; make room on it, and start \
-         again{}", free_bytes.map_or_else(|| "too few".to_owned(), |bytes| bytes.to_string()), elsewhere(*is_first)
+        "the disk of {path} is full: {} bytes are free, and a node needs {needed_bytes} to accept writes; make room \
+         on the disk and restart{}", free_bytes.map_or_else(|| "too few".to_owned(), |bytes| bytes.to_string()), elsewhere(*is_first)
     )]
     NoRoom {
         /// The file.
@@ -35,15 +37,13 @@ pub enum OpenError {
         is_first: bool,
     },
     /// Another process holds the file.
-    #[error("{path} is in use by another process: stop the other node, or give this one its own data directory")]
+    #[error("{path} is in use by another process: stop the other node, or give this node its own data directory")]
     InUse {
         /// The file.
         path: PathBuf,
     },
     /// The file is not one of this program.
-    #[error(
-        "{path} is not a file of this program ({cause}): give the node another data directory, or move the file away"
-    )]
+    #[error("{path} is not a Twinmesh data file ({cause}): use another data directory, or move the file away")]
     Foreign {
         /// The file.
         path: PathBuf,
@@ -52,8 +52,9 @@ pub enum OpenError {
     },
     /// Not a file of ours, where there was one.
     #[error(
-        "{path} is not a file of this program ({cause}), but those beside it are of a node that had one: it was replaced, or its beginning is \
-         damaged; put all files of one moment here, or {RESTORE_A_BACKUP}"
+        "{path} is not a Twinmesh data file ({cause}), but the other files in the directory belong to a node: the \
+         file was replaced, or its header is corrupt; put back a consistent copy of all data files, or \
+         {RESTORE_A_BACKUP}"
     )]
     Replaced {
         /// The file.
@@ -62,7 +63,7 @@ pub enum OpenError {
         cause: String,
     },
     /// Written by a newer release.
-    #[error("{path} has format version {found}, this release reads up to {reads}: start the release that wrote it")]
+    #[error("{path} has format version {found}, but this release reads up to {reads}: start the release that wrote it")]
     Newer {
         /// The file.
         path: PathBuf,
@@ -73,8 +74,8 @@ pub enum OpenError {
     },
     /// Written by a release that kept its log in another way.
     #[error(
-        "{path} has format version {found}, whose log this release does not read: start the release that wrote it, take a backup with \
-         `twinctl backup`, and restore that with `twind restore` into an empty directory"
+        "{path} has format version {found}, whose log this release cannot read: start the release that wrote it, take \
+         a backup with `twinctl backup`, and restore the backup with `twind restore` into an empty directory"
     )]
     Older {
         /// The file.
@@ -83,7 +84,7 @@ pub enum OpenError {
         found: u32,
     },
     /// Ours, but broken.
-    #[error("{path} is damaged ({cause}): {RESTORE_A_BACKUP}")]
+    #[error("{path} is corrupt ({cause}): {RESTORE_A_BACKUP}")]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -92,8 +93,8 @@ pub enum OpenError {
     },
     /// The state was lost or rolled back: the log has already let go of entries that it lacks.
     #[error(
-        "{path} was emptied, or is older than the log beside it: of group {group} it has {}, and the log begins behind {purged}: put all \
-         files of one moment here, or {RESTORE_A_BACKUP}",
+        "{path} was emptied, or is older than the log: for group {group} it has {}, but the log starts after entry \
+         {purged}: put back a consistent copy of all data files, or {RESTORE_A_BACKUP}",
         checkpoint.map_or_else(|| "nothing".to_owned(), |index| format!("entries up to {index}"))
     )]
     StateBehind {
@@ -108,8 +109,8 @@ pub enum OpenError {
     },
     /// The log was lost or rolled back, and the votes with it.
     #[error(
-        "{path} does not belong to the state beside it: it knows nothing of group {group}, not even its vote: put \
-         all files of one moment here, or {RESTORE_A_BACKUP}"
+        "{path} does not match the state file: it has no record of group {group}, not even its vote: put back a \
+         consistent copy of all data files, or {RESTORE_A_BACKUP}"
     )]
     LogLost {
         /// The log file.
@@ -119,8 +120,9 @@ pub enum OpenError {
     },
     /// The journal was rolled back, or its end was lost.
     #[error(
-        "{path} ends with frame {found}, but {witness} says that frame {durable} was on the disk: it is an older copy of the log, or its end \
-         was overwritten, and what was acknowledged last is not in it; put the newest copy in its place, or {RESTORE_A_BACKUP}"
+        "{path} ends with frame {found}, but {witness} records frame {durable} as durable: the file is an older copy \
+         of the log, or its end was overwritten, so the last acknowledged writes are missing; put back the newest \
+         copy, or {RESTORE_A_BACKUP}"
     )]
     LogBehind {
         /// The journal.
@@ -134,8 +136,8 @@ pub enum OpenError {
     },
     /// The log has lost one of its two files.
     #[error(
-        "{lost} is {how}, but {left} is there, and neither makes sense without the other: put all files of one moment here, or \
-         {RESTORE_A_BACKUP}"
+        "{lost} is {how}, but {left} exists, and the two files only work together: put back a consistent copy of all \
+         data files, or {RESTORE_A_BACKUP}"
     )]
     Lost {
         /// The file.
@@ -147,8 +149,7 @@ pub enum OpenError {
     },
     /// The files of two nodes.
     #[error(
-        "{path} is of node {node}, but {other} is of node {other_node}: neither makes sense without its own other ones; put the files of \
-         one node here, or {RESTORE_A_BACKUP}"
+        "{path} belongs to node {node}, but {other} belongs to node {other_node}: use data files from a single node, or {RESTORE_A_BACKUP}"
     )]
     Strangers {
         /// The path of the first file.
@@ -162,8 +163,8 @@ pub enum OpenError {
     },
     /// A file of another node than the directory's.
     #[error(
-        "{path} is of node {found}, but this directory is that of node {expected}: put that node's own files here; if this node is to go \
-         on with the other one's files, put that one's node.json here as well"
+        "{path} belongs to node {found}, but this directory belongs to node {expected}: put back this node's own \
+         files, or, to run with the other node's files, copy its node.json here as well"
     )]
     OtherNode {
         /// The file.
@@ -175,8 +176,8 @@ pub enum OpenError {
     },
     /// Sealed, and no key.
     #[error(
-        "{path} is sealed: give the key that it was sealed with (--state-key-file FILE, TWIND_STATE_KEY in the environment, or the systemd \
-         credential state.key); without that key nothing in it can be read"
+        "{path} is sealed (encrypted), and cannot be read without its state key: provide the key with \
+         --state-key-file FILE, TWIND_STATE_KEY in the environment, or the systemd credential state.key"
     )]
     KeyMissing {
         /// The file.
@@ -184,7 +185,7 @@ pub enum OpenError {
     },
     /// Sealed with another key.
     #[error(
-        "{path} is sealed with another key than the one given: give the one that it was sealed with; there is no way around it"
+        "{path} is sealed with a different key than the one given: provide the original state key, without which the file cannot be read"
     )]
     KeyWrong {
         /// The file.
@@ -192,21 +193,22 @@ pub enum OpenError {
     },
     /// Sealing is asked for, but the directory is not sealed.
     #[error(
-        "{path} is not sealed, and a directory is sealed from its first start on or not at all: start without --encrypt-state, take a \
-         backup with `twinctl backup`, and restore it with `twind restore --encrypt-state` into an empty directory"
+        "{path} is not sealed, and sealing can only be enabled on a directory's first start: start without \
+         --encrypt-state, take a backup with `twinctl backup`, and restore it with `twind restore --encrypt-state` \
+         into an empty directory"
     )]
     NotSealed {
         /// The file.
         path: PathBuf,
     },
     /// The system gave no random bytes.
-    #[error("{path}: the system gives no random bytes to seal it with")]
+    #[error("cannot seal {path}: the system random number generator failed")]
     Entropy {
         /// The file.
         path: PathBuf,
     },
     /// The system gave no thread.
-    #[error("cannot start the thread of {file}: {cause}; raise the limit of threads")]
+    #[error("cannot start the thread for {file}: {cause}; raise the thread limit")]
     Thread {
         /// The file that the thread would serve.
         file: DataFileKind,
@@ -217,7 +219,7 @@ pub enum OpenError {
 
 /// The advice to use another disk, given only on a first start.
 fn elsewhere(is_first: bool) -> &'static str {
-    if is_first { ", or give a data directory on another disk with --data-dir" } else { "" }
+    if is_first { ", or choose a data directory on another disk with --data-dir" } else { "" }
 }
 
 impl OpenError {
@@ -276,7 +278,7 @@ impl fmt::Display for FileLoss {
         f.write_str(match self {
             Self::Gone => "gone",
             Self::Empty => "empty",
-            Self::New => "a new one",
+            Self::New => "newly created",
         })
     }
 }

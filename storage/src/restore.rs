@@ -34,7 +34,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Open(#[from] OpenError),
     /// A file cannot be written.
-    #[error("{path} cannot be written: {cause}; make room, empty the directory and restore again")]
+    #[error("cannot write {path}: {cause}; make room on the disk, empty the directory and restore again")]
     Write {
         /// The file.
         path: PathBuf,
@@ -42,7 +42,7 @@ pub enum RestoreError {
         cause: redb::Error,
     },
     /// The backup contradicts itself.
-    #[error("the backup of group {group} {why}: take another backup")]
+    #[error("the backup of group {group} {why}: use another backup")]
     Malformed {
         /// The group.
         group: CellId,
@@ -113,10 +113,10 @@ impl Restorer {
     /// Ends a group after all its rows were put; `covered` came with their end.
     pub fn end_group(&mut self, group: CellId, covered: &Bytes) -> Result<(), RestoreError> {
         let malformed = |why: String| RestoreError::Malformed { group, why };
-        let covered: CheckpointMetadata =
-            codec::decode(covered).map_err(|error| malformed(format!("does not say what it covers ({error})")))?;
+        let covered: CheckpointMetadata = codec::decode(covered)
+            .map_err(|error| malformed(format!("has unreadable checkpoint metadata ({error})")))?;
         if self.groups.iter().any(|(known, _)| *known == group) {
-            return Err(malformed("comes twice".to_owned()));
+            return Err(malformed("appears twice".to_owned()));
         }
         // The other members belong to the cluster that the backup was taken from, and would be waited for forever.
         let alone = Membership::new_with_defaults(vec![BTreeSet::from([RESTORED_REPLICA])], []);

@@ -123,7 +123,7 @@ impl DiskSpace {
                     path = %path.display(),
                     free_bytes = self.disk.free_bytes().ok().flatten(),
                     reserve_bytes = self.reserve_bytes,
-                    "the disk is full: make room on it; writes are refused until there is some, reads go on"
+                    "the disk is full: writes are refused until space is freed; reads continue"
                 );
             }
         });
@@ -136,7 +136,7 @@ impl DiskSpace {
         // Looked at first: this is asked at every write.
         if self.waits[at(file)].load(Ordering::Relaxed) && self.waits[at(file)].swap(false, Ordering::Relaxed) {
             self.look();
-            tracing::warn!(%file, "there is room on the disk again");
+            tracing::warn!(%file, "disk space is available again");
         }
     }
 }

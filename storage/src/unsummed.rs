@@ -16,7 +16,7 @@ pub(crate) fn give_sums(disk: &dyn Disk, file: DataFileKind) -> Result<(), OpenE
     let failed = |cause| OpenError::Io { path: path.clone(), cause };
     let plain = disk.open(file).map_err(failed)?;
     let needed_bytes = plain.len().map_err(failed)?;
-    tracing::warn!(path = %path.display(), bytes = needed_bytes, "the file has no sums of its pages yet: it is copied once, with them");
+    tracing::warn!(path = %path.display(), bytes = needed_bytes, "file has no page checksums yet; rewriting it once to add them");
     match copy(disk, file, &*plain) {
         Err(cause) if is_no_room(&cause) => {
             let free_bytes = disk.free_bytes().ok().flatten();

@@ -16,7 +16,7 @@ use crate::limits::{
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
     /// Empty, or longer than the bound.
-    #[error("{} has 1 to {max} characters, this one has {length}", with_article(what))]
+    #[error("{} must have 1 to {max} characters, but this one has {length}", with_article(what))]
     Length {
         /// The kind of name: "twin id", "site id" or "gateway name".
         what: &'static str,
@@ -26,7 +26,7 @@ pub enum IdError {
         max: usize,
     },
     /// A character outside the allowed set.
-    #[error("{character:?} at byte {at} is not allowed in {}; allowed are {allowed}", with_article(what))]
+    #[error("{character:?} at byte {at} is not allowed in {}; use only {allowed}", with_article(what))]
     Character {
         /// The kind of name, such as "twin id".
         what: &'static str,
@@ -38,7 +38,7 @@ pub enum IdError {
         allowed: &'static str,
     },
     /// `.` or `..`, which a URL path cannot carry.
-    #[error("{what} {value:?} is not allowed: it means a folder in a URL")]
+    #[error("{what} {value:?} is not allowed: URLs treat it as a relative path")]
     Dots {
         /// The kind of name, such as "twin id".
         what: &'static str,
@@ -191,7 +191,7 @@ name!(
     IdempotencyKey,
     "idempotency key",
     IDEMPOTENCY_KEY_BYTES_MAX,
-    "the visible ASCII characters but \" and \\",
+    "visible ASCII characters except \" and \\",
     |c| c.is_ascii_graphic() && !matches!(c, '"' | '\\')
 );
 

@@ -17,7 +17,7 @@ pub use text::JsonText;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
     /// The input is not UTF-8.
-    #[error("{what} is not UTF-8: the byte at offset {at} begins no character")]
+    #[error("{what} is not UTF-8: invalid byte at offset {at}")]
     Utf8 {
         /// Names the input being parsed.
         what: &'static str,
@@ -47,7 +47,7 @@ pub enum JsonError {
     /// An integer beyond +-2^52, which a double (and so JavaScript) cannot hold exactly; or one written with a fraction, which would become
     /// another.
     #[error(
-        "{what} holds the integer {literal} at {pointer:?}; integers lie within +-2^52 (4503599627370496): send it as a string"
+        "{what} contains the integer {literal} at {pointer:?}; integers must be within +-2^52 (4503599627370496): send it as a string"
     )]
     Integer {
         /// Names the input being parsed.
@@ -66,7 +66,7 @@ pub enum JsonError {
         pointer: String,
     },
     /// A number that no double can hold.
-    #[error("{what} holds the number {literal} at {pointer:?}, which is beyond what a 64-bit float holds")]
+    #[error("{what} contains the number {literal} at {pointer:?}, which is out of range for a 64-bit float")]
     NotFinite {
         /// Names the input being parsed.
         what: &'static str,

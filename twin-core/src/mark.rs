@@ -69,7 +69,9 @@ pub fn place(seen: Seq, first: Seq, last: Seq) -> SequencePosition {
 pub fn check_range(first: Seq, last: Seq) -> Result<(), Refusal> {
     if first.get() == 0 || last < first || last.get() == u64::MAX {
         return Err(Refusal::Invalid {
-            message: format!("the numbers {first} to {last} are no range: the first number is 1, and ranges go up"),
+            message: format!(
+                "invalid sequence number range {first} to {last}: numbers start at 1, and a range must be ascending"
+            ),
         });
     }
     Ok(())

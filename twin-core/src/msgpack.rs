@@ -6,10 +6,10 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MalformedMsgpack {
     /// The bytes end inside a value.
-    #[error("it ends inside a value")]
+    #[error("the data ends in the middle of a value")]
     Truncated,
     /// Extension types have no meaning here.
-    #[error("marker {0:#04x} is not part of the format")]
+    #[error("unsupported MessagePack marker {0:#04x}")]
     Marker(u8),
     /// Another kind of value was expected.
     #[error("{0} was expected")]
@@ -235,10 +235,10 @@ impl<'a> MsgpackReader<'a> {
         }
         match self.next_item() {
             Ok(MsgpackToken::Integer(integer)) => {
-                u64::try_from(integer).map_err(|_| MalformedMsgpack::Expected("a number from 0 up"))
+                u64::try_from(integer).map_err(|_| MalformedMsgpack::Expected("a non-negative integer"))
             }
             Err(MalformedMsgpack::Integer(wide)) => Ok(wide),
-            Ok(_) => Err(MalformedMsgpack::Expected("a number from 0 up")),
+            Ok(_) => Err(MalformedMsgpack::Expected("a non-negative integer")),
             Err(error) => Err(error),
         }
     }

@@ -13,7 +13,9 @@ pub struct Path(Arc<[Box<str>]>);
 
 /// A text that is not a JSON pointer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a JSON pointer: it must be empty or begin with '/', and '~' stands only in ~0 and ~1 (RFC 6901)")]
+#[error(
+    "{0:?} is not a JSON pointer: it must be empty or begin with '/', and '~' is allowed only in ~0 and ~1 (RFC 6901)"
+)]
 pub struct PointerError(pub String);
 
 impl Path {

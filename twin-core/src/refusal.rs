@@ -28,7 +28,7 @@ pub struct RuleViolation {
 pub enum Refusal {
     /// No such twin.
     #[error(
-        "there is no twin {twin}; register it with PUT, or let its gateway attach it where its site's enrolment is \"open\""
+        "there is no twin {twin}; register it with PUT, or set its site's enrolment to \"open\" so that its gateway can attach it"
     )]
     NotFound {
         /// The id asked for.
@@ -41,7 +41,7 @@ pub enum Refusal {
         pointer: String,
     },
     /// `If-Match` or `If-None-Match` does not hold.
-    #[error("the precondition does not hold: {message}")]
+    #[error("precondition failed: {message}")]
     PreconditionFailed {
         /// Describes the condition and the actual state.
         message: String,
@@ -50,7 +50,7 @@ pub enum Refusal {
     #[error(transparent)]
     Rule(#[from] RuleViolation),
     /// A section, payload or message is too large.
-    #[error("{what} would have {size_bytes} bytes, the limit is {limit_bytes}")]
+    #[error("{what} would have {size_bytes} bytes, which exceeds the limit of {limit_bytes}")]
     TooLarge {
         /// Names the thing that is too large, such as `desired`.
         what: String,
@@ -83,7 +83,8 @@ pub enum Refusal {
     },
     /// The name is taken. Credentials are shown once: remove the gateway first to get new ones.
     #[error(
-        "site {site} already has a gateway {name}; its credentials were shown once: rotate them to get new ones (`twinctl gateway rotate`)"
+        "site {site} already has a gateway {name}; its credentials are shown only once: rotate them to get new ones \
+         (`twinctl gateway rotate`)"
     )]
     GatewayExists {
         /// The site.
@@ -93,9 +94,9 @@ pub enum Refusal {
     },
     /// The hello's boot is not above the committed one: the disk was rolled back, or two gateways use one identity.
     #[error(
-        "boot {boot} is not above boot {committed}, which was committed for this outbox, or another outbox has taken its place: its disk was \
-         rolled back or copied, or a second process speaks with the same credentials; let one process run for a gateway, give any other \
-         one credentials of its own, and go on with a new outbox"
+        "boot number {boot} is not above {committed}, the last one committed for this outbox, or another outbox has \
+         replaced it: the gateway's disk was rolled back or copied, or a second process uses the same credentials; \
+         run one process per gateway, give any other process its own credentials, and continue with a new outbox"
     )]
     StaleBoot {
         /// The boot in the hello.
@@ -105,26 +106,27 @@ pub enum Refusal {
     },
     /// Another gateway has a session with these credentials, and its site's policy is to let no second one in.
     #[error(
-        "another gateway is connected with the credentials of {gateway}: one of the two has a copy; give each its own credentials, or rotate these"
+        "another gateway is already connected with the credentials of {gateway}: give each gateway its own \
+         credentials, or rotate these credentials"
     )]
     CredentialInUse {
         /// The gateway whose credentials are in use.
         gateway: String,
     },
     /// The stay is not attached (any more known): attach first.
-    #[error("the stay is not attached: attach it first")]
+    #[error("the device is not attached to this gateway: attach it first")]
     NotAttached,
     /// A newer stay or another gateway's attachment took over: this content will never be applied.
-    #[error("superseded: the device was attached again since")]
+    #[error("superseded: a newer attachment of the device has replaced this one")]
     Superseded,
     /// Numbers are missing before this message: resend from `next`.
-    #[error("numbers are missing: resend from {next}")]
+    #[error("gap in sequence numbers: resend from {next}")]
     Gap {
         /// First number that the twin has not seen.
         next: Seq,
     },
     /// Another attachment is newer than the one the gateway saw: attach again once the device was heard again.
-    #[error("another attachment ({last}) is newer: attach again when the device is heard again")]
+    #[error("a newer attachment ({last}) exists: attach again when the gateway next hears from the device")]
     Conflict {
         /// The current attachment.
         last: AttachmentNo,
@@ -142,16 +144,18 @@ pub enum Refusal {
         method: String,
     },
     /// The device did not answer a method call in time. It may still carry it out.
-    #[error("the device did not answer within {timeout_ms} ms; whether it acted is unknown")]
+    #[error("the device did not respond within {timeout_ms} ms; it may or may not have executed the call")]
     TimedOut {
         /// The timeout.
         timeout_ms: u64,
     },
     /// The link or the node was lost after a method call was sent.
-    #[error("the link was lost after the call was sent; whether the device acted is unknown, and it is not sent again")]
+    #[error(
+        "the connection was lost after the call was sent; the device may or may not have executed the call, which is not retried"
+    )]
     OutcomeUnknown,
     /// A budget is used up.
-    #[error("busy: {what} is used up; try again in {retry_after_ms} ms")]
+    #[error("busy: {what} is exhausted; try again in {retry_after_ms} ms")]
     Busy {
         /// Names the exhausted budget.
         what: String,
@@ -174,7 +178,7 @@ pub enum Refusal {
         message: String,
     },
     /// Twins or gateways hang on the site.
-    #[error("site {site} still has {hanging}; delete them first, or the site with all of them (cascade=true)")]
+    #[error("site {site} still has {hanging}; delete them first, or delete them with the site (cascade=true)")]
     SiteNotEmpty {
         /// The site.
         site: SiteId,
@@ -182,7 +186,7 @@ pub enum Refusal {
         hanging: String,
     },
     /// The site is on its way out: nothing new comes into it, and nothing brings it back.
-    #[error("site {site} is being deleted; it can be made again once it is gone")]
+    #[error("site {site} is being deleted; it can be created again once the deletion has finished")]
     SiteDeleting {
         /// The site.
         site: SiteId,
@@ -195,8 +199,8 @@ pub enum Refusal {
     },
     /// The idempotency key belongs to another change.
     #[error(
-        "idempotency key {key:?} was used before for {used_for}, and this is another request; it stands for that one for at least \
-         {minutes} minutes from its use: send that request again as it was, or this one with a new key",
+        "idempotency key {key:?} was already used for {used_for}, and this request differs; a key stays bound to its \
+         request for at least {minutes} minutes: repeat the original request unchanged, or use a new key",
         minutes = IDEMPOTENCY_KEPT_MIN.as_secs() / 60
     )]
     KeyReused {
@@ -207,8 +211,9 @@ pub enum Refusal {
     },
     /// The limit of remembered idempotency keys is reached, and the oldest is too young to be forgotten.
     #[error(
-        "{keys} idempotency keys of {of} are remembered, which is the limit, each for at least {minutes} minutes from its use; the \
-         oldest makes room in {retry_after_ms} ms: try again then, do more in one request, or send this one without a key",
+        "the limit of {keys} idempotency keys for {of} is reached, and each key is kept for at least {minutes} \
+         minutes; the oldest expires in {retry_after_ms} ms: try again then, combine several requests into one, or \
+         send this request without a key",
         minutes = IDEMPOTENCY_KEPT_MIN.as_secs() / 60
     )]
     KeysUsedUp {
@@ -222,8 +227,8 @@ pub enum Refusal {
     /// The idempotency key made credentials before. They are stored nowhere, so they cannot be shown a second time, and no second ones
     /// are made.
     #[error(
-        "idempotency key {key:?} made {what} before: its secret was shown once and is stored nowhere; nothing was made now. If that answer \
-         was lost, {instead}"
+        "idempotency key {key:?} already created {what}: the secret was shown once and is not stored, and this \
+         request created nothing. If the first response was lost, {instead}"
     )]
     KeySpent {
         /// The key.

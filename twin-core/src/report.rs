@@ -21,7 +21,7 @@ pub enum ReportError {
     #[error("a report's operations cannot be read: {0}")]
     Malformed(#[from] MalformedMsgpack),
     /// An index that no path was added under.
-    #[error("there is no path {index}, the table has {known}")]
+    #[error("unknown path index {index}: the path table has {known} entries")]
     UnknownPath {
         /// The index.
         index: u64,
@@ -29,7 +29,7 @@ pub enum ReportError {
         known: usize,
     },
     /// A text that is not UTF-8.
-    #[error("a report holds a text that is not UTF-8")]
+    #[error("a report contains a string that is not UTF-8")]
     Utf8,
     /// Infinite, or not a number.
     #[error("a number must be finite")]
@@ -122,7 +122,7 @@ impl PackedReport {
         let mut reader = MsgpackReader::new(ops);
         let read = PackedOps::read(&mut reader, ops)?;
         if !reader.is_at_end() {
-            return Err(MalformedMsgpack::Expected("the report's end").into());
+            return Err(MalformedMsgpack::Expected("the end of the report").into());
         }
         Self::over(paths, read)
     }

@@ -232,7 +232,7 @@ pub enum RowError {
         row: RowKind,
     },
     /// Written by a newer release.
-    #[error("the {row} row has format {found}, this release reads {FORMAT}: upgrade the node")]
+    #[error("the {row} row has format {found}, but this release reads format {FORMAT}: upgrade the node")]
     Format {
         /// The kind of the row in an unknown format.
         row: RowKind,
@@ -240,7 +240,7 @@ pub enum RowError {
         found: u8,
     },
     /// The row is not a record of its kind.
-    #[error("the {row} row is damaged ({source}): restore a backup with `twind restore --from FILE --data-dir DIR`")]
+    #[error("the {row} row is corrupt ({source}): restore a backup with `twind restore --from FILE --data-dir DIR`")]
     Damaged {
         /// The kind of the damaged row.
         row: RowKind,
@@ -257,7 +257,8 @@ pub enum RowError {
     },
     /// Rows of different lives.
     #[error(
-        "the home row is of incarnation {home}, the head row of {head}: restore a backup with `twind restore --from FILE --data-dir DIR`"
+        "the twin's home row has incarnation {home}, but its head row has {head}: restore a backup with `twind \
+         restore --from FILE --data-dir DIR`"
     )]
     Torn {
         /// The incarnation in the home row.

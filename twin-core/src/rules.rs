@@ -55,12 +55,12 @@ impl<'a> JsonPointerStack<'a> {
 
 fn check_key(key: &str, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     if key.len() > KEY_BYTES_MAX {
-        let message = format!("a key has {} bytes, the limit is {KEY_BYTES_MAX}", key.len());
+        let message = format!("a key of {} bytes exceeds the limit of {KEY_BYTES_MAX}", key.len());
         return Err(here.broken("key", message, Some(KEY_BYTES_MAX)));
     }
     if let Some(character) = key.chars().find(|c| c.is_control() || matches!(c, '.' | '$' | ' ')) {
         let message =
-            format!("the key {key:?} holds {character:?}; control characters, '.', '$' and space are not allowed");
+            format!("the key {key:?} contains {character:?}; control characters, '.', '$' and space are not allowed");
         return Err(here.broken("key", message, None));
     }
     Ok(())
@@ -68,7 +68,7 @@ fn check_key(key: &str, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation
 
 fn check_depth(depth: usize, max: usize, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     if depth > max {
-        return Err(here.broken("depth", format!("this is nested {depth} deep, the limit is {max}"), Some(max)));
+        return Err(here.broken("depth", format!("nesting depth {depth} exceeds the limit of {max}"), Some(max)));
     }
     Ok(())
 }
@@ -88,7 +88,7 @@ fn check_number(number: Number, here: &JsonPointerStack<'_>) -> Result<(), RuleV
 
 fn check_string(text: &str, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     if text.len() > STRING_BYTES_MAX {
-        let message = format!("a string has {} bytes, the limit is {STRING_BYTES_MAX}", text.len());
+        let message = format!("a string of {} bytes exceeds the limit of {STRING_BYTES_MAX}", text.len());
         return Err(here.broken("string-length", message, Some(STRING_BYTES_MAX)));
     }
     Ok(())
@@ -144,7 +144,7 @@ pub fn check_section(value: &Value, kind: SectionKind) -> Result<(), RuleViolati
 }
 
 fn not_an_object(here: &JsonPointerStack<'_>, value: &Value) -> RuleViolation {
-    here.broken("not-an-object", format!("an object is needed here, this is {}", type_name(value)), None)
+    here.broken("not-an-object", format!("expected an object, found {}", type_name(value)), None)
 }
 
 /// A value's type with its article, for messages.
@@ -163,7 +163,7 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
 /// (never null, never members), a `Replace` an object without nulls, and the section itself is not removed.
 pub fn check_ops(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     if ops.len() > OPS_MAX {
-        let message = format!("a change of {} operations, the limit is {OPS_MAX}", ops.len());
+        let message = format!("a change of {} operations exceeds the limit of {OPS_MAX}", ops.len());
         return Err(JsonPointerStack::section(kind).broken("operations", message, Some(OPS_MAX)));
     }
     check_ops_unbounded(ops, kind)
@@ -175,15 +175,19 @@ pub(crate) fn check_ops_unbounded(ops: &[Op], kind: SectionKind) -> Result<(), R
         let depth = op.path().keys().len();
         at_path(op.path().keys(), &JsonPointerStack::section(kind), &mut |here| match op {
             Op::Remove { path } if path.is_root() => {
-                Err(here.broken("not-an-object", "a section is not removed: replace it with {}".to_owned(), None))
+                Err(here.broken("not-an-object", "a section cannot be removed: replace it with {}".to_owned(), None))
             }
             Op::Remove { .. } => check_depth(depth, DEPTH_MAX, here),
-            Op::Set { value: Value::Null, .. } => {
-                Err(here.broken("null", "null is not set: remove the property".to_owned(), None))
-            }
-            Op::Set { value: Value::Object(members), .. } if !members.is_empty() => {
-                Err(here.broken("not-a-leaf", "an object with members is not set: replace it".to_owned(), None))
-            }
+            Op::Set { value: Value::Null, .. } => Err(here.broken(
+                "null",
+                "a property cannot be set to null: remove the property instead".to_owned(),
+                None,
+            )),
+            Op::Set { value: Value::Object(members), .. } if !members.is_empty() => Err(here.broken(
+                "not-a-leaf",
+                "a set operation cannot write a non-empty object: use a replace operation".to_owned(),
+                None,
+            )),
             Op::Set { path, value } if path.is_root() && value.as_object().is_none() => Err(not_an_object(here, value)),
             Op::Replace { value: Value::Object(members), .. } => {
                 check_no_nulls(members, here)?;
@@ -202,7 +206,11 @@ pub(crate) fn check_ops_unbounded(ops: &[Op], kind: SectionKind) -> Result<(), R
 
 fn check_no_nulls(members: &crate::value::Members, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     members.iter().try_for_each(|(key, value)| match value {
-        Value::Null => Err(here.key(key).broken("null", "null is not set: leave the property out".to_owned(), None)),
+        Value::Null => Err(here.key(key).broken(
+            "null",
+            "a property cannot be set to null: omit the property instead".to_owned(),
+            None,
+        )),
         Value::Object(members) => check_no_nulls(members, &here.key(key)),
         _ => Ok(()),
     })
@@ -213,7 +221,7 @@ pub fn check_name(name: &str, what: &str) -> Result<(), Refusal> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
         return Err(Refusal::Invalid {
             message: format!(
-                "a {what} name has 1 to {NAME_BYTES_MAX} bytes and no control characters, this one has {} bytes",
+                "a {what} name must have 1 to {NAME_BYTES_MAX} bytes and no control characters; this one has {} bytes",
                 name.len()
             ),
         });

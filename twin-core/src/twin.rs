@@ -251,9 +251,10 @@ impl Twin {
             | TwinCommand::Deregister { .. }
             | TwinCommand::FleetStep(_)
             | TwinCommand::Once(_)
-            | TwinCommand::By(_) => {
-                Err(Refusal::Invalid { message: "a delete, or a change with a key, is a step of its own".to_owned() })
-            }
+            | TwinCommand::By(_) => Err(Refusal::Invalid {
+                message: "a delete, or a change with an idempotency key, cannot be nested in another command"
+                    .to_owned(),
+            }),
             TwinCommand::InSite { site, command } => self.effect_of(self.unwrap_in_site(&site, *command)?, context),
             TwinCommand::Hook(_) => {
                 Err(Refusal::Invalid { message: "this node runs no feature that handles the request".to_owned() })

@@ -52,16 +52,16 @@ pub enum ViewError {
     #[error("a twin's view cannot be read: {0}")]
     Malformed(#[from] MalformedMsgpack),
     /// A text that is not UTF-8.
-    #[error("a twin's view holds a text that is not UTF-8")]
+    #[error("a twin's view contains a string that is not UTF-8")]
     Utf8,
     /// Infinite, or not a number.
-    #[error("a twin's view holds a number that is not finite")]
+    #[error("a twin's view contains a number that is not finite")]
     NotFinite,
     /// Deeper than anything we read.
     #[error("a twin's view nests deeper than {NESTING_MAX} levels")]
     Nesting,
     /// A record in the view cannot be decoded.
-    #[error("a twin's view holds something that cannot be read: {0}")]
+    #[error("a twin's view contains an unreadable record: {0}")]
     Record(String),
 }
 
@@ -290,7 +290,7 @@ impl<'a> ViewParts<'a> {
                 }
                 Ok(Some((from, StoredSection::read(binary(&mut reader)?, StoredSectionKind::Tags)?)))
             }
-            _ => Err(MalformedMsgpack::Expected("what the back office is shown").into()),
+            _ => Err(MalformedMsgpack::Expected("the back-office fields of a view").into()),
         }
     }
 }

@@ -151,7 +151,7 @@ impl Automation {
             }
         }
         if placement.is_none() || self.cell.proven_placement().await? != placement {
-            let what = "the list of alarms, while a site changes its cell,".to_owned();
+            let what = "the capacity to list alarms while a site moves to another cell".to_owned();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_PAUSE.as_millis() as u64 });
         }
         Ok(page.finish())

@@ -79,7 +79,7 @@ impl Automation {
         match self.definitions().await?.get(DefinitionKind::Sink, name) {
             None => Ok(false),
             Some(sink) if sink.target.is_none() => {
-                Err(Refusal::Invalid { message: format!("sink {name} has no url; put it again with one") })
+                Err(Refusal::Invalid { message: format!("sink {name} has no url; PUT the sink again with a url") })
             }
             Some(_) => self.edit(|set| Ok(set.pause_sink(name, None))).await,
         }
@@ -176,8 +176,9 @@ fn take_target(runtime: &Runtime, body: &mut Value, old: Option<&SinkTarget>) ->
         }
     }
     let kept = old.filter(|old| old.url == url);
-    let generate =
-        || new_secret(&*runtime.context.random).ok_or_else(|| keys::broken("the system has no random numbers"));
+    let generate = || {
+        new_secret(&*runtime.context.random).ok_or_else(|| keys::broken("the system random number generator failed"))
+    };
     let secret =
         (format == SinkFormat::Webhook).then(|| kept.and_then(|old| old.secret.clone()).map_or_else(generate, Ok));
     let token = token.or_else(|| kept.and_then(|old| old.token.clone()));

@@ -71,7 +71,7 @@ impl Changes {
         let (this, site, method) = (self.clone(), step.site.clone(), method.clone());
         self.cell.spawn(async move { this.make_calls(number, &site, &method, slots).await });
         if some_wait {
-            let what = "the room for a change's method calls".to_owned();
+            let what = "the limit on a change's concurrent method calls".to_owned();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
         }
         Ok(())
@@ -81,7 +81,7 @@ impl Changes {
     fn reachability(&self, site: &SiteId, twins: Vec<TwinId>) -> Result<Vec<(TwinId, DeviceCallRoute)>, Refusal> {
         let keys: Vec<_> = twins.iter().map(twin_head::key).collect();
         let rows = self.cell.reader().join_keys(&[Family::TwinHead, Family::TwinHot], &keys);
-        let rows = rows.map_err(|error| unreadable("twins on the disk", error))?;
+        let rows = rows.map_err(|error| unreadable("twins", error))?;
         let mut found = Vec::with_capacity(twins.len());
         for (twin, rows) in twins.into_iter().zip(&rows) {
             let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: None };
@@ -116,7 +116,7 @@ impl Changes {
                 if !matches!(refusal, Refusal::Busy { .. })
                     || !self.cell.pause(Duration::from_millis(RETRY_BUSY_MS)).await
                 {
-                    tracing::warn!(%site, %refusal, "outcomes of a change's method calls are lost, and count as unknown");
+                    tracing::warn!(%site, %refusal, "failed to commit the outcomes of a change's method calls; counting them as unknown");
                     break;
                 }
             }
@@ -191,7 +191,7 @@ impl Changes {
         let again = self.cell.reader().get(Family::Cluster, key).map_err(|error| unreadable(twin, error))?;
         let again = again.map(|value| twin_row(twin, &value)).transpose()?.filter(|again| *again != row);
         let why =
-            "the cell changed its leader, or the site its cell, during the call; whether the device acted is unknown";
+            "the cell's leader changed or the site moved during the call; the device may or may not have executed it";
         Ok(again.unwrap_or_else(|| ChangeTwinRow::Unknown(why.to_owned())))
     }
 }

@@ -195,7 +195,7 @@ impl Changes {
             return Err(ChangeError::PutAway(id.clone()));
         }
         let reverting = ChangeId::new(&revert_name(id)).map_err(|error| Refusal::Invalid {
-            message: format!("the change that reverts {id} has no name: {error}"),
+            message: format!("cannot derive an id for the revert of change {id}: {error}"),
         })?;
         let plan = ChangePlan {
             targets: ChangeTargets::Revert(id.clone()),

@@ -118,8 +118,9 @@ impl Changes {
             self.cell.ask::<Self>(*cell, ChangeTask::Count { number, sites })
         });
         let answers = try_join_all(asked.collect::<Vec<_>>()).await;
-        let answers =
-            answers.inspect_err(|refusal| tracing::debug!(change = %id, %refusal, "a change is not counted"))?;
+        let answers = answers.inspect_err(
+            |refusal| tracing::debug!(change = %id, %refusal, "failed to count the progress of a change"),
+        )?;
         for (shares, answer) in by_cell.into_values().zip(answers) {
             let ChangeTaskDone::Counted(tallies, late) = answer else { return Err(owner_changed()) };
             counts.late.extend(late);
@@ -245,7 +246,7 @@ impl Changes {
         let keys: Vec<Bytes> = changed.iter().map(|changed| twin_head::key(&changed.twin)).collect();
         let families = [Family::TwinHead, Family::TwinHot, Family::TwinDesired];
         let rows = self.cell.reader().join_keys(&families, &keys);
-        let rows = rows.map_err(|error| unreadable("twins on the disk", error))?;
+        let rows = rows.map_err(|error| unreadable("twins", error))?;
         for (ChangedTwin { twin, touched }, rows) in changed.into_iter().zip(&rows) {
             let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
             let readable = |error: ViewError| unreadable(&twin, error);

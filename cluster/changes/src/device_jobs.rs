@@ -50,7 +50,7 @@ impl DeviceJobsCursor {
             })
         };
         read().ok_or_else(|| Refusal::Invalid {
-            message: format!("{text:?} is not a cursor of this answer: take it from `next` of the page before"),
+            message: format!("invalid cursor {text:?}: use the `next` value of the previous page"),
         })
     }
 

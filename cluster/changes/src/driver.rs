@@ -125,7 +125,7 @@ impl Changes {
                 Ok(verdict) => (verdict, clock.monotonic().saturating_sub(counting)),
                 Err(refusal) => {
                     if !std::mem::replace(&mut refused_before, true) {
-                        tracing::warn!(change = %id, %refusal, "a change's wave cannot be counted; trying again");
+                        tracing::warn!(change = %id, %refusal, "failed to count the progress of a change's wave; retrying");
                     }
                     (RolloutDecision::Wait, Duration::ZERO)
                 }
@@ -186,7 +186,7 @@ impl Changes {
         let (rule, wave) = (&row.plan.rule, self.count_change(id, row, Some(row.wave)).await?.total);
         let verdict = if row.wave == 0 && wave.twins() == 0 && row.twins > 0 {
             RolloutDecision::Pause(
-                "the first wave has no twins, so nothing has been tried before the others".to_owned(),
+                "the first wave has no twins, so the change has not been tested before the later waves".to_owned(),
             )
         } else {
             judge(rule, &wave, if is_settled { WavePhase::Settled } else { WavePhase::Settling })
@@ -227,7 +227,7 @@ impl Changes {
         why: String,
         is_same: impl Fn(&ChangeRow) -> bool,
     ) -> Result<ChangeDriverStep, Refusal> {
-        tracing::warn!(change = %id, %why, "a change stops by its rule");
+        tracing::warn!(change = %id, %why, "change paused by its rollout rule");
         let stopped = |row: &mut ChangeRow| {
             let stops = is_same(row);
             if stops {

@@ -44,10 +44,12 @@ impl Changes {
             QueryError::Answer(error) => Refusal::Invalid { message: error.to_string() },
         })?;
         let found = answer.rows.iter().map(|row| {
-            let QueryRow::Fields(fields) = row else { return Err(unreadable("a twin", "it has no fields")) };
+            let QueryRow::Fields(fields) = row else {
+                return Err(unreadable("a twin", "the query result has no fields"));
+            };
             let text = |name: &str| match fields.get(name) {
                 Some(Value::String(text)) => Ok(&**text),
-                _ => Err(unreadable("a twin", format_args!("it has no {name}"))),
+                _ => Err(unreadable("a twin", format_args!("the query result has no {name}"))),
             };
             let site = SiteId::new(text("site")?).map_err(|error| unreadable("a twin", error))?;
             let twin = TwinId::new(text("deviceId")?).map_err(|error| unreadable("a twin", error))?;

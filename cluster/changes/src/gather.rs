@@ -48,7 +48,7 @@ impl Changes {
         };
         if known + added > CHANGE_TWINS_MAX {
             let why = format!(
-                "it is about more than {CHANGE_TWINS_MAX} twins, which is the limit: cancel it, and begin several"
+                "the change exceeds the limit of {CHANGE_TWINS_MAX} twins: cancel it and split it into several changes"
             );
             return self.stop_by_rule(lead, id, why, |row| row.hold.is_none()).await;
         }

@@ -58,7 +58,7 @@ impl From<ChangeTwinRow> for DeviceOutcome {
             ChangeTwinRow::Calling => Self::Calling,
             ChangeTwinRow::Changed(_) => Self::Changed,
             ChangeTwinRow::Answered { status, payload } => Self::Answered { status, payload },
-            ChangeTwinRow::Gone => Self::Failed("the twin was deleted, or is at another site".to_owned()),
+            ChangeTwinRow::Gone => Self::Failed("the twin was deleted, or belongs to another site".to_owned()),
             ChangeTwinRow::Refused(why) | ChangeTwinRow::Failed(why) | ChangeTwinRow::Unknown(why) => Self::Failed(why),
         }
     }

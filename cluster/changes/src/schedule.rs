@@ -30,7 +30,7 @@ impl Changes {
             && now.get().max(now.get().saturating_sub(ahead_ms)) >= start.get()
         {
             let why = format!(
-                "the active node's clock is {} s {} those of the other nodes: set the clocks right, and resume the change",
+                "the active node's clock is {} s {} the other nodes' clocks: synchronize the clocks, then resume the change",
                 ahead_ms.unsigned_abs() / 1000,
                 if ahead_ms > 0 { "ahead of" } else { "behind" }
             );

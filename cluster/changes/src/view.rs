@@ -139,29 +139,25 @@ pub enum ChangeError {
     #[error("there is no change {0}; `twinctl change ls` lists them")]
     NotFound(ChangeId),
     /// There is one of this id that does something else.
-    #[error("there is a change {0} that does something else: give this one another id")]
+    #[error("change {0} already exists with a different definition: choose another id")]
     Exists(ChangeId),
     /// The change has begun, and takes no list any more.
-    #[error("change {0} takes no list: it has begun, or finds its twins by a condition")]
+    #[error("change {0} does not accept a list: it has already started, or selects its twins by a condition")]
     Begun(ChangeId),
     /// The change has ended.
-    #[error("change {0} is over: begin another one")]
+    #[error("change {0} has already ended: start a new change")]
     Over(ChangeId),
     /// Only the counts of the change are left.
-    #[error("change {0} ended so long ago that only its counts are left: it cannot be reverted")]
+    #[error("change {0} cannot be reverted: it was archived, and only its counts are retained")]
     PutAway(ChangeId),
     /// The change calls a method.
-    #[error(
-        "change {0} calls a method, and what devices did cannot be set back: `cancel` keeps it from calling more of them"
-    )]
+    #[error("change {0} calls a method, and method calls cannot be reverted: use `cancel` to stop further calls")]
     Irreversible(ChangeId),
     /// As many changes are under way as may be.
-    #[error("{CHANGES_OPEN_MAX} changes have not ended, which is the limit: wait for one, or cancel it")]
+    #[error("the limit of {CHANGES_OPEN_MAX} unfinished changes is reached: wait for one to finish, or cancel one")]
     TooMany,
     /// A node would not go on with it.
-    #[error(
-        "node {0} has a release that knows no changes of many twins, and would not go on with one: upgrade it first"
-    )]
+    #[error("node {0} runs a release that does not support changes of many twins: upgrade it first")]
     NodesTooOld(String),
 }
 

@@ -86,8 +86,7 @@ impl Changes {
         id: &ChangeId,
         is_same: impl Fn(&ChangeRow) -> bool,
     ) -> Result<ChangeDriverStep, Refusal> {
-        let why =
-            PauseReason::Rule("its maxExecutionTimeInSeconds was over before all devices had their turn".to_owned());
+        let why = PauseReason::Rule("maxExecutionTimeInSeconds elapsed before the job reached all devices".to_owned());
         let ended = |row: &mut ChangeRow| {
             let ends = is_same(row);
             (row.stage, row.hold, row.ended_at) = (ChangeStage::Cancelled, Some(why), self.cell.clock().wall());
@@ -144,7 +143,7 @@ impl Changes {
             }
             Err(refusal) => {
                 if !matches!(refusal, Refusal::Busy { .. }) && !std::mem::replace(&mut queue.has_warned, true) {
-                    tracing::warn!(change = %id, %site, %refusal, "a site's part of a change waits; trying again");
+                    tracing::warn!(change = %id, %site, %refusal, "failed to apply a change to a site; retrying");
                 }
                 self.cell.pause(refusal.retry_after().unwrap_or(Duration::from_millis(RETRY_UNAVAILABLE_MS))).await;
             }

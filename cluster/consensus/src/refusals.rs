@@ -8,7 +8,7 @@ use crate::limits::{RETRY_DISK_FULL_MS, RETRY_UNAVAILABLE_MS};
 /// The refusal of whatever waited when its owner changed, or came while there was none.
 pub fn owner_changed() -> Refusal {
     Refusal::Unavailable {
-        message: "no owner is ready for the twin at the moment".into(),
+        message: "no leader is ready to serve the request".into(),
         retry_after_ms: RETRY_UNAVAILABLE_MS,
     }
 }
@@ -17,7 +17,9 @@ pub fn owner_changed() -> Refusal {
 /// done: the change may yet be committed, once there is room.
 pub fn disk_full() -> Refusal {
     Refusal::Unavailable {
-        message: "the node's disk is full; a change that waits for room is committed once there is some, unless the node ends before".into(),
+        message:
+            "the node's disk is full; a pending write is committed once space is freed, unless the node stops first"
+                .into(),
         retry_after_ms: RETRY_DISK_FULL_MS,
     }
 }
@@ -25,9 +27,9 @@ pub fn disk_full() -> Refusal {
 /// The answer to a change of rows for which the storage has no room.
 pub fn out_of(pressure: &Backpressure) -> Refusal {
     let what = match pressure {
-        Backpressure::Dirty { .. } => "the budget for rows that wait for a checkpoint",
-        Backpressure::Log { .. } => "the budget for log that is not purged",
-        Backpressure::Disk { .. } => "the room on the node's disk",
+        Backpressure::Dirty { .. } => "the memory budget for rows awaiting a checkpoint",
+        Backpressure::Log { .. } => "the size budget of the Raft log",
+        Backpressure::Disk { .. } => "the node's disk space",
     };
     Refusal::Busy { what: what.into(), retry_after_ms: pressure.retry_after().as_millis() as u64 }
 }

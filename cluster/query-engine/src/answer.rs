@@ -95,7 +95,7 @@ impl QueryCursor {
         match (given.parse(), TwinId::new(after)) {
             (Ok(given), Ok(_)) => Ok(Self { given, after: after.to_owned() }),
             _ => Err(Refusal::Invalid {
-                message: format!("{text:?} is not a cursor of this answer: take it from `next` of the page before"),
+                message: format!("invalid cursor {text:?}: use the `next` value of the previous page"),
             }),
         }
     }
@@ -107,7 +107,7 @@ impl QueryCursor {
 
 /// A scan that nobody waits for any more.
 fn cancelled() -> Refusal {
-    Refusal::Unavailable { message: "the question was cancelled".to_owned(), retry_after_ms: 1000 }
+    Refusal::Unavailable { message: "the query was cancelled".to_owned(), retry_after_ms: 1000 }
 }
 
 /// Computes a query's answer, or a page of it. Blocks.
@@ -132,7 +132,7 @@ pub(crate) fn gather<'q>(
     let cursor = after.as_deref().map(QueryCursor::read).transpose()?;
     let comes_whole = question.wants() == ResultShape::Groups || question.is_ordered();
     if comes_whole && cursor.is_some() {
-        let message = "this answer came whole: there is no page behind it".to_owned();
+        let message = "a query with aggregates or ORDER BY returns a single page: omit the cursor".to_owned();
         return Err(Refusal::Invalid { message }.into());
     }
     let needs = NeededRows::of(question);

@@ -91,12 +91,12 @@ fn page(beside: TwinRecordContext<'_>, query: &ExportQuery) -> Result<ExportPage
     };
     let twin_of = |key: &Bytes| match site_twin::decode(key) {
         Ok((_, twin)) => Ok(twin),
-        Err(error) => Err(unreadable("the listing", error)),
+        Err(error) => Err(unreadable("the twin index", error)),
     };
     let ids: Vec<TwinId> = keys.iter().map(twin_of).collect::<Result<_, _>>()?;
     let mut twins = Vec::with_capacity(ids.len());
     let keys: Vec<Bytes> = ids.iter().map(twin_head::key).collect();
-    let rows = cell.reader().join_keys(&FAMILIES, &keys).map_err(|error| unreadable("twins on the disk", error))?;
+    let rows = cell.reader().join_keys(&FAMILIES, &keys).map_err(|error| unreadable("twins", error))?;
     let (mut next, mut unreadable) = (next.map(ExportCursor), None);
     for (id, rows) in ids.iter().zip(&rows) {
         let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
@@ -133,7 +133,7 @@ fn keys(
         return Ok((Vec::new(), None));
     }
     let scan = cell.reader().scan(Family::SiteTwin, prefix, after, limit);
-    let scan = scan.map_err(|error| unreadable("the listing", error))?;
+    let scan = scan.map_err(|error| unreadable("the twin index", error))?;
     let keys: Vec<Bytes> = scan.rows.into_iter().map(|(key, _)| key).collect();
     let next = keys.last().filter(|_| scan.more).cloned();
     Ok((keys, next))
@@ -150,7 +150,7 @@ fn keys_across_sites(
     for _ in 0..EXPORT_PAGE_SITES_MAX {
         let (ahead, _) = keys(cell, &[], after.as_deref(), 1)?;
         let Some(ahead) = ahead.first() else { return Ok((found, None)) };
-        let (site, _) = site_twin::decode(ahead).map_err(|error| unreadable("the listing", error))?;
+        let (site, _) = site_twin::decode(ahead).map_err(|error| unreadable("the twin index", error))?;
         let wanted = site_twin::prefix_of_ids(&site, prefix);
         let (here, next) = keys(cell, &wanted, after.as_deref(), limit - found.len())?;
         found.extend(here);

@@ -127,7 +127,7 @@ impl<'a> TwinScan<'a> {
 
     /// The next twins' rows, those of one twin from one moment. Maybe none, though more come. Blocks.
     pub(crate) fn next_page(&mut self) -> Result<Vec<SameKeyRows>, Refusal> {
-        let failed = |error| unreadable("twins on the disk", error);
+        let failed = |error| unreadable("twins", error);
         let (keys, next) = match &self.way {
             ScanStrategy::Ids(prefix) => {
                 let page =

@@ -67,7 +67,7 @@ impl AutoPlacement {
     pub async fn explain_site(&self, site: &SiteId) -> Result<PlacementExplanation, Refusal> {
         let view = self.cell.sites().site(site).await?;
         let Some(place) = view.place else {
-            let detail = "the cluster has one cell; `twinctl cell add` makes another".to_owned();
+            let detail = "the cluster has only one cell; `twinctl cell add` creates another".to_owned();
             return Ok(PlacementExplanation {
                 place: None,
                 rule: PlacementReason::OneCell,
@@ -83,9 +83,9 @@ impl AutoPlacement {
         }
         let surveys = sites.get(site);
         let (rule, detail) = match &place.moving {
-            Some(cell) => (PlacementReason::Moving, format!("the site is on its way to cell {cell}")),
+            Some(cell) => (PlacementReason::Moving, format!("the site is moving to cell {cell}")),
             None if *site == SiteId::default_site() => {
-                (PlacementReason::Pinned, format!("site {site} always stays in its cell"))
+                (PlacementReason::Pinned, format!("site {site} cannot be moved to another cell"))
             }
             None => self.describe_rule(site, self.site_standing(row.as_ref()), surveys)?,
         };
@@ -135,7 +135,9 @@ impl AutoPlacement {
         Ok(match (verdict, held) {
             (PlacementDecision::Pinned, _) => (
                 PlacementReason::Pinned,
-                format!("an operator named its cell; `twinctl site move {site} --auto` leaves it to the rule"),
+                format!(
+                    "an operator pinned the site to its cell; `twinctl site move {site} --auto` restores automatic placement"
+                ),
             ),
             (PlacementDecision::Move(cell), Some(held)) => (
                 PlacementReason::Held,
@@ -149,15 +151,17 @@ impl AutoPlacement {
                 let (cell, minutes) = (self.cell.registry().name_of_cell(cell)?, left.as_secs().div_ceil(60).max(1));
                 (
                     PlacementReason::Waiting,
-                    format!("cell {cell} is nearer; the site moves there if that lasts for {minutes} more minutes"),
+                    format!(
+                        "cell {cell} is nearer; the site moves there if it stays nearer for {minutes} more minutes"
+                    ),
                 )
             }
             (PlacementDecision::Stay, _) => {
                 let (ms, percent) = (NEARER_MARGIN.0.as_millis(), NEARER_MARGIN.1);
-                (PlacementReason::Nearest, format!("no further cell is nearer by {ms} ms and {percent} %"))
+                (PlacementReason::Nearest, format!("no further cell is nearer by at least {ms} ms and {percent} %"))
             }
             (PlacementDecision::Unmeasured, Some(held)) => {
-                (PlacementReason::Held, format!("measuring began anew, as {held}"))
+                (PlacementReason::Held, format!("measurement restarted because {held}"))
             }
             (PlacementDecision::Unmeasured, None) => {
                 (PlacementReason::Unmeasured, unmeasured_in_words(surveys).to_owned())
@@ -168,15 +172,15 @@ impl AutoPlacement {
 
 fn unmeasured_in_words(surveys: Option<&SiteSurveys>) -> &'static str {
     match surveys {
-        None => "no gateway of the site is connected, so nothing is measured",
+        None => "no gateway of the site is connected, so round-trip times cannot be measured",
         Some(surveys) if surveys.unanswered > 0 => {
-            "its gateways answer no survey, as those with an earlier SDK do: the site stays where it is"
+            "the site's gateways do not report round-trip times, as with an older SDK: the site stays in its cell"
         }
         Some(SiteSurveys { latest: Some(latest), .. })
             if latest.distances.iter().any(|distance| distance.total().is_none()) =>
         {
-            "the way to some cell could not be measured: its leader is away, advertises no address, or is not reached from the site"
+            "cannot measure the round-trip time to a cell: its leader is offline, advertises no address, or is unreachable from the site"
         }
-        Some(_) => "the ways to the cells are being measured",
+        Some(_) => "round-trip times to the cells are being measured",
     }
 }

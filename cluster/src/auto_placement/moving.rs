@@ -84,7 +84,7 @@ impl AutoPlacement {
         let distances = &surveys.latest.as_ref()?.distances;
         let ms = |cell| Some(distances.iter().find(|distance| distance.cell == cell)?.total()?.as_millis());
         Some(format!(
-            "{} ms away, and cell {} was {} ms",
+            "{} ms away; the previous cell {} was {} ms away",
             ms(to)?,
             self.cell.registry().name_of_cell(self.cell.id).ok()?,
             ms(self.cell.id)?
@@ -106,13 +106,15 @@ impl AutoPlacement {
             return Ok(AutoMoveAnswer::Troubled(trouble));
         }
         if from != to && Arc::strong_count(&self.cell.nearness.holds) > 1 {
-            return Ok(AutoMoveAnswer::Later("a backup is being taken".to_owned()));
+            return Ok(AutoMoveAnswer::Later("a backup is in progress".to_owned()));
         }
         if !self.cell.directory.ask_nearer_move(&site, seen.as_ref(), (from, to), reason).await? {
-            return Ok(AutoMoveAnswer::Later("another site is moving, and a cell takes one move at a time".to_owned()));
+            return Ok(AutoMoveAnswer::Later(
+                "another site is moving, and a cell handles one move at a time".to_owned(),
+            ));
         }
         if from != to {
-            tracing::info!(%site, cell = self.cell.registry().name_of_cell(to)?, "a site begins to move to a nearer cell");
+            tracing::info!(%site, cell = self.cell.registry().name_of_cell(to)?, "moving site to a nearer cell");
             self.cell.node.moves.wake.notify_one();
         }
         Ok(AutoMoveAnswer::Begun)
@@ -122,10 +124,12 @@ impl AutoPlacement {
     async fn instability(&self) -> Result<Option<String>, Refusal> {
         let view = self.cell.registry().overview_of_all_cells().await?;
         let absent = view.nodes.iter().find_map(|node| match node.state {
-            NodeState::Away => Some(format!("node {} does not answer", node.name)),
+            NodeState::Away => Some(format!("node {} is not responding", node.name)),
             _ => (node.draining == Some(true)).then(|| format!("node {} is being drained", node.name)),
         });
-        Ok(absent.or_else(|| (view.losses_survived == Some(0)).then(|| "a cell lacks a leader or a voter".to_owned())))
+        Ok(absent.or_else(|| {
+            (view.losses_survived == Some(0)).then(|| "a cell is missing its leader or a voter".to_owned())
+        }))
     }
 }
 

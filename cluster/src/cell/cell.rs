@@ -314,10 +314,10 @@ impl Cell {
         }
         .map_err(|pressure| out_of(&pressure))?;
         if claim == BudgetClass::Events && !self.load().takes_events() {
-            let what = "the share of memory, log and unwritten rows that events may use".into();
+            let what = "the memory and log budget for events".into();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
         }
-        let busy = || Refusal::Busy { what: "the memory for commands under way".into(), retry_after_ms: RETRY_BUSY_MS };
+        let busy = || Refusal::Busy { what: "the memory for in-flight commands".into(), retry_after_ms: RETRY_BUSY_MS };
         let admitted =
             if claim == BudgetClass::Alarms { self.admission.admit_alarms(bytes) } else { self.admission.admit(bytes) };
         admitted.ok_or_else(busy)
@@ -370,16 +370,18 @@ impl Cell {
     /// The group's life, as applied here; 1 before its first row.
     pub(super) fn lineage(&self) -> Result<u64, Refusal> {
         let row = self.reader.get(Family::Cell, &cell_family::key(self.reader.cell()));
-        let row = row.map_err(|error| unreadable("the cell's row", error))?;
+        let row = row.map_err(|error| unreadable("the cell", error))?;
         let row: Option<CellRow> =
-            row.map(|row| decode("cell", &row)).transpose().map_err(|error| unreadable("the cell's row", error))?;
+            row.map(|row| decode("cell", &row)).transpose().map_err(|error| unreadable("the cell", error))?;
         Ok(row.map_or(1, |row| row.lineage))
     }
 
     fn committed_floors(&self) -> Result<Vec<(HomeSlot, HomeSlotRow)>, Refusal> {
         let slots = usize::from(home_slot::HOME_SLOTS);
-        let scan =
-            self.reader.scan(Family::HomeSlot, &[], None, slots).map_err(|error| unreadable("the floors", error))?;
+        let scan = self
+            .reader
+            .scan(Family::HomeSlot, &[], None, slots)
+            .map_err(|error| unreadable("the version floors", error))?;
         scan.rows
             .iter()
             .map(|(key, value)| {
@@ -433,7 +435,7 @@ impl LeadershipHooks for Cell {
                 Ok(read) => read,
                 Err(refusal) => {
                     // Without the floors a twin that is made again could get old numbers: the cell stays closed.
-                    tracing::error!(%refusal, "the cell does not open");
+                    tracing::error!(%refusal, "failed to open cell");
                     return;
                 }
             };

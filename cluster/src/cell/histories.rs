@@ -43,7 +43,7 @@ impl HistoryWriteCache {
             let history = stored.and_then(|row| Ok(History::of_life(new.incarnation, row.as_deref())?));
             // The twin has changed already. Where the disk is at fault the storage has failed, and nothing is committed any more.
             let history = history.unwrap_or_else(|error| {
-                tracing::error!(twin = %change.twin, %error, "a twin's history cannot be read, and begins anew");
+                tracing::error!(twin = %change.twin, %error, "failed to read twin history; starting a new history");
                 History::default()
             });
             let row = entries.fold(history.append(new), |row, next| {

@@ -49,9 +49,9 @@ impl Cell {
     /// Wills of devices behind this one that leaders before the present one kept.
     pub(crate) fn wills_left(&self, after: Option<&TwinId>) -> Result<WillPage, Refusal> {
         let failed = |error: &dyn std::fmt::Display| {
-            tracing::error!(%error, "the wills of devices cannot be read");
+            tracing::error!(%error, "failed to read MQTT will messages");
             Refusal::Unavailable {
-                message: format!("the wills of devices cannot be read: {error}"),
+                message: format!("failed to read MQTT will messages: {error}"),
                 retry_after_ms: 10_000,
             }
         };

@@ -121,7 +121,7 @@ impl CellRecovery {
             return false;
         }
         self.complete(row).await.unwrap_or_else(|refusal| {
-            tracing::debug!(cell = row.name, %refusal, "a recovered cell does not have all its sites and nodes yet");
+            tracing::debug!(cell = row.name, %refusal, "recovered cell does not have all its sites and nodes yet");
             false
         })
     }
@@ -155,7 +155,7 @@ impl RegistryHandle {
         self.node.first_cell().committed_before().await?;
         if name == FIRST_CELL_NAME {
             let message = format!(
-                "cell {name} has a majority, or nobody could answer this. Without one it is recovered by `twind recover`"
+                "cell {name} still has a majority, since it served this request. If it loses its majority, use `twind recover`"
             );
             return Err(CellChangeError::NotLost(message));
         }
@@ -177,26 +177,32 @@ impl RegistryHandle {
         let is_led = !with(|standing| matches!(standing, ReplicaStanding::Leads)).is_empty();
         if row.recovery.is_none() && (is_led || voting.len() > row.voters.len() / 2) {
             return Err(CellChangeError::NotLost(format!(
-                "cell {name} has not lost its majority: {} answer. If none of them leads, look at the network between them, and at their disks",
+                "cell {name} has not lost its majority: {} are responding. If none of them is the leader, check the \
+                 network between them and their disks",
                 voting.join(", ")
             )));
         }
         let copies = with(|standing| !matches!(standing, ReplicaStanding::NoCopy));
         let Some(survivor) = members.iter().find(|member| member.name == from && copies.contains(&from)) else {
             let instead = if copies.is_empty() {
-                "no node does. Start one of the cell's nodes with its disk, or restore a backup".to_owned()
+                "no other node has one either. Start one of the cell's nodes with its disk, or restore a backup"
+                    .to_owned()
             } else {
-                format!("take {}", copies.join(" or "))
+                format!("use {}", copies.join(" or "))
             };
             return Err(CellChangeError::NoCopy(format!(
-                "no node {from:?} answers with a copy of cell {name}: {instead}"
+                "node {from:?} is not responding or has no replica of cell {name}: {instead}"
             )));
         };
         for hooks in self.node.options.features.iter() {
             (hooks.prepare_cell_recovery)(self.node.first_cell().feature_context()).await?;
         }
         registry.begin_recovery(row.cell, survivor.replica).await?;
-        tracing::warn!(cell = name, from, "a cell's group is given up, and recovered from one node's copy");
+        tracing::warn!(
+            cell = name,
+            from,
+            "abandoning the cell's Raft group and recovering the cell from one node's replica"
+        );
         Ok(self.cells().await?.into_iter().find(|cell| cell.name == name).ok_or_else(owner_changed)?)
     }
 }

@@ -64,7 +64,7 @@ impl SurvivingCopy {
         commit: impl FnMut(Vec<RowChange>) -> Result<(), Refusal>,
     ) -> Result<Vec<(HomeSlot, HomeSlotRow)>, Refusal> {
         self.write_all(commit).map_err(|stopped| match stopped {
-            RowRecoveryError::Rows(error) => unreadable("the copy of a lost cell", error),
+            RowRecoveryError::Rows(error) => unreadable("the surviving replica of a lost cell", error),
             RowRecoveryError::Refused(refusal) => refusal,
         })
     }
@@ -89,7 +89,10 @@ impl SurvivingCopy {
             if row.is_some() {
                 whole.insert(site);
             } else {
-                tracing::error!(%site, "the copy that its cell is recovered from lacks this site: it begins without twins and gateways");
+                tracing::error!(
+                    %site,
+                    "site is missing from the replica used to recover its cell; the site starts without twins and gateways"
+                );
             }
             let row = row.unwrap_or_else(|| stub.clone()).recovered(self.into);
             put(RowChange::put(Family::Site, site_family::key(site), encode(&row)))?;

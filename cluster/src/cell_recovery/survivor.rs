@@ -26,16 +26,16 @@ use crate::rows::encode;
 use crate::stored_copy::OfflineCellCopy;
 
 fn failed(error: impl std::fmt::Display) -> Refusal {
-    unreadable("the copy of a lost cell", error)
+    unreadable("the surviving replica of a lost cell", error)
 }
 
 impl CellRecovery {
     /// Makes the group `into` of this node's copy of a cell, whose replica is stopped, and tells the registry. Begun again where it fails.
     pub(super) async fn recover_here(self, old: CellRow, into: CellId) {
         match self.copy_and_commit(old.cell, into).await {
-            Ok(()) => tracing::info!(cell = old.name, "a cell is recovered from this node's copy"),
+            Ok(()) => tracing::info!(cell = old.name, "recovered cell from this node's replica"),
             Err(refusal) => {
-                tracing::warn!(cell = old.name, %refusal, "a cell is not recovered yet; trying again");
+                tracing::warn!(cell = old.name, %refusal, "failed to recover cell; retrying");
                 self.node.first_cell().pause(Duration::from_millis(RETRY_RECOVERY_MS)).await;
             }
         }

@@ -138,8 +138,8 @@ impl AwsClients<'_> {
             return Ok(alive);
         }
         let message = format!(
-            "a certificate stands for {CERTIFICATE_THINGS_MAX} things at most that are named one by one, and this one has as many: let it \
-             touch all things of its site, or use another"
+            "the certificate has reached the limit of {CERTIFICATE_THINGS_MAX} individually named things: allow it \
+             for all things of its site, or use another certificate"
         );
         Err(Refusal::Invalid { message })
     }
@@ -233,7 +233,8 @@ fn check_site(row: &AwsCertificateRow, site: &SiteId) -> Result<(), Refusal> {
         return Ok(());
     }
     let message = format!(
-        "the certificate stands for things of site {}, and a certificate has one site: revoke it there first, or use another",
+        "the certificate is registered for site {}, and a certificate can belong to only one site: revoke it there \
+         first, or use another certificate",
         row.site
     );
     Err(Refusal::Invalid { message })

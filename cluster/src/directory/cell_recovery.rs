@@ -21,7 +21,7 @@ fn recovering(row: &CellRow) -> Refusal {
 }
 
 fn superseded() -> Refusal {
-    Refusal::Invalid { message: "the cell was removed meanwhile, or is recovered from another node".to_owned() }
+    Refusal::Invalid { message: "the cell has been removed, or is being recovered from another node".to_owned() }
 }
 
 impl SiteRow {

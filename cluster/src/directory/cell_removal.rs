@@ -62,7 +62,7 @@ impl Directory {
     fn empty_cell(&self, name: &str) -> Result<CellRow, CellChangeError> {
         let not_empty = |message| Err(CellChangeError::NotEmpty(message));
         if name == FIRST_CELL_NAME {
-            return not_empty(format!("cell {name} has the registry and the site default, and always stays"));
+            return not_empty(format!("cell {name} cannot be removed: it holds the registry and the default site"));
         }
         let row = self.further_cell_named(name)?;
         let mut sites = self.sites_in(row.cell)?;
@@ -75,15 +75,14 @@ impl Directory {
                 String::new()
             };
             return not_empty(format!(
-                "cell {name} has sites ({}{more}): `twinctl site move --all-from {name}` moves them to other cells, and `twinctl site rm` deletes one",
+                "cell {name} still has sites ({}{more}): move them with `twinctl site move --all-from {name}`, or \
+                 delete them with `twinctl site rm`",
                 shown.join(", ")
             ));
         }
         for site in self.moves_under_way()? {
             if self.latest_move(&site)?.is_some_and(|moving| [moving.from, moving.to].contains(&row.cell)) {
-                return not_empty(format!(
-                    "site {site} is on its way to or from cell {name}: wait for the end of its move"
-                ));
+                return not_empty(format!("site {site} is moving to or from cell {name}: wait for the move to finish"));
             }
         }
         Ok(row)

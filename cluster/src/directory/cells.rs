@@ -37,7 +37,7 @@ record! {
 
 /// The answer of a cell that is asked about what another one has, as this node's copy of the registry was too old.
 pub(crate) fn in_another_cell(what: impl std::fmt::Display) -> Refusal {
-    let message = format!("{what} belongs to another cell, and this node is about to learn that");
+    let message = format!("{what} belongs to another cell, and this node's routing information is not up to date yet");
     Refusal::Unavailable { message, retry_after_ms: RETRY_CELL_MS }
 }
 
@@ -90,7 +90,7 @@ impl Directory {
         match self.cell_row(cell)? {
             Some(_) => self.check_not_recovering(cell),
             None => Err(Refusal::Invalid {
-                message: "the cell was removed: `twinctl cell ls` lists those there are".into(),
+                message: "the cell was removed: `twinctl cell ls` lists the existing cells".into(),
             }),
         }
     }
@@ -100,14 +100,17 @@ impl Directory {
         let refuse = |message: String| Err(Refusal::Invalid { message });
         let (cells, nodes) = (self.cells()?, self.node_table().nodes()?);
         if cells.iter().any(|cell| cell.name == name) || name == FIRST_CELL_NAME {
-            return refuse(format!("there is a cell {name} already"));
+            return refuse(format!("cell {name} already exists"));
         }
         if let Some((_, node)) = nodes.iter().find(|(_, node)| !node.supports(ClusterFeature::CELLS)) {
-            return refuse(format!("node {} has a release that knows no further cells: upgrade it first", node.name));
+            return refuse(format!(
+                "node {} runs a release that does not support further cells: upgrade it first",
+                node.name
+            ));
         }
         if cells.len() >= nodes.len() {
             return refuse(format!(
-                "there are {} cells for {} nodes, and more would share them",
+                "the cluster already has {} cells for {} nodes, and cannot have more cells than nodes",
                 cells.len(),
                 nodes.len()
             ));
@@ -149,7 +152,7 @@ impl Directory {
             Some(row) if row.cell == cell => writing.confirm().await,
             Some(_) => {
                 writing.confirm().await?;
-                let message = format!("site {site} is in another cell, and sites do not move: delete it there first");
+                let message = format!("site {site} already exists in another cell: delete it there first");
                 Err(Refusal::Invalid { message })
             }
             None => {

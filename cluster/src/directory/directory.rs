@@ -374,8 +374,8 @@ impl Directory {
 }
 
 pub(crate) fn unreadable(error: impl std::fmt::Display) -> Refusal {
-    tracing::error!(%error, "a row of the directory cannot be read");
-    Refusal::Unavailable { message: format!("the directory cannot be read: {error}"), retry_after_ms: 10_000 }
+    tracing::error!(%error, "failed to read a row of cluster metadata");
+    Refusal::Unavailable { message: format!("failed to read cluster metadata: {error}"), retry_after_ms: 10_000 }
 }
 
 impl LeadershipHooks for Directory {

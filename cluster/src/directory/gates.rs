@@ -46,7 +46,7 @@ impl SiteGates {
         self.sealed.check(site)?;
         let gate = gates.entry(site.clone()).or_default();
         if gate.is_closed {
-            let what = format!("the gate of site {site}, which somebody asked to delete or to move,");
+            let what = format!("the capacity of site {site}, which is about to be deleted or moved,");
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_GATE_MS });
         }
         gate.inside += 1;

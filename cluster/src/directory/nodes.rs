@@ -138,7 +138,7 @@ impl NodeTable<'_> {
             tracing::warn!(
                 given = me.name,
                 name = own.name,
-                "another node has the name that was given: this one keeps its own"
+                "the requested node name is taken by another node; keeping the current name"
             );
         }
         let row = NodeRow {

@@ -50,7 +50,7 @@ impl SealedSites {
 /// The answer while a site is between two cells. Gateways of all releases wait and send again.
 pub(crate) fn moves(site: &SiteId) -> Refusal {
     Refusal::Busy {
-        what: format!("the room for requests to site {site}, while it moves to another cell,"),
+        what: format!("the capacity of site {site}, which is moving to another cell,"),
         retry_after_ms: RETRY_MOVE_MS,
     }
 }

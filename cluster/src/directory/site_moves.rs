@@ -178,12 +178,13 @@ impl Directory {
         by: PlacedBy,
     ) -> Result<MoveRequestOutcome, Refusal> {
         if reason.len() > REASON_BYTES_MAX {
-            let message = format!("a reason has at most {REASON_BYTES_MAX} bytes, and this one has {}", reason.len());
+            let message = format!("the reason exceeds the limit of {REASON_BYTES_MAX} bytes: it has {}", reason.len());
             return Err(Refusal::Invalid { message });
         }
         if *site == SiteId::default_site() {
-            let message =
-                format!("site {site} stays in cell {FIRST_CELL_NAME}, where twins are made that name no site");
+            let message = format!(
+                "site {site} cannot leave cell {FIRST_CELL_NAME}: twins created without a site are stored there"
+            );
             return Err(Refusal::Invalid { message });
         }
         let writing = self.writing().await?;

@@ -94,7 +94,7 @@ impl Directory {
     /// Refuses where there are as many sites as may be.
     pub(super) fn has_room_for_a_site(&self, lead: &LeaderHandle) -> Result<(), Refusal> {
         if self.number_of_sites(lead)? >= SITES_MAX {
-            return Err(Refusal::Invalid { message: format!("a cluster has at most {SITES_MAX} sites") });
+            return Err(Refusal::Invalid { message: format!("a cluster can have at most {SITES_MAX} sites") });
         }
         Ok(())
     }

@@ -147,7 +147,7 @@ pub enum TokenRejection {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The name is taken.
-    #[error("there is a token {name} already, and tokens are shown once: revoke it first, or choose another name")]
+    #[error("token {name} already exists, and its secret is shown only once: revoke it first, or choose another name")]
     Exists {
         /// The name.
         name: TokenName,
@@ -160,17 +160,17 @@ pub enum TokenError {
     },
     /// Without this token, nobody could make a token any more.
     #[error(
-        "{name} is the last token of scope operate without an end: make another one first, or nobody could make tokens any more"
+        "{name} is the last non-expiring token with scope operate: create another first, or nobody could create tokens any more"
     )]
     Last {
         /// The name.
         name: TokenName,
     },
     /// The limit of tokens is reached.
-    #[error("a cluster has at most {TOKENS_MAX} tokens: revoke those that are not used")]
+    #[error("a cluster can have at most {TOKENS_MAX} tokens: revoke unused tokens")]
     TooMany,
     /// The limit of sites' tokens is reached.
-    #[error("a cluster has at most {SITE_TOKENS_MAX} tokens of sites: revoke those that are not used")]
+    #[error("a cluster can have at most {SITE_TOKENS_MAX} site tokens: revoke unused tokens")]
     TooManyOfSites,
     /// The directory says no.
     #[error(transparent)]
@@ -307,7 +307,7 @@ impl TokenStore<'_> {
     ) -> Result<NewToken, TokenError> {
         let TokenRequest { name, scope, lives_for, policy_site, site } = wanted;
         if site.is_some() && (scope == TokenScope::Operate || policy_site.is_some()) {
-            let message = "a token of a site has scope read or steer, and is no policy".to_owned();
+            let message = "a site token must have scope read or steer, and cannot be a shared access policy".to_owned();
             return Err(Refusal::Invalid { message }.into());
         }
         let writing = self.directory.writing().await?;
@@ -352,11 +352,13 @@ impl TokenStore<'_> {
     fn spend(self, name: &TokenName, once: KeyedChange) -> Result<RowChange, Refusal> {
         let mut cluster = self.directory.cluster()?;
         let time = self.directory.time()?;
-        if cluster.token_keys.find(&once, time, TOKEN_KEYS_MAX, &"tokens made")?.is_some() {
+        if cluster.token_keys.find(&once, time, TOKEN_KEYS_MAX, &"token creation requests")?.is_some() {
             return Err(Refusal::KeySpent {
                 key: once.key.to_string(),
                 what: format!("token {name}"),
-                instead: format!("revoke it (DELETE /api/v1/tokens/{name}) and make another with a new key"),
+                instead: format!(
+                    "revoke the token (DELETE /api/v1/tokens/{name}) and create another with a new idempotency key"
+                ),
             });
         }
         cluster.token_keys.remember(once, true, time, TOKEN_KEYS_MAX);
@@ -423,7 +425,7 @@ impl TokenStore<'_> {
 pub(super) fn secret(random: &dyn SecureRandom) -> Result<[u8; SECRET_BYTES], Refusal> {
     let mut bytes = [0; SECRET_BYTES];
     random.fill(&mut bytes).map_err(|_| Refusal::Unavailable {
-        message: "the system gave no random numbers".into(),
+        message: "the system random number generator failed".into(),
         retry_after_ms: 1000,
     })?;
     Ok(bytes)

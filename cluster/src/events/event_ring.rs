@@ -83,13 +83,13 @@ fn count(text: Option<&str>) -> Result<u64, StreamResetReason> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamResetReason {
     /// The id is not one of this node's.
-    #[error("the id is none of this node's")]
+    #[error("the event id was not issued by this node")]
     Unknown,
     /// The id is of another start of the node.
-    #[error("the node was started again since")]
+    #[error("the node has restarted since the event id was issued")]
     Restarted,
     /// The events after the id are no longer kept.
-    #[error("what came after the id is not kept any more")]
+    #[error("the events after this event id are no longer retained")]
     TooOld,
 }
 

@@ -129,7 +129,7 @@ fn read_event(no: EventNo, row: &[u8]) -> Result<TwinEvent, Refusal> {
             TwinEventKind::Event { name, payload: Payload::Text(payload) }
         }
         (None, Some(alarm)) => TwinEventKind::Alarm { alarm },
-        (None, None) => return Err(unreadable("an event", "it is of a kind that this release does not know")),
+        (None, None) => return Err(unreadable("an event", "this release does not support the event's type")),
     };
     Ok(TwinEvent { twin, site, incarnation, at, kind, no: Some(no) })
 }
@@ -146,7 +146,7 @@ pub(crate) fn scan(
     let scan = scan.map_err(|error| unreadable("the events", error))?;
     let numbered = scan.rows.into_iter().map(|(key, row)| match cluster::decode(&key) {
         Ok(cluster::ClusterRowKind::Event(_, no)) => Ok((no, row)),
-        other => Err(unreadable("the events", format!("{other:?} is among them"))),
+        other => Err(unreadable("the events", format!("unexpected row {other:?}"))),
     });
     Ok((numbered.collect::<Result<_, _>>()?, scan.more))
 }

@@ -173,7 +173,7 @@ impl CellGateways {
         if let Some(once) = &once
             && let Some((other, _)) = rows.iter().find(|(name, row)| *name != gateway.name && row.keys.holds(&once.key))
         {
-            let used_for = format!("credentials made of gateway {other} of site {}", gateway.site);
+            let used_for = format!("a credential request for gateway {other} of site {}", gateway.site);
             return Err(Refusal::KeyReused { key: once.key.to_string(), used_for });
         }
         let mut keys = before.as_ref().map(|row| row.keys.clone()).unwrap_or_default();
@@ -186,11 +186,12 @@ impl CellGateways {
         }
         let mut removed = rows.into_iter().filter(|(_, row)| row.removed).peekable();
         if removed.peek().is_none() {
-            return Err(Refusal::Invalid { message: format!("a site has at most {SITE_GATEWAYS_MAX} gateways") });
+            return Err(Refusal::Invalid { message: format!("a site can have at most {SITE_GATEWAYS_MAX} gateways") });
         }
         // Of one whose twins are being deleted the row says so.
         let Some((name, _)) = removed.find(|(_, row)| !row.loses_twins) else {
-            let what = "the number of a site's gateways, with those whose twins are being deleted,".to_owned();
+            let what =
+                "the site's gateway quota, which includes removed gateways until their twins are deleted,".to_owned();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_UNAVAILABLE_MS });
         };
         let evicted = gateway_family::key(&GatewayId { site: gateway.site.clone(), name });
@@ -234,14 +235,15 @@ impl CellGateways {
         let Some(once) = once else { return Ok(()) };
         let time = self.cell.time()?;
         let GatewayId { site, name } = gateway;
-        let of = format!("credentials made of gateway {name} of site {site}");
+        let of = format!("credential requests for gateway {name} of site {site}");
         if keys.find(&once, time, GATEWAY_KEYS_MAX, &of)?.is_some() {
             return Err(Refusal::KeySpent {
                 key: once.key.to_string(),
                 what: format!("credentials of gateway {name} of site {site}"),
                 instead: format!(
-                    "make others with a new key: POST /api/v1/sites/{site}/gateways/{name}/keys, or POST \
-                     /api/v1/sites/{site}/gateways if the gateway was removed since"
+                    "request new credentials with a new idempotency key: POST \
+                     /api/v1/sites/{site}/gateways/{name}/keys, or POST /api/v1/sites/{site}/gateways if the gateway \
+                     has been removed"
                 ),
             });
         }
@@ -395,12 +397,12 @@ fn judge(row: &GatewayRow, hello: &VerifiedHello) -> HelloKind {
 }
 
 pub(super) fn unreadable(error: impl std::fmt::Display) -> Refusal {
-    tracing::error!(%error, "a gateway's row cannot be read");
-    Refusal::Unavailable { message: format!("the gateway's row cannot be read: {error}"), retry_after_ms: 10_000 }
+    tracing::error!(%error, "failed to read gateway record");
+    Refusal::Unavailable { message: format!("failed to read the gateway's record: {error}"), retry_after_ms: 10_000 }
 }
 
 fn no_entropy() -> Refusal {
-    Refusal::Unavailable { message: "the system gave no random numbers".into(), retry_after_ms: 1000 }
+    Refusal::Unavailable { message: "the system random number generator failed".into(), retry_after_ms: 1000 }
 }
 
 #[cfg(test)]

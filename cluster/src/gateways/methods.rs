@@ -115,7 +115,7 @@ impl MethodCalls {
         let mut keyed = self.keyed.lock();
         if let Some(InFlightIdempotentCall { fingerprint, outcome }) = keyed.get(&at) {
             if *fingerprint != once.fingerprint {
-                let used_for = format!("a method call of twin {twin} that is under way");
+                let used_for = format!("a method call of twin {twin} that is still in progress");
                 return Err(Refusal::KeyReused { key: once.key.to_string(), used_for });
             }
             return Ok(CallerRole::UnderWay(outcome.clone()));
@@ -157,5 +157,5 @@ impl MethodCalls {
 }
 
 fn too_many() -> Refusal {
-    Refusal::Busy { what: "the number of method calls".into(), retry_after_ms: RETRY_BUSY_MS }
+    Refusal::Busy { what: "the limit on concurrent method calls".into(), retry_after_ms: RETRY_BUSY_MS }
 }

@@ -146,7 +146,10 @@ impl GatewaySessions {
         match before {
             Some((before, true)) => before.close("replaced", "the gateway opened a newer session"),
             Some((before, false)) => {
-                before.close("replaced", &format!("another box came from {peer} with this gateway's credentials"));
+                before.close(
+                    "replaced",
+                    &format!("another gateway connected from {peer} with this gateway's credentials"),
+                );
             }
             None => {}
         }
@@ -296,7 +299,9 @@ impl GatewaySessions {
             }
         };
         if let Some(session) = &ended {
-            session.downlink.close("revoked", "the key of this session has ended: the gateway has newer credentials");
+            session
+                .downlink
+                .close("revoked", "this session's key is no longer valid: the gateway has newer credentials");
         }
         ended.is_some()
     }
@@ -322,7 +327,7 @@ impl GatewaySessions {
             expired.into_iter().filter_map(end).collect()
         };
         let close = |(gateway, session): (GatewayId, GatewaySession)| {
-            session.downlink.close("certificate-expired", "the gateway's certificate has ended: renew it");
+            session.downlink.close("certificate-expired", "the gateway's certificate has expired: renew it");
             gateway
         };
         ended.into_iter().map(close).collect()

@@ -31,7 +31,7 @@ pub(crate) fn load_many(reader: &GroupReader, twins: &[TwinId]) -> Result<Vec<Re
     order.sort_unstable_by_key(|at| &twins[*at]);
     let keys: Vec<_> =
         KEYS.iter().flat_map(|(family, key)| order.iter().map(|at| (*family, key(&twins[*at])))).collect();
-    let mut rows = reader.get_many(&keys).map_err(|error| unreadable("twins on the disk", error))?;
+    let mut rows = reader.get_many(&keys).map_err(|error| unreadable("twins", error))?;
     let mut places = vec![0; twins.len()];
     for (place, at) in order.into_iter().enumerate() {
         places[at] = place;

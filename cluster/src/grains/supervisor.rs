@@ -45,13 +45,15 @@ impl<O: GrainOwner> Actor for ActivatorSupervisor<O> {
     ) -> Result<(), ActorProcessingErr> {
         let (gone, why) = match event {
             SupervisionEvent::ActorFailed(gone, why) => (gone, why.to_string()),
-            SupervisionEvent::ActorTerminated(gone, _, why) => (gone, why.unwrap_or_else(|| "it ended".to_owned())),
+            SupervisionEvent::ActorTerminated(gone, _, why) => {
+                (gone, why.unwrap_or_else(|| "the actor stopped".to_owned()))
+            }
             _ => return Ok(()),
         };
         let Some(queue) = queues.iter().find(|queue| queue.is_of(gone.get_id())) else { return Ok(()) };
-        tracing::error!(%why, "an activator failed, which is a fault of the node: another one goes on with what waits");
+        tracing::error!(%why, "twin activator failed with an internal error; restarting it with its queued commands");
         if let Err(error) = start(queue, myself.get_cell()).await {
-            tracing::error!(%error, "there is no other activator: commands for its share of the twins that are not active are refused");
+            tracing::error!(%error, "failed to restart twin activator; commands for the inactive twins of its shard will be refused");
             queue.close();
         }
         Ok(())

@@ -80,32 +80,35 @@ impl NodeTable<'_> {
         let mut cluster = self.directory.cluster()?;
         let Some(secret) = secret else {
             let why = format!(
-                "{name} is no member, or no longer: remove its data directory and invite it anew (`twinctl node invite`)"
+                "{name} is not a cluster member: remove its data directory and invite it again (`twinctl node invite`)"
             );
             return Ok((JoinDecision::Stranger { life: cluster.life, why }, Vec::new()));
         };
         let hash = hash(&secret);
         let found = cluster.invitations.iter_mut().find(|invitation| bool::from(invitation.hash.ct_eq(&hash)));
         let Some(invitation) = found.filter(|invitation| now < invitation.until) else {
-            return refuse("the join token is unknown or has ended: make another (`twinctl node invite`)".into());
+            return refuse("the join token is unknown or has expired: create another (`twinctl node invite`)".into());
         };
         if invitation.used_by.is_some_and(|used_by| used_by != key) {
-            return refuse("the join token was used by another node: make one for each (`twinctl node invite`)".into());
+            return refuse(
+                "the join token was used by another node: create one for each node (`twinctl node invite`)".into(),
+            );
         }
         let replaced = invitation.replaces.as_ref().and_then(|old| nodes.iter().find(|(_, row)| row.name == *old));
         if nodes.iter().any(|(id, row)| row.name == name && replaced.is_none_or(|(replaced, _)| replaced != id)) {
             return refuse(format!(
-                "there is a node {name} already: choose another name, or replace it if it is lost (`twinctl node invite --replace {name}`)"
+                "node {name} already exists: choose another name, or replace that node if it is lost (`twinctl node \
+                 invite --replace {name}`)"
             ));
         }
         if let Some((_, row)) = replaced {
             check_lost(row)?;
         }
         if nodes.len() >= NODES_MAX {
-            return refuse(format!("a cluster has at most {NODES_MAX} nodes"));
+            return refuse(format!("a cluster can have at most {NODES_MAX} nodes"));
         }
         if replica == 0 || nodes.iter().any(|(_, row)| row.replica == replica) {
-            return refuse("the node drew a replica that there is already: start it again".into());
+            return refuse("the node's random replica id is already in use: restart the node".into());
         }
         invitation.used_by = Some(key);
         let replaces = replaced.map(|(id, _)| id.get());
@@ -141,12 +144,11 @@ impl NodeTable<'_> {
         }
         let mut cluster = self.directory.cluster()?;
         let Some((old, row)) = nodes.iter().find(|(_, row)| row.key == key) else {
-            let why =
-                "it is no member, or no longer: remove its data directory and invite it anew (`twinctl node invite`)";
+            let why = "the node is not a cluster member: remove its data directory and invite it again (`twinctl node invite`)";
             return Ok((JoinDecision::Stranger { life: cluster.life, why: why.into() }, Vec::new()));
         };
         if nodes.iter().any(|(_, row)| row.replica == renewed.replica) {
-            return Err(Refusal::Invalid { message: "the node drew a replica that there is already".into() });
+            return Err(Refusal::Invalid { message: "the node's random replica id is already in use".into() });
         }
         // One that was begun before, and whose key was lost since, never comes.
         let earlier = nodes.iter().filter(|(_, row)| row.replaces == Some(old.get()));
@@ -155,7 +157,7 @@ impl NodeTable<'_> {
         if nodes.len() - changes.len() >= NODES_MAX {
             return Err(Refusal::Invalid {
                 message: format!(
-                    "a cluster has at most {NODES_MAX} nodes, and for a while this one counts as two: remove one"
+                    "a cluster can have at most {NODES_MAX} nodes, and a rejoining node temporarily counts as two: remove a node"
                 ),
             });
         }

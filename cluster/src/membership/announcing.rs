@@ -57,9 +57,11 @@ impl Membership {
                         self.given_up.send_replace(Some(NodeStopReason::Removed { why }));
                         return;
                     }
-                    Err(error) if is_known => tracing::debug!(%error, "no active node says that this one is a member"),
+                    Err(error) if is_known => {
+                        tracing::debug!(%error, "no active node has confirmed this node's membership")
+                    }
                     Err(error) => {
-                        tracing::warn!(%error, "the cluster does not know yet where this node is reached");
+                        tracing::warn!(%error, "failed to announce this node's addresses to the cluster; retrying");
                         pause = Duration::from_millis(RETRY_UNAVAILABLE_MS);
                     }
                 }
@@ -131,7 +133,7 @@ impl Membership {
                     tracing::warn!(
                         given = me.name,
                         name = known.name,
-                        "another node has the name that was given: this one keeps its own"
+                        "the requested node name is taken by another node; keeping the current name"
                     );
                 }
                 self.roster.hear(joined);

@@ -11,7 +11,7 @@ use super::taking_part::Membership;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeChangeError {
     /// There is none of that name.
-    #[error("there is no node {name}; `twinctl node ls` shows those there are")]
+    #[error("there is no node {name}; `twinctl node ls` lists them")]
     NotFound {
         /// The name.
         name: String,
@@ -42,14 +42,14 @@ impl Membership {
             let message = if view.nodes.len() == 1 {
                 format!("{name} is the only node")
             } else {
-                format!("{name} is the active node: `twinctl node drain {name}` moves the lead first")
+                format!("{name} is the active node: transfer leadership first with `twinctl node drain {name}`")
             };
             return Err(NodeChangeError::Needed(message));
         }
         if node.needed == Some(true) {
             return Err(NodeChangeError::Needed(format!(
-                "without {name} the nodes that answer and have caught up are no majority, and writes would stop: bring back those that are \
-                 away or lag first"
+                "without {name}, the nodes that are online and caught up are not a majority, and writes would stop: \
+                 restore the offline or lagging nodes first"
             )));
         }
         let members = self.directory.node_table().members()?;
@@ -71,7 +71,7 @@ impl Membership {
             return Ok(());
         }
         if node.draining == Some(true) && node.state != NodeState::Away {
-            let message = format!("{name} is being drained: `twinctl node resume {name}` ends that");
+            let message = format!("{name} is being drained: run `twinctl node resume {name}` first");
             return Err(NodeChangeError::Needed(message));
         }
         let nodes = self.directory.node_table().nodes()?;
@@ -80,7 +80,7 @@ impl Membership {
         // With the vote of a third one there would be a voter fewer once the one that is replaced goes.
         if !node.voter && row.replaces.is_some() && view.nodes.iter().filter(|node| node.voter).count() > 1 {
             return Err(NodeChangeError::Needed(format!(
-                "{name} takes the place of another node, and gets its vote once it has caught up: try again then"
+                "{name} is replacing another node, and becomes a voter once it has caught up: try again then"
             )));
         }
         self.hand_over_to(raft, SuccessorRequirement::Is(row.replica)).await?;

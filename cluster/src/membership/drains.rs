@@ -22,7 +22,7 @@ impl Membership {
     pub(crate) async fn drain(&self, raft: &Raft) -> Result<(), NodeChangeError> {
         if self.others().is_empty() {
             return Err(NodeChangeError::Needed(format!(
-                "{} is the only node: nobody can take over",
+                "{} is the only node, so no other node can take over",
                 self.this_node().name
             )));
         }
@@ -76,7 +76,7 @@ impl Membership {
                 && route.role().is_active()
                 && let Err(refusal) = self.hand_over_to(&raft, SuccessorRequirement::NotDrained).await
             {
-                tracing::debug!(%refusal, "this node leads although it is drained");
+                tracing::debug!(%refusal, "failed to transfer leadership away from this drained node");
             }
         }
     }

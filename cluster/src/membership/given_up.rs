@@ -15,15 +15,15 @@ pub enum NodeStopReason {
     #[error(transparent)]
     OtherLineage(#[from] LineageMismatch),
     /// The node was removed, or another has taken its place.
-    #[error("the cluster goes on without this node: {why}")]
+    #[error("this node was removed from the cluster: {why}")]
     Removed {
         /// The active node's explanation, with the remedy.
         why: String,
     },
     /// The disk was set back, and lacks entries that it has acknowledged. The node has to join anew.
     #[error(
-        "this disk lacks entries that the node has acknowledged: it was set back to an older image, or lost writes. The node has to join the \
-         cluster anew"
+        "this node's disk is missing log entries that the node acknowledged: it was rolled back to an older image, or \
+         lost writes. The node must rejoin the cluster"
     )]
     SetBack {
         /// The addresses of the other nodes.
@@ -31,8 +31,8 @@ pub enum NodeStopReason {
     },
     /// The node's data directory is a copy of another node's, or was copied. Both would have one vote, and could give it to two leaders.
     #[error(
-        "another node runs with a copy of this data directory, at {peer}: the cluster goes on with that one. A new node gets a directory of \
-         its own (`twinctl node invite`)"
+        "another node at {peer} runs with a copy of this data directory, and the cluster uses that node. A new node \
+         needs its own data directory (`twinctl node invite`)"
     )]
     Copied {
         /// The address of the other node.

@@ -46,7 +46,7 @@ fn unavailable(message: String) -> Refusal {
 }
 
 fn voters_are_changing() -> Refusal {
-    unavailable("the voters are changing: the lead stays here".into())
+    unavailable("cannot transfer leadership while the set of voters is changing".into())
 }
 
 /// Refuses while a change of the group's voters is under way.
@@ -87,14 +87,14 @@ impl Membership {
         let led = wait
             .metrics(|metrics| metrics.current_leader.is_some_and(|leader| leader != metrics.id), "another node leads");
         let led = led.await.map_err(|error| {
-            tracing::debug!(%error, "the lead was not taken over");
-            unavailable("the other node has not taken the lead in time, or this one has not heard of it".into())
+            tracing::debug!(%error, "leadership transfer did not complete");
+            unavailable("timed out waiting for the target node to confirm that it is the leader".into())
         })?;
         // One that has just started, or stands still, does not take the lead, and then any other may.
         match (wanted, led.current_leader) {
             (SuccessorRequirement::Is(wanted), Some(leader)) if leader != wanted => {
                 let name = self.by_replica(leader).map_or_else(|| "another node".to_owned(), |member| member.name);
-                Err(unavailable(format!("{name} took the lead, as that node was not ready for it yet: try again")))
+                Err(unavailable(format!("{name} became the leader because the target node was not ready: try again")))
             }
             _ => Ok(()),
         }
@@ -108,20 +108,20 @@ impl Membership {
         next.ok_or_else(|| {
             unavailable(match wanted {
                 SuccessorRequirement::NotDrained if !drained.is_empty() => {
-                    "no other node that may lead has caught up, or it is being drained \
-                    (`twinctl node resume NAME` ends that): the lead stays here"
+                    "cannot transfer leadership: every other eligible node is lagging or being drained (`twinctl node \
+                     resume NAME` ends a drain)"
                         .into()
                 }
                 SuccessorRequirement::Voter | SuccessorRequirement::NotDrained => {
-                    "no other node that may lead has caught up: the lead stays here".into()
+                    "cannot transfer leadership: no other eligible node has caught up".into()
                 }
                 SuccessorRequirement::TakesWrites => {
-                    "no other node that may lead has caught up and has a disk that takes writes".into()
+                    "no other eligible node has caught up and has a writable disk".into()
                 }
                 SuccessorRequirement::IsQuicker(_) => {
-                    "no other node that may lead has caught up and has a much quicker disk".into()
+                    "no other eligible node has caught up and has a much faster disk".into()
                 }
-                SuccessorRequirement::Is(_) => "that node has not caught up: the lead stays here".into(),
+                SuccessorRequirement::Is(_) => "cannot transfer leadership: the target node has not caught up".into(),
             })
         })
     }
@@ -133,10 +133,10 @@ impl Membership {
         let voters = ChangeMembers::ReplaceAllVoters(voters_with(&raft.metrics().borrow_watched(), replica));
         match timeout(HANDOVER_STEP_TIMEOUT, raft.change_membership(voters, true)).await {
             Ok(Ok(_)) => return Ok(()),
-            Ok(Err(error)) => tracing::debug!(%error, "the voters were not changed"),
+            Ok(Err(error)) => tracing::debug!(%error, "failed to change voters"),
             Err(_) => {}
         }
-        Err(unavailable("the other node did not get the vote in time".into()))
+        Err(unavailable("timed out promoting the target node to voter".into()))
     }
 
     /// Waits until every change of the voters has come to its end. None begins while the guard is held.
@@ -144,7 +144,7 @@ impl Membership {
         loop {
             let wait = raft.wait(Some(HANDOVER_STEP_TIMEOUT));
             let settled =
-                wait.metrics(|metrics| VoterSets::of(metrics).are_settled(), "the voters do not change").await;
+                wait.metrics(|metrics| VoterSets::of(metrics).are_settled(), "the set of voters is stable").await;
             settled.map_err(|_| voters_are_changing())?;
             let guard = self.changing_voters.lock().await;
             if VoterSets::of(&raft.metrics().borrow_watched()).are_settled() {

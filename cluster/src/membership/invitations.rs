@@ -31,7 +31,7 @@ pub struct JoinToken {
 
 /// A text that is no join token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is not a join token: `twinctl node invite --out FILE` makes one")]
+#[error("not a join token: create one with `twinctl node invite --out FILE`")]
 pub struct InvalidJoinToken;
 
 impl JoinToken {
@@ -72,7 +72,7 @@ impl Membership {
         let mut cluster = newest(&writing, self.may_invite(raft, replaces.as_deref(), now)).await?;
         let mut secret = [0; 32];
         random.fill(&mut secret).map_err(|_| Refusal::Unavailable {
-            message: "the system gave no random numbers".into(),
+            message: "the system random number generator failed".into(),
             retry_after_ms: 1000,
         })?;
         let until = now.plus(INVITATION_LIFE);
@@ -85,15 +85,17 @@ impl Membership {
     fn may_invite(&self, raft: &Raft, replaces: Option<&str>, now: WallTime) -> Result<ClusterRow, NodeChangeError> {
         if let Some(name) = replaces {
             let members = self.directory.node_table().members()?;
-            let replaced = members.iter().find(|member| member.name == name).ok_or_else(|| Refusal::Invalid {
-                message: format!("there is no node {name} that could be replaced"),
-            })?;
+            let replaced = members
+                .iter()
+                .find(|member| member.name == name)
+                .ok_or_else(|| Refusal::Invalid { message: format!("there is no node {name} to replace") })?;
             self.check_lost(raft, name, replaced.replica)?;
         }
         let mut cluster = self.directory.cluster()?;
         cluster.invitations.retain(|invitation| now < invitation.until);
         if cluster.invitations.len() >= INVITATIONS_MAX {
-            let message = format!("there are {INVITATIONS_MAX} invitations that have not ended: use one of them");
+            let message =
+                format!("the limit of {INVITATIONS_MAX} unexpired invitations is reached: use an existing join token");
             return Err(Refusal::Invalid { message }.into());
         }
         Ok(cluster)

@@ -102,25 +102,25 @@ pub enum JoinAnswer {
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The cluster says no.
-    #[error("the cluster refuses this node: {0}")]
+    #[error("the cluster refused this node: {0}")]
     Refused(String),
     /// Another cluster answers.
     #[error(
-        "the node at {peer} belongs to another cluster than the join token: give the address of one that made it, or make a token there \
-         (`twinctl node invite`)"
+        "the node at {peer} belongs to a different cluster than the join token: use the address of a node in the \
+         token's cluster, or create a token in that node's cluster (`twinctl node invite`)"
     )]
     OtherCluster {
         /// The address that was tried.
         peer: String,
     },
     /// Gateways are served there.
-    #[error("what listens at {peer} does not speak to nodes: give the address that a node has with --peer")]
+    #[error("{peer} is not a peer address: use the address that a member has in --peer")]
     NotForNodes {
         /// The address that was tried.
         peer: String,
     },
     /// No member could be asked.
-    #[error("no member of the cluster answers at {peer}: {cause}")]
+    #[error("no cluster member responds at {peer}: {cause}")]
     Unreachable {
         /// The address that was tried.
         peer: String,
@@ -174,13 +174,15 @@ impl JoinHandler {
         }
         if self.encrypts && request.encrypts == Some(false) {
             return Some(
-                "the cluster seals all that it stores: remove the node's data directory, and start it with --encrypt-state as well".into(),
+                "the cluster seals all stored data: remove the node's data directory, and start the node with \
+                 --encrypt-state as well"
+                    .into(),
             );
         }
         let written = membership.directory.node_table().written_format().unwrap_or(FORMAT_READ);
         (request.state_format < written).then(|| {
             format!(
-                "it reads the state up to format {}, and the cluster writes {written}: install the cluster's release",
+                "the node supports state formats up to {}, but the cluster writes format {written}: install the cluster's release",
                 request.state_format
             )
         })
@@ -262,13 +264,13 @@ pub async fn join(
                 if !std::mem::replace(&mut waits, true) {
                     tracing::warn!(
                         peer,
-                        "the cluster takes no node at the moment: it has no active node, or no room on its disk; trying on"
+                        "the cluster cannot accept a node now: it has no active node, or its disk is full; retrying"
                     );
                 }
             }
             Err(JoinError::Unreachable { cause, .. }) if cause.kind() != io::ErrorKind::InvalidInput => {
                 if unanswered == 0 {
-                    tracing::warn!(%cause, peer, "no member of the cluster answers; trying on");
+                    tracing::warn!(%cause, peer, "no cluster member responds; retrying");
                 }
                 unanswered += 1;
                 peer = given.next().cloned().unwrap_or_default();
@@ -290,7 +292,7 @@ pub(super) async fn ask(
     let unreachable = |cause| JoinError::Unreachable { peer: peer.to_owned(), cause };
     let asked = async {
         let found = tokio::net::lookup_host(peer).await.map_err(unreachable)?.next();
-        let no_address = || io::Error::new(io::ErrorKind::NotFound, format!("{peer:?} has no address"));
+        let no_address = || io::Error::new(io::ErrorKind::NotFound, format!("{peer:?} does not resolve to an address"));
         let addr: SocketAddr = found.ok_or_else(|| unreachable(no_address()))?;
         let endpoint = guest_endpoint(addr, tls).map_err(|error| unreachable(io::Error::other(error)))?;
         let connection = connect_peer(&endpoint, addr).await.map_err(|error| match error {

@@ -90,14 +90,14 @@ impl MembershipStep {
             names.join(", ")
         };
         match self {
-            Self::Learners(new) => format!("{} gets a copy", names(new)),
-            Self::Voters(voters) => format!("these vote from now on: {}", names(voters)),
-            Self::Forget(gone) => format!("{} is gone", names(gone)),
+            Self::Learners(new) => format!("adding {} as learner", names(new)),
+            Self::Voters(voters) => format!("setting voters to {}", names(voters)),
+            Self::Forget(gone) => format!("removing {}", names(gone)),
             Self::Replaced(node) => {
                 let name = nodes.iter().find(|(id, _)| id == node).map_or("a node", |(_, row)| &row.name);
-                format!("the place of {name} is taken")
+                format!("removing replaced node {name}")
             }
-            Self::LeaveLead => "another node leads before this one is replaced".to_owned(),
+            Self::LeaveLead => "transferring leadership before this node is replaced".to_owned(),
         }
     }
 }
@@ -210,10 +210,10 @@ impl Membership {
             let now = self.clock.monotonic();
             let members = members(&raft.metrics().borrow_watched(), &mut absences, &drained, now);
             let Some(step) = next_step(&nodes, &members) else { continue };
-            tracing::info!("the cluster's membership changes: {}", step.in_words(&nodes));
+            tracing::info!("changing cluster membership: {}", step.in_words(&nodes));
             if let Err(error) = self.take_step(&raft, &nodes, step).await {
-                tracing::warn!("a change of the membership did not work out; it is tried again");
-                tracing::debug!(%error, "the membership was not changed");
+                tracing::warn!("failed to change cluster membership; retrying");
+                tracing::debug!(%error, "membership change failed");
             }
         }
     }
@@ -237,7 +237,7 @@ impl Membership {
         let now = self.clock.monotonic();
         let members = members(&raft.metrics().borrow_watched(), &mut VoterAbsences::default(), &BTreeSet::new(), now);
         let Some(step) = next_step(&nodes, &members) else { return Ok(()) };
-        tracing::info!("the voters of a further cell change: {}", step.in_words(&nodes));
+        tracing::info!("changing the membership of a further cell: {}", step.in_words(&nodes));
         match step {
             // Of a further cell others could always lead, and this node may have no say in the registry.
             MembershipStep::Voters(voters) => change_members(raft, ChangeMembers::ReplaceAllVoters(voters)).await,
@@ -274,7 +274,7 @@ impl Membership {
 /// Changes the membership. The outcome shows in that as well, which is looked at again.
 async fn change_members(raft: &Raft, change: ChangeMembers<ReplicaId, Peer>) -> Result<(), Refusal> {
     raft.change_membership(change, true).await.map(drop).map_err(|error| Refusal::Unavailable {
-        message: format!("the membership was not changed: {error}"),
+        message: format!("failed to change membership: {error}"),
         retry_after_ms: 1000,
     })
 }

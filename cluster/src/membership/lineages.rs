@@ -28,8 +28,9 @@ use crate::limits::{LINEAGE_ASK_INTERVAL, VOTERS_MAX};
 pub enum LineageMismatch {
     /// This node's cluster was recovered without it.
     #[error(
-        "the cluster was recovered without this node: the node at {peer} lives in lineage {theirs}, this disk in {own}. Keep its data \
-         directory aside, and invite the node anew with an empty one (`twinctl node invite`)"
+        "the cluster was recovered without this node: the node at {peer} has lineage {theirs}, but this disk has \
+         lineage {own}. Move this data directory aside, and invite the node again with an empty directory (`twinctl \
+         node invite`)"
     )]
     Later {
         /// The node that reported the later lineage.
@@ -41,8 +42,8 @@ pub enum LineageMismatch {
     },
     /// This node was recovered from a cluster that is still running.
     #[error(
-        "the cluster that this disk was recovered from goes on: the node at {peer} leads it. Give up the recovered directory; or, if it \
-         is to take the cluster's place, stop the old nodes first"
+        "the cluster that this disk was recovered from is still running, led by the node at {peer}. Discard the \
+         recovered directory, or stop the old nodes first if it is meant to replace that cluster"
     )]
     Earlier {
         /// The node that leads that cluster.
@@ -50,8 +51,8 @@ pub enum LineageMismatch {
     },
     /// This node was recovered from a cluster of which enough nodes run to elect a leader.
     #[error(
-        "the cluster that this disk was recovered from may go on: the nodes at {peers} still run. Give up the recovered directory; or, if \
-         it is to take the cluster's place, stop them first"
+        "the cluster that this disk was recovered from could still elect a leader: the nodes at {peers} are still \
+         running. Discard the recovered directory, or stop those nodes first if it is meant to replace that cluster"
     )]
     EarlierMajority {
         /// Addresses of the nodes that answered, with commas between them.
@@ -128,7 +129,7 @@ pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Resul
             Ok(Some(verdict)) => return verdict.map(|()| true),
             Ok(None) => {}
             Err(error) => {
-                tracing::debug!(%error, peer, "this node does not say where it lives");
+                tracing::debug!(%error, peer, "failed to get the lineage of a peer node");
                 all_said = false;
             }
         }

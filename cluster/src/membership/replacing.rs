@@ -18,13 +18,13 @@ impl Membership {
         let metrics = metrics.borrow_watched();
         if replica == metrics.id || answers(&metrics, replica) {
             return Err(NodeChangeError::Needed(format!(
-                "{name} answers, and only a lost node is replaced: invite the new node without --replace, and remove {name} once the new one \
-                 has joined (`twinctl node remove {name}`)"
+                "{name} is still responding, and only a lost node can be replaced: invite the new node without \
+                 --replace, and remove {name} once the new node has joined (`twinctl node remove {name}`)"
             )));
         }
         let time = self.directory.time()?;
         if time.now.saturating_sub(time.begun) < AWAY_AFTER {
-            let message = format!("the active node has changed, and does not know yet whether {name} is lost");
+            let message = format!("the active node changed recently, and cannot tell yet whether {name} is lost");
             return Err(Refusal::Unavailable { message, retry_after_ms: 1000 }.into());
         }
         Ok(())

@@ -39,7 +39,7 @@ impl Membership {
         let upto = answers.iter().flatten().flatten().copied().max().unwrap_or_default();
         // Behind the answers: what was acknowledged by then is here, unless it is lost.
         let wait = raft.wait(Some(LOG_SHOWN_WITHIN));
-        let has_all = wait.log_index_at_least(Some(upto), "what was acknowledged is here");
+        let has_all = wait.log_index_at_least(Some(upto), "the log has all acknowledged entries");
         if upto > 0 && has_all.await.is_err() {
             let peers = self.others().into_iter().map(|other| other.peer).filter(|peer| !peer.is_empty()).collect();
             return Err(NodeStopReason::SetBack { peers });

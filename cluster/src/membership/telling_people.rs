@@ -35,17 +35,17 @@ impl LoggedPeerStates {
             return;
         }
         let silent_for_ms = silence(before.replica).map(|silence| silence.as_millis() as u64);
-        tracing::warn!(active = active.name, before = before.name, silent_for_ms, "another node is the active one");
+        tracing::warn!(active = active.name, before = before.name, silent_for_ms, "active node changed");
     }
 
     fn tell_who_is_silent(&mut self, other: &ClusterMember, silence: Duration) {
         if silence < SILENT_AFTER {
             if self.silent.remove(&other.replica) {
-                tracing::info!(node = other.name, "the node is heard again");
+                tracing::info!(node = other.name, "peer node is responding again");
             }
         } else if self.silent.insert(other.replica) {
             let silent_for_ms = silence.as_millis() as u64;
-            tracing::warn!(node = other.name, peer = other.peer, silent_for_ms, "the node says nothing any more");
+            tracing::warn!(node = other.name, peer = other.peer, silent_for_ms, "peer node stopped responding");
         }
     }
 
@@ -54,8 +54,8 @@ impl LoggedPeerStates {
             tracing::warn!(
                 node = member.name,
                 peer = member.peer,
-                "a node of another cluster answers at this node's address: it lost its disk, and was started without --join. `twinctl doctor` says \
-                 what to do"
+                "a node of another cluster responds at this peer's address: the peer lost its disk and was started \
+                 without --join. Run `twinctl doctor` for the remedy"
             );
         }
         self.displaced = displaced.iter().map(|member| member.replica).collect();
@@ -63,8 +63,8 @@ impl LoggedPeerStates {
             let from: Vec<String> = callers.iter().map(ToString::to_string).collect();
             tracing::warn!(
                 from = from.join(", "),
-                "nodes of another cluster call this node as one of theirs, and it is a cluster of its own. If it lost its disk, it has to join them \
-                 (--join). `twinctl doctor` says what to do"
+                "nodes of another cluster treat this node as their member, but it runs as a separate cluster. If it \
+                 lost its disk, it must rejoin them (--join). Run `twinctl doctor` for the remedy"
             );
         }
     }
@@ -96,7 +96,7 @@ impl Membership {
                     leader = leader.name,
                     before = before.name,
                     silent_for_ms,
-                    "another node leads the cell"
+                    "cell leader changed"
                 );
             }
             if roles.changed().await.is_err() {

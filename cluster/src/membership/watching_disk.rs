@@ -33,13 +33,13 @@ use crate::limits::{
 /// Why this node should not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 enum StepDownReason {
-    #[error("its disk is full")]
+    #[error("the disk is full")]
     NoRoom,
-    #[error("a write to its disk has not ended for {} s", .0.as_secs())]
+    #[error("a disk write has been stalled for {} s", .0.as_secs())]
     Hangs(Duration),
-    #[error("it has committed nothing for {} s", .0.as_secs())]
+    #[error("nothing has been committed for {} s", .0.as_secs())]
     StandsStill(Duration),
-    #[error("its disk is slow: a round of the log usually takes {} ms", .0.as_millis())]
+    #[error("the disk is slow: a log write typically takes {} ms", .0.as_millis())]
     Slow(Duration),
 }
 
@@ -212,7 +212,7 @@ impl Membership {
             if matches!(trouble, StepDownReason::Hangs(_) | StepDownReason::StandsStill(_))
                 && self.standstill_is_news(now)
             {
-                tracing::warn!(%refusal, why = %trouble, "this node takes no writes, and leads on");
+                tracing::warn!(%refusal, why = %trouble, "this node cannot commit writes, and failed to transfer leadership");
             }
             return false;
         }
@@ -225,10 +225,10 @@ impl Membership {
         let wanted: Vec<_> = leads.iter().map(|(raft, trouble)| (raft, trouble.wanted())).collect();
         for (given, (_, trouble)) in self.hand_over_all(&wanted).await.into_iter().zip(leads) {
             match given {
-                Ok(()) => tracing::warn!(why = %trouble, "this node gave the lead to another one"),
+                Ok(()) => tracing::warn!(why = %trouble, "transferred leadership to another node"),
                 // Its vote for the next leader may wait for the disk as well.
                 Err(refusal) => {
-                    tracing::warn!(%refusal, why = %trouble, "this node tried to give the lead to another one");
+                    tracing::warn!(%refusal, why = %trouble, "could not confirm leadership transfer to another node");
                 }
             }
         }

@@ -81,12 +81,12 @@ impl Driver for MoveDriver {
             };
             let is_hopeless = refusal.retry_after().is_none() || drive.progressed_at.elapsed() >= MOVE_PATIENCE;
             if !std::mem::replace(&mut refused_before, true) {
-                tracing::info!(%site, number = row.number, step = ?row.step, %refusal, "the move of a site waits");
+                tracing::info!(%site, number = row.number, step = ?row.step, %refusal, "site move is blocked");
             }
             if let Some(cancelled) = row.cancelled(&refusal.to_string()).filter(|_| is_hopeless)
                 && directory.step_move(lead, site, &row, cancelled).await.is_ok()
             {
-                tracing::warn!(%site, number = row.number, %refusal, "the move of a site is cancelled");
+                tracing::warn!(%site, number = row.number, %refusal, "site move cancelled");
                 self.breakpoint(MoveBreakpoint::Cancelled, &mut drive).await;
             }
             sleep_until(Instant::now() + MOVE_RETRY_PAUSE).await;
@@ -166,7 +166,7 @@ impl MoveDriver {
         self.cell.site_moves().run_task_in(row.from, site, row.number, MoveTask::Leave(row.epoch, row.to)).await?;
         self.breakpoint(MoveBreakpoint::Left, drive).await;
         self.cell.directory.step_move(lead, site, row, row.over()).await?;
-        tracing::info!(%site, from = %row.from, to = %row.to, epoch = row.epoch, "a site has moved");
+        tracing::info!(%site, from = %row.from, to = %row.to, epoch = row.epoch, "site move completed");
         Ok(())
     }
 
@@ -180,13 +180,13 @@ impl MoveDriver {
         }
         if let Err(refusal) = self.cell.site_moves().run_task_in(row.to, site, row.number, MoveTask::StayAway).await {
             // A copy that is left is hidden, and goes with the next one.
-            tracing::warn!(%site, cell = %row.to, %refusal, "a cell keeps the copy of a site that stayed where it was");
+            tracing::warn!(%site, cell = %row.to, %refusal, "failed to delete the partial copy of a site after its move was cancelled");
         }
         self.cell.directory.step_move(lead, site, row, row.over()).await
     }
 
     async fn breakpoint(&self, point: MoveBreakpoint, drive: &mut MoveDriverState) {
-        tracing::debug!(?point, "a move goes on");
+        tracing::debug!(?point, "site move progressed");
         let mut hold = self.cell.node.moves.hold.subscribe();
         if *hold.borrow_and_update() != Some(point) {
             return;

@@ -206,7 +206,7 @@ impl SiteMoves {
             // Who asked for them before found none here.
             self.cell.store.passivate(&lead, &twins).await?;
         }
-        Err(unreadable(format_args!("the copy of site {site}"), "it has no parts"))
+        Err(unreadable(format_args!("the copy of site {site}"), "no parts were copied"))
     }
 
     /// Resolves once all nodes of this cell have what is committed, or some have lacked it for a while: the old cell keeps the site's rows until then.

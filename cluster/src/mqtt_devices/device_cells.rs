@@ -160,7 +160,7 @@ impl DeviceCells {
         cell: CellId,
         client: DeviceConnectionInfo,
     ) -> io::Result<(Box<dyn link::ByteStream>, impl Future<Output = ()> + Send + use<>)> {
-        let not_led = || io::Error::new(io::ErrorKind::NotConnected, "no other node leads the device's cell");
+        let not_led = || io::Error::new(io::ErrorKind::NotConnected, "the device's cell has no leader on another node");
         let Some(leader) = leader(self.own.node(), cell) else { return Err(not_led()) };
         let peers = self.own.node.peers.as_ref().ok_or_else(not_led)?;
         let stream = peers.open_device(leader.replica, client).await?;

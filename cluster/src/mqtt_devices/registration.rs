@@ -185,8 +185,8 @@ impl MqttDevices {
                     return Ok(());
                 }
                 let message = format!(
-                    "site {site} has a gateway {name} with credentials of its own, and that is the name under which the node serves the \
-                     site's MQTT devices: give that gateway another name, or the devices another site"
+                    "site {site} has a gateway {name} with its own credentials, but the node uses that name for the \
+                     site's MQTT devices: give that gateway another name, or use another site for the devices"
                 );
                 Err(Refusal::Invalid { message })
             }

@@ -28,12 +28,12 @@ impl fmt::Display for AddressConflict {
                 let from: Vec<String> = from.iter().map(ToString::to_string).collect();
                 write!(
                     f,
-                    "nodes of another cluster, at {}, call this node as one of theirs, and it is a cluster of its own",
+                    "nodes of another cluster, at {}, treat this node as their member, but it runs as a separate cluster",
                     from.join(", ")
                 )
             }
             Self::InPlaceOf(names) => {
-                write!(f, "a node of another cluster answers at the address of {}", names.join(", "))
+                write!(f, "a node of another cluster responds at the address of {}", names.join(", "))
             }
         }
     }
@@ -44,15 +44,16 @@ impl AddressConflict {
     pub fn remedy(&self) -> String {
         match self {
             Self::Callers { .. } => {
-                "if it lost its disk, stop it, and start it on an empty directory with --join and a token of theirs (`twinctl node invite --replace NAME`, \
-                 asked there); if it is to stay by itself, give it another --peer address"
+                "if this node lost its disk, stop it and start it on an empty directory with --join and a join token \
+                 from that cluster (`twinctl node invite --replace NAME`); if it should stay separate, give it \
+                 another --peer address"
                     .to_owned()
             }
             Self::InPlaceOf(names) => {
                 let name = names.first().map_or("NAME", String::as_str);
                 format!(
-                    "its disk was lost, and it was started without --join: stop it, and start it on an empty directory with --join and the token of \
-                     `twinctl node invite --replace {name}`"
+                    "that node lost its disk and was started without --join: stop it, and start it on an empty \
+                     directory with --join and a token from `twinctl node invite --replace {name}`"
                 )
             }
         }

@@ -76,7 +76,7 @@ impl NodeHandle {
                     && !recoveries.uses(group)
                     && let Err(refusal) = self.drop_cell(group).await
                 {
-                    tracing::warn!(%group, %refusal, "the files of a cell that is no more stay; trying again");
+                    tracing::warn!(%group, %refusal, "failed to delete the files of a removed cell; retrying");
                 }
             }
         }
@@ -84,7 +84,7 @@ impl NodeHandle {
 
     pub(crate) async fn reconcile_cell(&self, row: CellRow, turn: usize, recoveries: &mut CellRecoveries) {
         if let Err(refusal) = self.reconcile_voters(&row).await {
-            tracing::debug!(cell = row.name, %refusal, "the voters of a cell are not as they shall be yet");
+            tracing::debug!(cell = row.name, %refusal, "failed to reconcile the voters of a cell");
         }
         let me = self.membership.own.replica;
         if row.voters.contains(&me) {
@@ -92,7 +92,7 @@ impl NodeHandle {
                 let founds = row.voters.first() == Some(&me) && !row.has_other_voters;
                 let founders = founds.then(|| row.voters.iter().copied().collect());
                 if let Err(error) = self.start_cell(row.cell, founders, row.voters.clone()).await {
-                    tracing::error!(cell = row.name, %error, "this node's part of a cell does not start; trying again");
+                    tracing::error!(cell = row.name, %error, "failed to start this node's replica of a cell; retrying");
                 }
             }
             return;

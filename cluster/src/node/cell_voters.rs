@@ -27,7 +27,7 @@ impl NodeHandle {
         if self.role_in(FIRST_CELL).is_active() {
             let registry = &self.registry;
             if let Some(voters) = replaced(row, &registry.cells()?, &registry.node_table().members()?) {
-                tracing::info!(cell = row.name, "another node takes the place of one that is gone");
+                tracing::info!(cell = row.name, "replacing a removed voter of the cell with another node");
                 return registry.set_voters_of_cell(row.cell, voters).await;
             }
         }

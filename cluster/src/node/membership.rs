@@ -102,10 +102,10 @@ impl NodeHandle {
             && !self.first_cell().is_alone().await
             && let Err(refusal) = self.first_cell().hand_over().await
         {
-            tracing::info!(%refusal, "the lead is not handed over yet");
+            tracing::info!(%refusal, "leadership is not transferred yet");
         }
         if let Err(refusal) = self.hand_over_further_cells(SuccessorRequirement::Voter).await {
-            tracing::info!(%refusal, "the lead of a further cell is not handed over yet");
+            tracing::info!(%refusal, "leadership of a further cell is not transferred yet");
         }
     }
 }

@@ -63,7 +63,7 @@ async fn copy(old: &GroupReader, directory: &Directory) -> Result<(), Refusal> {
         let mut after = None;
         loop {
             let scan = old.scan(family, &[], after.as_deref(), PAGE_ROWS);
-            let scan = scan.map_err(|error| unreadable("the directory", error))?;
+            let scan = scan.map_err(|error| unreadable("cluster metadata", error))?;
             let Some((last, _)) = scan.rows.last() else { break };
             after = Some(last.clone());
             rows += scan.rows.len();
@@ -84,11 +84,11 @@ async fn copy(old: &GroupReader, directory: &Directory) -> Result<(), Refusal> {
         }
     }
     let key = cluster_family::key();
-    let cluster = old.get(Family::Cluster, &key).map_err(|error| unreadable("the directory", error))?;
+    let cluster = old.get(Family::Cluster, &key).map_err(|error| unreadable("cluster metadata", error))?;
     if let Some(cluster) = cluster {
         directory.commit(vec![RowChange::put(Family::Cluster, key, cluster)]).await?;
         directory.learn_lineage();
     }
-    tracing::info!(rows, "the directory's rows are in the cell's group now");
+    tracing::info!(rows, "migrated cluster metadata into the first cell's Raft group");
     Ok(())
 }

@@ -20,7 +20,7 @@ use crate::zones::Zone;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// A Raft group does not start.
-    #[error("group {group} does not start: {cause}")]
+    #[error("failed to start Raft group {group}: {cause}")]
     Group {
         /// The group's name.
         group: String,
@@ -34,7 +34,7 @@ pub enum StartError {
     #[error("the cluster uses the feature {0}, which this release does not support: install the cluster's release")]
     UnsupportedFeature(String),
     /// The rows of a new cluster could not be committed.
-    #[error("the directory cannot be founded: {0}")]
+    #[error("failed to initialize cluster metadata: {0}")]
     Founding(Refusal),
 }
 

@@ -103,7 +103,7 @@ impl NodeHandle {
         match timeout(QUESTION_TIMEOUT, peers.ask(node, question)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => {
-                tracing::debug!(%error, node, "a node does not answer what it is asked about a cell");
+                tracing::debug!(%error, node, "cell request to peer node failed");
                 Err(owner_changed())
             }
             Err(_) => Err(owner_changed()),

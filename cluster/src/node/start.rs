@@ -129,7 +129,7 @@ impl NodeHandle {
         let node = &self.first.node;
         let (stored, budgets) = {
             let storage = node.storage.lock();
-            let storage = storage.as_ref().ok_or_else(|| StartError::group("storage", "it is shut down"))?;
+            let storage = storage.as_ref().ok_or_else(|| StartError::group("storage", "the storage is shut down"))?;
             (OpenedCell::new(id, storage, &node.options, &node.clock, Some(node.registry.clone()))?, storage.budgets())
         };
         let peers = node.peers.as_ref().map(|peers| peers.of_group(id));
@@ -278,7 +278,7 @@ where
         again.tick().await;
         match work().await {
             Err(refusal) if refusal.retry_after().is_some() && budgets.disk_pressure().is_some() => {
-                tracing::debug!(%refusal, "the start waits for room on the disk");
+                tracing::debug!(%refusal, "startup is waiting for disk space");
             }
             done => return done,
         }
@@ -289,7 +289,7 @@ where
 pub(crate) fn random_bytes(random: &dyn SecureRandom) -> [u8; 24] {
     let mut bytes = [0; 24];
     if random.fill(&mut bytes).is_err() {
-        tracing::warn!("the system gave no random numbers for names");
+        tracing::warn!("the system random number generator failed while generating ids");
     }
     bytes
 }

@@ -26,8 +26,10 @@ impl NodeHandle {
         let Some(storage) = self.storage.lock().take() else { return };
         match tokio::task::spawn_blocking(move || storage.shutdown()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(%error, "the last checkpoint was not written; the log has everything"),
-            Err(error) => tracing::error!(%error, "the storage did not shut down"),
+            Ok(Err(error)) => {
+                tracing::error!(%error, "failed to write the final checkpoint; no data is lost, since the log has every write")
+            }
+            Err(error) => tracing::error!(%error, "failed to shut down storage"),
         }
     }
 }

@@ -45,7 +45,7 @@ impl NodeHandle {
                 }
             };
             if let Some(Err(refusal)) = node.stop.run_until_cancelled(tell).await {
-                tracing::debug!(%refusal, "the cluster does not know this node's zone yet");
+                tracing::debug!(%refusal, "failed to announce this node's zone to the cluster");
             }
             // Without a zone there is none to drop. An old copy of the registry may not show one that this node had before.
             let is_settled = is_noted && zone.is_empty() && self.first_cell().staleness().is_some();
@@ -72,8 +72,12 @@ impl NodeHandle {
             return;
         }
         match node.membership.hand_over_to(&raft, SuccessorRequirement::Is(voter)).await {
-            Ok(()) => tracing::info!(cell = row.name, zone = row.zone, "the lead of a cell has returned to its zone"),
-            Err(refusal) => tracing::info!(cell = row.name, %refusal, "the lead of a cell returns to its zone later"),
+            Ok(()) => {
+                tracing::info!(cell = row.name, zone = row.zone, "transferred cell leadership back to the cell's zone")
+            }
+            Err(refusal) => {
+                tracing::info!(cell = row.name, %refusal, "failed to transfer cell leadership back to the cell's zone; retrying later")
+            }
         }
     }
 

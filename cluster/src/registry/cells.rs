@@ -81,7 +81,7 @@ impl RegistryHandle {
         let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
         if name.is_empty() || name.len() > CELL_NAME_BYTES_MAX || !name.bytes().all(is_name) {
             let message = format!(
-                "a cell's name has 1 to {CELL_NAME_BYTES_MAX} letters, digits, dots, dashes and underscores, which {name:?} has not"
+                "invalid cell name {name:?}: use 1 to {CELL_NAME_BYTES_MAX} letters, digits, dots, dashes and underscores"
             );
             return Err(Refusal::Invalid { message }.into());
         }
@@ -94,7 +94,8 @@ impl RegistryHandle {
             let raised: Result<(), Refusal> = self.node.ask_node(*replica, &MemberRequest::RaiseFormat).await;
             raised.map_err(|refusal| {
                 let message = format!(
-                    "node {name} does not say that it can have further cells, and all nodes must: bring it back, or upgrade it ({refusal})"
+                    "node {name} did not confirm that it supports further cells, which all nodes must: bring it back \
+                     online, or upgrade it ({refusal})"
                 );
                 NodeChangeError::Needed(message)
             })?;
@@ -118,11 +119,11 @@ impl RegistryHandle {
             return Err(NodeChangeError::NotFound { name: name.to_owned() });
         }
         if let Some(away) = view.nodes.iter().find(|node| node.state == NodeState::Away) {
-            let message = format!("node {} does not answer, and all nodes must when a cell is added", away.name);
+            let message = format!("node {} is not responding, and all nodes must be online to add a cell", away.name);
             return Err(NodeChangeError::Needed(message));
         }
         if members.len() < VOTERS_MAX {
-            let message = format!("a further cell needs {VOTERS_MAX} nodes, and there are {}", members.len());
+            let message = format!("a further cell needs {VOTERS_MAX} nodes, but the cluster has {}", members.len());
             return Err(NodeChangeError::Needed(message));
         }
         let (names, candidates): (Vec<String>, Vec<VoterCandidate>) = self.candidates()?.into_iter().unzip();

@@ -32,7 +32,8 @@ impl RegistryHandle {
         let writing = self.node.registry.writing().await?;
         let cluster = self.node.registry.cluster()?;
         if let Some(node) = self.node.registry.node_table().node_lacking(ClusterFeature::DEVICE_KEY_ROTATION)? {
-            let message = format!("node {node} has a release that would forget the old key at once: upgrade it first");
+            let message =
+                format!("node {node} runs a release that would drop the old key immediately: upgrade it first");
             return Err(Refusal::Invalid { message });
         }
         let until = self.node.clock.wall().plus(overlap);
@@ -71,7 +72,7 @@ impl RegistryHandle {
     pub(crate) fn random_key(&self) -> Result<[u8; 32], Refusal> {
         let mut key = [0; 32];
         self.node.options.random.fill(&mut key).map_err(|_| Refusal::Unavailable {
-            message: "the system gave no random bytes".to_owned(),
+            message: "the system random number generator failed".to_owned(),
             retry_after_ms: 1000,
         })?;
         Ok(key)

@@ -22,13 +22,14 @@ impl RegistryHandle {
         if self.cell_ids()?.len() > 1 && view.nodes.iter().any(|node| node.name == name) {
             if let Some(cell) = self.cells().await?.into_iter().find(|cell| cell.leader.as_deref() == Some(name)) {
                 let cell = cell.name;
-                let message = format!("{name} leads cell {cell}: `twinctl node drain {name}` moves the lead first");
+                let message =
+                    format!("{name} leads cell {cell}: transfer leadership first with `twinctl node drain {name}`");
                 return Err(NodeChangeError::Needed(message));
             }
             if view.nodes.len() <= VOTERS_MAX {
                 let message = format!(
-                    "each cell has {VOTERS_MAX} nodes, and there are no more: add one first, or have it take the place of {name} by `twinctl node \
-                     invite --replace {name}`"
+                    "each cell needs {VOTERS_MAX} nodes, and the cluster has no spare: add a node first, or replace \
+                     {name} with `twinctl node invite --replace {name}`"
                 );
                 return Err(NodeChangeError::Needed(message));
             }

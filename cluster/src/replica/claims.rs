@@ -392,8 +392,8 @@ impl CellHandle {
     fn may_free(&self, twin: &TwinId) -> Result<Floor, Refusal> {
         if self.directory.device_credentials(twin)? != DeviceCredentials::default() {
             let message = format!(
-                "device {twin} has credentials of its own, or is locked out, at a site of another cell: make its twin there, enable it or give it \
-                 its derived key, and delete it again"
+                "device {twin} still has its own credentials, or is disabled, at a site in another cell: create its \
+                 twin there, enable the device or reset it to its derived key, then delete the twin again"
             );
             return Err(Refusal::Invalid { message });
         }
@@ -406,7 +406,7 @@ pub(crate) type FreedIdFloors = Vec<Result<Floor, Refusal>>;
 
 pub(crate) fn is_being_granted(twin: &TwinId) -> Refusal {
     Refusal::Busy {
-        what: format!("the room for requests to the id {twin}, while another site claims it,"),
+        what: format!("the capacity for twin id {twin}, which another site is claiming,"),
         retry_after_ms: RETRY_BUSY_MS,
     }
 }

@@ -60,7 +60,7 @@ pub(crate) fn read_histories<'a>(
 ) -> Result<Vec<FoundHistory>, Refusal> {
     let keys_of = |twin| [(Family::Home, home::key(twin)), (Family::Cluster, cluster_family::history(twin))];
     let keys: Vec<_> = twins.clone().flat_map(keys_of).collect();
-    let rows = reader.get_many(&keys).map_err(|error| unreadable("histories on the disk", error))?;
+    let rows = reader.get_many(&keys).map_err(|error| unreadable("twin histories", error))?;
     let found = twins.zip(rows.chunks(2)).map(|(twin, rows)| {
         let [Some(home), history] = rows else { return Ok(None) };
         let home: HomeRow = decode(RowKind::Home, home).map_err(|error| unreadable(twin, error))?;

@@ -88,7 +88,7 @@ pub(super) async fn check_lists(local: &CellHandle, twin: &TwinId, site: &SiteId
         results.pop().unwrap_or_else(|| Err(owner_changed()))
     };
     let unknown = |_| Refusal::Unavailable {
-        message: format!("a cell cannot tell whether the id {twin} is free; nothing was changed"),
+        message: format!("a cell could not check whether twin id {twin} is in use; nothing was changed"),
         retry_after_ms: RETRY_CELL_MS,
     };
     let listed = try_join_all(local.registry().cell_ids()?.into_iter().map(is_listed_in)).await.map_err(unknown)?;

@@ -73,11 +73,11 @@ fn parse_cursor(cursor: &str, site: Option<&SiteId>) -> Result<(SiteId, TwinId),
         .and_then(|(site, twin)| Some((SiteId::new(site).ok()?, TwinId::new(twin).ok()?)))
         .filter(|(of, _)| site.is_none_or(|site| site == of))
         .ok_or_else(|| Refusal::Invalid {
-            message: format!("{cursor:?} is not a cursor of this listing: take it from `next` of the page before"),
+            message: format!("invalid cursor {cursor:?}: use the `next` value of the previous page"),
         })
 }
 
 fn unreadable(error: &dyn std::fmt::Display) -> Refusal {
-    tracing::error!(%error, "the listing cannot be read");
-    Refusal::Unavailable { message: format!("the listing cannot be read: {error}"), retry_after_ms: 10_000 }
+    tracing::error!(%error, "failed to read the twin index");
+    Refusal::Unavailable { message: format!("failed to read the twin index: {error}"), retry_after_ms: 10_000 }
 }

@@ -152,7 +152,7 @@ impl CellHandle {
         let down = Call { twin: twin.clone(), owner, call: number, method: method.clone(), payload, timeout_ms };
         if !self.sessions.call(&gateway, down) {
             return Err(Refusal::NotConnected {
-                message: format!("gateway {gateway} has no session, or too many calls"),
+                message: format!("gateway {gateway} has no session, or too many pending calls"),
             });
         }
         closing.end = Some(MethodCallOutcome::Unknown);
@@ -177,7 +177,7 @@ impl CellHandle {
 }
 
 fn unexpected(answer: &CommandAnswer) -> Refusal {
-    Refusal::Invalid { message: format!("unexpected answer {answer:?} to a call") }
+    Refusal::Invalid { message: format!("unexpected response {answer:?} to a method call") }
 }
 
 /// Closes an open call when the caller is done with it or gone.

@@ -130,7 +130,7 @@ fn count_twins(
     now: WallTime,
 ) -> Result<Option<Bytes>, Refusal> {
     let page = reader.join(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &[], after, QUESTION_PAGE_TWINS);
-    let page = page.map_err(|error| unreadable("twins on the disk", error))?;
+    let page = page.map_err(|error| unreadable("twins", error))?;
     for rows in &page.rows {
         let broken = |error: &dyn std::fmt::Display| unreadable(String::from_utf8_lossy(&rows.key), error);
         let twin = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
@@ -149,7 +149,7 @@ fn count_alarms(
     now: WallTime,
 ) -> Result<Option<Bytes>, Refusal> {
     let scan = reader.scan(Family::TwinAlarms, &[], after, LOAD_TWINS_MAX);
-    let scan = scan.map_err(|error| unreadable("alarms on the disk", error))?;
+    let scan = scan.map_err(|error| unreadable("alarms", error))?;
     let ids = scan.rows.iter().map(|(key, _)| twin_alarms::decode(key)).collect::<Result<Vec<TwinId>, _>>();
     for twin in load_many(reader, &ids.map_err(|error| unreadable("a twin's id", error))?)? {
         let twin = twin?;

@@ -73,8 +73,8 @@ impl LeaderRoute {
                     *self.copy_age.answered_at.lock() = Some(asked_at);
                     lacking.get_or_insert((asked_at, index));
                 }
-                Ok(Err(error)) => tracing::debug!(%error, "nobody says how old this copy is"),
-                Err(_) => tracing::debug!("no leader answers how old this copy is"),
+                Ok(Err(error)) => tracing::debug!(%error, "failed to check replication lag with the leader"),
+                Err(_) => tracing::debug!("timed out checking replication lag with the leader"),
             }
             // The leader is asked again while the copy catches up.
             let Some((asked_at, index)) = lacking else { continue };
@@ -117,5 +117,5 @@ impl LeaderRoute {
 
 async fn applied(raft: &Raft, index: u64) -> io::Result<()> {
     let wait = raft.wait(None);
-    wait.applied_index_at_least(Some(index), "the copy is whole").await.map(drop).map_err(io::Error::other)
+    wait.applied_index_at_least(Some(index), "the replica has caught up").await.map(drop).map_err(io::Error::other)
 }

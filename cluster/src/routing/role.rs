@@ -35,7 +35,7 @@ impl fmt::Display for NodeRole {
         match self {
             Self::Active => f.write_str("active"),
             Self::Standby { active: Some(active) } => write!(f, "standby of {}", active.name),
-            Self::Standby { active: None } => f.write_str("standby of no active node"),
+            Self::Standby { active: None } => f.write_str("standby with no active node"),
             Self::TakingOver => f.write_str("taking over"),
         }
     }
@@ -75,7 +75,7 @@ pub(crate) async fn watch_role(
         role.send_if_modified(|role| {
             let is_new = *role != now;
             if is_new {
-                tracing::info!(role = %now, "this node's role");
+                tracing::info!(role = %now, "node role changed");
                 *role = now;
             }
             is_new

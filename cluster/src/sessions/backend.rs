@@ -59,17 +59,18 @@ impl GatewayBackend {
     /// **Both sides hear of it:** the newer one by its refusal or by a notice, the older one by a notice or by how its session ends.
     fn conflict(&self, hello: &VerifiedHello, standing: String, denied: bool) {
         let gateway = &hello.gateway;
-        tracing::warn!(%gateway, peer = hello.peer, standing, denied, "two gateways with one credential");
+        tracing::warn!(%gateway, peer = hello.peer, standing, denied, "two gateways are using the same credentials");
         if denied {
             let message = format!(
-                "another gateway came from {} with the credentials of {gateway} and was refused; if it is not yours, rotate them",
+                "another gateway connected from {} with the credentials of {gateway} and was refused; if it is not \
+                 yours, rotate the credentials",
                 hello.peer
             );
             self.cell.sessions.notice(gateway, CREDENTIAL_CONFLICT, &message);
         }
         let (gateway, peer) = (gateway.clone(), hello.peer.clone());
         let standing = match &hello.way {
-            LinkRoute::Via(through) => format!("{standing}; the newer one came through gateway {through}"),
+            LinkRoute::Via(through) => format!("{standing}; the newer session connected through gateway {through}"),
             LinkRoute::Direct | LinkRoute::Tcp => standing,
         };
         self.cell.notify(SecurityEvent::CredentialConflict { gateway, peer, standing, denied });
@@ -129,7 +130,7 @@ impl GatewayBackend {
             self.cell.directory.site(&gateway.site).map_err(|refusal| match refusal {
                 // Gateways take a busy node for overloaded, and let their pauses grow to half a minute.
                 Refusal::Busy { retry_after_ms, .. } => Refusal::Unavailable {
-                    message: format!("site {} moves to this cell", gateway.site),
+                    message: format!("site {} is moving to this cell", gateway.site),
                     retry_after_ms,
                 },
                 other => other,
@@ -254,7 +255,7 @@ impl SessionBackend for GatewayBackend {
         };
         if let Some(standing) = welcomed.standing.clone() {
             let message = format!(
-                "a session with these credentials was open from {standing} and was closed; if it is not yours, rotate them"
+                "an existing session from {standing} with these credentials was closed; if it was not yours, rotate the credentials"
             );
             downlink.notice(CREDENTIAL_CONFLICT, &message);
             self.conflict(&hello, standing, false);
@@ -299,8 +300,8 @@ impl SessionBackend for GatewayBackend {
         if self.cell.sessions.left_as_stale(gateway) {
             tracing::warn!(
                 %gateway,
-                "a gateway reports nothing here, as it has met a later life of this cluster, such as a backup that was tried out: `twinctl doctor` \
-                 says what to do"
+                "gateway refuses to report because it has seen a newer lineage of this cluster, such as a test \
+                 restore of a backup; run `twinctl doctor` for the remedy"
             );
         }
     }

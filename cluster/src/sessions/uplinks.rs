@@ -130,7 +130,7 @@ impl GatewayBackend {
                     self.cell.sessions.tell_uplink(&gateway, uplink.clone());
                 }
             }
-            Err(refusal) => tracing::debug!(%site, %refusal, "its gateways are not told of the uplink"),
+            Err(refusal) => tracing::debug!(%site, %refusal, "failed to notify the site's gateways of the uplink"),
         }
     }
 
@@ -166,7 +166,7 @@ impl GatewayBackend {
                         this.cell.sessions.tell_uplink(&gateway, uplink);
                     }
                 }
-                Err(refusal) => tracing::info!(%gateway, %refusal, "the uplink is not given to it now"),
+                Err(refusal) => tracing::info!(%gateway, %refusal, "failed to grant the site's uplink to gateway"),
             }
         });
     }
@@ -188,7 +188,7 @@ impl GatewayBackend {
         let mut ruling = rule(&row.uplink.to_frame(), &gateway.name, &claim);
         if let (ClaimDecision::AskHolder, Some(holder)) = (ruling, row.uplink.holder) {
             if !self.cell.uplinks.may_change(site, is_pinned, time.now) {
-                tracing::info!(%gateway, "its site's uplink has changed hands too often: the holder stays for a while");
+                tracing::info!(%gateway, "the site's uplink changed holder too often; keeping the current holder for now");
                 return Ok(false);
             }
             let holder = GatewayId { site: site.clone(), name: holder };
@@ -211,7 +211,7 @@ impl GatewayBackend {
         let shown = if is_successor { HOLDER_LEFT } else { why.as_str() };
         let passed = self.cell.directory.pass_uplink(site, claim.epoch, holder, shown).await?;
         if passed {
-            tracing::info!(%gateway, epoch = claim.epoch + 1, why = shown, "it holds the uplink of its site");
+            tracing::info!(%gateway, epoch = claim.epoch + 1, why = shown, "gateway now holds its site's uplink");
             // Nobody holds it only where the operator wanted that, or the holder has stopped.
             if why != GrantReason::Free {
                 self.cell.uplinks.changed(site, is_pinned, time.now);
@@ -244,7 +244,7 @@ impl GatewayBackend {
             let freed = this.free(&gateway, Some(release.epoch), HOLDER_LEFT).await;
             match freed.and_then(|()| this.uplink(&gateway.site)) {
                 Ok((uplink, _)) => this.cell.sessions.tell_uplink(&gateway, uplink),
-                Err(refusal) => tracing::info!(%gateway, %refusal, "the uplink is not taken back from it now"),
+                Err(refusal) => tracing::info!(%gateway, %refusal, "failed to release the gateway's uplink"),
             }
         });
     }

@@ -120,7 +120,7 @@ impl Sites {
                 }
             };
             if !std::mem::replace(&mut refused_before, true) {
-                tracing::warn!(?marked, %refusal, "a deletion waits; trying again");
+                tracing::warn!(?marked, %refusal, "deletion is blocked; retrying");
             }
             self.cell.pause(refusal.retry_after().unwrap_or(Duration::from_millis(RETRY_UNAVAILABLE_MS))).await;
         }
@@ -154,12 +154,12 @@ impl Sites {
             match self.all_marked().await {
                 Ok(all) => {
                     for marked in all {
-                        tracing::info!(?marked, "goes on with a deletion");
+                        tracing::info!(?marked, "resuming deletion");
                         self.delete_marked(&lead, marked);
                     }
                     return;
                 }
-                Err(refusal) => tracing::warn!(%refusal, "what is being deleted cannot be read; trying again"),
+                Err(refusal) => tracing::warn!(%refusal, "failed to read pending deletions; retrying"),
             }
             if !self.cell.pause(Duration::from_millis(RETRY_UNAVAILABLE_MS)).await {
                 return;

@@ -79,7 +79,7 @@ impl Sites {
         if total + new.len() > SITE_DEVICES_MAX + old.len() {
             let more = new.len();
             let message = format!(
-                "a site's list has at most {SITE_DEVICES_MAX} ids; this one has {total}, and {more} more do not fit"
+                "a site's device list can have at most {SITE_DEVICES_MAX} ids; this list has {total}, so {more} more do not fit"
             );
             writing.confirm().await?;
             return Err(Refusal::Invalid { message });
@@ -116,7 +116,7 @@ impl Sites {
         }
         let find = |ids: &[TwinId], id: &[u8]| ids.binary_search_by(|other| other.as_str().as_bytes().cmp(id)).ok();
         if let Some(both) = add.iter().find(|twin| find(&remove, twin.as_str().as_bytes()).is_some()) {
-            return Err(Refusal::Invalid { message: format!("{both} is both to be added and to be removed") });
+            return Err(Refusal::Invalid { message: format!("{both} cannot be both added and removed") });
         }
         let prefix_bytes = site_device::prefix(site).len();
         let (mut total, mut is_new, mut old, mut after) = (0, vec![true; add.len()], Vec::new(), None::<Bytes>);

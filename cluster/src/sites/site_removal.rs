@@ -116,7 +116,7 @@ impl Sites {
             if self.delete_twins(lead, twins, &Precondition::None).await? == 0 {
                 // All of them deleted by others is possible, but not again and again.
                 return Err(Refusal::Unavailable {
-                    message: format!("{count} twins that the site lists were deleted by others"),
+                    message: format!("{count} twins of the site were deleted concurrently by another request"),
                     retry_after_ms: RETRY_UNAVAILABLE_MS,
                 });
             }

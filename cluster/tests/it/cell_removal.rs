@@ -57,7 +57,7 @@ async fn a_site_of_a_further_cell_is_deleted_and_its_ids_go_on_above_their_versi
     assert!(led(&berlin, async |leads| leads.sites().site(&site).await).await.epoch > epoch);
     assert_eq!(make(&berlin, "label", &site).await, Err(Refusal::OtherSite { site: default }));
     let refused = make(&berlin, "stolen", &site).await;
-    assert!(matches!(&refused, Err(Refusal::Invalid { message }) if message.contains("locked out")), "{refused:?}");
+    assert!(matches!(&refused, Err(Refusal::Invalid { message }) if message.contains("is disabled")), "{refused:?}");
 
     // One that was placed in the cell and never made there.
     let begun = SiteId::new("begun").unwrap();

@@ -57,7 +57,7 @@ async fn a_join_token_ends_after_an_hour_and_lets_in_nobody_who_cannot_read_what
     assert!(refused.contains("install the cluster's release"), "{refused}");
     clock.by_ms.store(3_601_000, Ordering::Relaxed);
     let refused = third(FORMAT_VERSION).await;
-    assert!(refused.contains("has ended"), "{refused}");
+    assert!(refused.contains("has expired"), "{refused}");
     assert!(second().await.is_ok(), "a member needs no token");
     first.cluster.node().shutdown().await;
 }

@@ -263,7 +263,7 @@ async fn a_site_does_not_go_while_a_twin_is_on_its_way_into_it() {
     for other in others {
         let refused = world.cluster.call(&other, put_in(&store), 10).await;
         match refused {
-            Err(Refusal::Busy { what, .. }) if what.contains("gate") => break,
+            Err(Refusal::Busy { what, .. }) if what.contains("about to be deleted") => break,
             Err(Refusal::SiteDeleting { .. } | Refusal::SiteNotFound { .. }) => break,
             _ => assert!(begun.elapsed() < Duration::from_secs(60), "the gate stays open: {refused:?}"),
         }

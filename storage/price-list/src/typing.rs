@@ -127,7 +127,7 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         if let Some((line, other)) = cells().find(|(_, cell)| is_number(*cell) != is_number(typed) || !is_typed(*cell))
         {
             let detail =
-                format!("{} has another type than {} in line {typed_line}", quoted(other.text), quoted(typed.text));
+                format!("{} has a different type than {} in line {typed_line}", quoted(other.text), quoted(typed.text));
             return Err(self.problem("type-conflict", line, detail, choices));
         }
         if let Some((line, cell)) = cells().find(|(_, cell)| self.quotes_mark_text && cell.kind == CellKind::Quoted) {
@@ -186,7 +186,8 @@ pub(crate) fn convert(cell: Cell<'_>, column: &Column, column_type: ColumnType) 
         return Err(error_value(cell, column));
     }
     if cell.kind == CellKind::Rounded && column.given_type.is_none() {
-        let detail = format!("the cell holds {}, but shows it rounded: use ROUND, or take it as it is", cell.text);
+        let detail =
+            format!("the cell holds {}, but displays it rounded: use ROUND, or accept the unrounded value", cell.text);
         return Err(ListProblem::new("rounded-number", detail).decided_by_column(&column.header, &[column_type.name()]));
     }
     match column_type {

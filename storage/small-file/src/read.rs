@@ -13,31 +13,31 @@ pub enum SmallFileError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The path names something other than a file.
-    #[error("it is a {kind}, and must be a regular file (or a link to one)")]
+    #[error("the path is a {kind}, but must be a regular file (or a link to one)")]
     NotAFile {
         /// The kind of object at the path.
         kind: &'static str,
     },
     /// A link that leads nowhere: what is meant to be there is not, and must not be taken for something that never was.
-    #[error("it is a link to {}, which is not there: put that back, or remove the link", target.display())]
+    #[error("the path is a link to {}, which does not exist: restore the target, or remove the link", target.display())]
     Dangling {
         /// The link's target.
         target: PathBuf,
     },
     /// A named pipe that lies in a folder.
     #[error(
-        "it is a named pipe, into which nobody may ever write: give a regular file (or a link to one), or let the shell make the pipe, as \
-         with <(command)"
+        "the path is a named pipe, which could block forever: use a regular file (or a link to one), or process \
+         substitution such as <(command)"
     )]
     NamedPipe,
     /// Too much.
-    #[error("it has more than {bytes_max} bytes, which is the limit: is it the right file?")]
+    #[error("size exceeds the limit of {bytes_max} bytes: is it the right file?")]
     TooLong {
         /// The limit.
         bytes_max: u64,
     },
     /// The file is not text.
-    #[error("it is not UTF-8 text: is it the right file?")]
+    #[error("not UTF-8 text: is it the right file?")]
     NotText,
 }
 
@@ -185,7 +185,7 @@ mod tests {
         std::os::unix::fs::symlink("gone", &link).unwrap();
         let refused = io::Error::from(read_small_file(&link, 10).unwrap_err());
         assert_ne!(refused.kind(), io::ErrorKind::NotFound);
-        assert!(refused.to_string().contains("a link to gone, which is not there"), "{refused}");
+        assert!(refused.to_string().contains("a link to gone, which does not exist"), "{refused}");
         fs::write(folder.path().join("gone"), "x").unwrap();
         assert_eq!(read_small_file(&link, 10).unwrap(), b"x");
     }

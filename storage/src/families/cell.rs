@@ -19,5 +19,5 @@ pub fn key(cell: CellId) -> Bytes {
 pub fn decode(key: &[u8]) -> Result<CellId, KeyError> {
     <[u8; 4]>::try_from(key)
         .map(|number| CellId::new(u32::from_be_bytes(number)))
-        .map_err(|_| KeyError::new(FAMILY, key, "not a cell number of four bytes"))
+        .map_err(|_| KeyError::new(FAMILY, key, "expected a four-byte cell number"))
 }

@@ -43,5 +43,5 @@ pub fn decode(key: &[u8]) -> Result<HomeSlot, KeyError> {
     <[u8; 2]>::try_from(key)
         .ok()
         .and_then(|number| HomeSlot::new(u16::from_be_bytes(number)))
-        .ok_or_else(|| KeyError::new(FAMILY, key, "not a slot number of two bytes below 1024"))
+        .ok_or_else(|| KeyError::new(FAMILY, key, "expected a two-byte slot number below 1024"))
 }

@@ -156,7 +156,7 @@ impl<'de> Deserialize<'de> for Family {
 
 /// A key on disk that its family cannot have written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("key {key:02x?} is not one of family {family}: {why}")]
+#[error("key {key:02x?} is not valid in family {family}: {why}")]
 pub struct KeyError {
     /// The family.
     pub family: Family,
@@ -186,7 +186,7 @@ fn site_id(family: Family, key: &[u8]) -> Result<SiteId, KeyError> {
 
 /// Splits a key of two names at the NUL, which no name contains.
 fn two_names(family: Family, key: &[u8]) -> Result<(&str, &str), KeyError> {
-    text(family, key)?.split_once('\0').ok_or_else(|| KeyError::new(family, key, "no NUL between two names"))
+    text(family, key)?.split_once('\0').ok_or_else(|| KeyError::new(family, key, "missing NUL between two names"))
 }
 
 fn joined(first: &str, second: &str) -> bytes::Bytes {

@@ -19,5 +19,5 @@ pub fn key(node: NodeId) -> Bytes {
 pub fn decode(key: &[u8]) -> Result<NodeId, KeyError> {
     <[u8; 8]>::try_from(key)
         .map(|number| NodeId::new(u64::from_be_bytes(number)))
-        .map_err(|_| KeyError::new(FAMILY, key, "not a node number of eight bytes"))
+        .map_err(|_| KeyError::new(FAMILY, key, "expected an eight-byte node number"))
 }

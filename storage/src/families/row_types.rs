@@ -208,7 +208,7 @@ impl RowType {
             row_type.family == family
                 && key.strip_prefix(row_type.prefix).is_some_and(|rest| rest.is_empty() == row_type.is_singleton)
         };
-        Self::ALL.iter().find(has_key).ok_or_else(|| KeyError::new(family, key, "no row type is declared for it"))
+        Self::ALL.iter().find(has_key).ok_or_else(|| KeyError::new(family, key, "no row type is declared for this key"))
     }
 
     /// The key of the row that a twin or a device owns.
@@ -229,7 +229,9 @@ impl RowType {
     /// Decodes the number in a key, for [`SiteLocator::NumberedKey`].
     pub fn number_of(&self, key: &[u8]) -> Result<u64, KeyError> {
         let number = key.get(self.prefix.len()..).and_then(<[u8]>::first_chunk);
-        number.map(|number| u64::from_be_bytes(*number)).ok_or_else(|| KeyError::new(self.family, key, "no number"))
+        number
+            .map(|number| u64::from_be_bytes(*number))
+            .ok_or_else(|| KeyError::new(self.family, key, "the key contains no number"))
     }
 
     /// The key prefix of a site's rows, for [`SiteLocator::Key`], or with a number for [`SiteLocator::NumberedKey`].

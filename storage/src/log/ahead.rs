@@ -50,5 +50,5 @@ impl ReadAhead {
 }
 
 fn ended(died: JoinError) -> io::Error {
-    io::Error::other(format!("reading the log ahead ended: {died}"))
+    io::Error::other(format!("log read-ahead task failed: {died}"))
 }

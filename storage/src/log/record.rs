@@ -42,6 +42,6 @@ pub(super) fn read(seal: Option<&ValueCipher>, group: u32, index: u64, record: V
     let found = entry.log_id.index;
     Err(io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("entry {found} of group {group} is in the place of {index}"),
+        format!("found entry {found} of group {group} where entry {index} was expected"),
     ))
 }

@@ -88,7 +88,7 @@ pub(crate) fn spawn(thread: LogThread, receiver: Receiver<LogCommand>) -> io::Re
     let failure = thread.failure.clone();
     std::thread::Builder::new().name("twin-log".to_owned()).spawn(move || {
         if catch_unwind(AssertUnwindSafe(|| thread.run(&receiver))).is_err() {
-            failure.set(DataFileKind::Journal, "its thread panicked".to_owned());
+            failure.set(DataFileKind::Journal, "the log thread panicked".to_owned());
         }
     })
 }
@@ -145,7 +145,7 @@ impl LogThread {
         // Closes the files, which frees their locks for the next start.
         *self.file.write() = None;
         if let Err(error) = self.journal.close() {
-            tracing::warn!(%error, "the journal's lock could not be given back");
+            tracing::warn!(%error, "failed to release the journal's file lock");
         }
         if let Err(error) = self.origin.close() {
             self.failure.set_error(DataFileKind::Log, &error.into());
@@ -163,7 +163,7 @@ impl LogThread {
             tables::put_journal_durable(&self.origin, durable)
         });
         if let Err(error) = noted {
-            tracing::warn!(%error, "how far the log went is not in log.redb: the next start may take an older copy for it");
+            tracing::warn!(%error, "failed to record the log's last frame in log.redb; the next start may not detect an outdated journal");
         }
     }
 

@@ -206,7 +206,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let index = entry.log_id.index;
             if let Some(next) = next.filter(|next| *next != index) {
                 // openraft looks for holes in debug builds only.
-                let message = format!("entry {index} does not follow: the next one of the log is {next}");
+                let message = format!("log entry {index} is out of order: expected entry {next}");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
             next = Some(index + 1);

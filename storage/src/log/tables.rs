@@ -111,5 +111,5 @@ pub(crate) fn journal_durable(database: &Database) -> Result<u64, redb::Error> {
 }
 
 fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, redb::Error> {
-    codec::decode(bytes).map_err(|error| redb::Error::Corrupted(format!("a record of the log: {error}")))
+    codec::decode(bytes).map_err(|error| redb::Error::Corrupted(format!("unreadable log record: {error}")))
 }

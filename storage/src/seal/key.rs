@@ -11,7 +11,7 @@ pub const STATE_KEY_BYTES: usize = 32;
 
 /// Text that is no key. It is not shown: it may be one with a slip of the pen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it holds no key: a key is {} hexadecimal digits, as `openssl rand -hex {STATE_KEY_BYTES}` prints", 2 * STATE_KEY_BYTES)]
+#[error("invalid key: expected {} hexadecimal digits, as printed by `openssl rand -hex {STATE_KEY_BYTES}`", 2 * STATE_KEY_BYTES)]
 pub struct InvalidStateKey;
 
 /// The key that an operator keeps. Never used itself: each file, each start and each backup has a key of its own, derived from it.

@@ -77,7 +77,7 @@ pub(crate) struct ValueCipher {
 
 /// A value that cannot be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a sealed value of {0} is damaged, or is not of its place")]
+#[error("a sealed value in {0} is corrupt, or was copied from another location")]
 pub(crate) struct DecryptError(DataFileKind);
 
 /// Part of what makes a new file: it says that its values are sealed, and under which key, before there are any.
@@ -113,7 +113,7 @@ impl ValueCipher {
             Some((&found, _)) => {
                 return Err(OpenError::Newer { path: path(), found: found.into(), reads: FORMAT.into() });
             }
-            None => return Err(damaged(redb::Error::Corrupted("its seal has no header".to_owned()))),
+            None => return Err(damaged(redb::Error::Corrupted("the encryption header is empty".to_owned()))),
         }
         let mut salt = vec![0; SALT_BYTES];
         options.random.fill(&mut salt).map_err(|_| OpenError::Entropy { path: path() })?;

@@ -77,7 +77,7 @@ pub(crate) fn spawn(checkpointer: Checkpointer, receiver: Receiver<CheckpointCom
     let failure = checkpointer.shared.failure.clone();
     std::thread::Builder::new().name("twin-checkpoint".to_owned()).spawn(move || {
         if catch_unwind(AssertUnwindSafe(|| checkpointer.run(&receiver))).is_err() {
-            failure.set(DataFileKind::State, "its thread panicked".to_owned());
+            failure.set(DataFileKind::State, "the checkpoint thread panicked".to_owned());
         }
     })
 }

@@ -147,6 +147,6 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        self.snapshot.take().unwrap_or_else(|| Err(io::Error::other("a snapshot builder is used once")))
+        self.snapshot.take().unwrap_or_else(|| Err(io::Error::other("a snapshot builder can be used only once")))
     }
 }

@@ -28,7 +28,7 @@ const RECEIVED_FILE: &str = "snapshot.received";
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// Ends early, or contradicts itself.
-    #[error("not a whole snapshot: {0}; ask for it again")]
+    #[error("malformed snapshot: {0}; request it again")]
     Malformed(&'static str),
     /// The snapshot's header cannot be read.
     #[error("the snapshot's header cannot be read: {0}; upgrade this node first")]
@@ -243,7 +243,7 @@ impl SnapshotParser {
         while self.buffer.len() < need {
             match self.chunks.next() {
                 Some(chunk) => self.buffer.extend_from_slice(&chunk?),
-                None => return Err(SnapshotError::Malformed("it ends in the middle").into()),
+                None => return Err(SnapshotError::Malformed("the data is truncated").into()),
             }
         }
         Ok(())
@@ -253,7 +253,7 @@ impl SnapshotParser {
         self.fill(4)?;
         let length = self.buffer.get_u32() as usize;
         if length > SNAPSHOT_CHUNK_BYTES {
-            return Err(SnapshotError::Malformed("its header is too long").into());
+            return Err(SnapshotError::Malformed("the header is too long").into());
         }
         self.fill(length)?;
         let header = self.buffer.split_to(length);
@@ -266,11 +266,11 @@ impl SnapshotParser {
         if number == 0 {
             self.fill(8)?;
             if self.buffer.get_u64() != self.count {
-                return Err(SnapshotError::Malformed("it misses rows").into());
+                return Err(SnapshotError::Malformed("rows are missing").into());
             }
             return Ok(None);
         }
-        let family = Family::from_number(number).ok_or(SnapshotError::Malformed("it has an unknown family"))?;
+        let family = Family::from_number(number).ok_or(SnapshotError::Malformed("unknown key family"))?;
         self.fill(6)?;
         let (key, value) = (usize::from(self.buffer.get_u16()), self.buffer.get_u32() as usize);
         self.fill(key.saturating_add(value))?;

@@ -117,5 +117,6 @@ pub(crate) fn encode(covered: &CheckpointMetadata) -> Result<Vec<u8>, redb::Erro
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<CheckpointMetadata, redb::Error> {
-    codec::decode(bytes).map_err(|error| redb::Error::Corrupted(format!("a group's row of the state: {error}")))
+    codec::decode(bytes)
+        .map_err(|error| redb::Error::Corrupted(format!("unreadable checkpoint metadata of a group: {error}")))
 }

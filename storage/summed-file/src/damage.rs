@@ -19,11 +19,11 @@ const GROUPS_LOOKED_AT: u64 = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChecksumMismatch {
     /// The damage is at the start of the file, which identifies its format.
-    #[error("its first page is not as it was written")]
+    #[error("file header is corrupt")]
     Beginning,
     /// A page. That it is its sum is a thousand times less likely, and cannot be ruled out.
     #[error(
-        "page {page} (of {PAGE_BYTES} bytes) does not have the sum that it was written with, or that sum is damaged, which is in page {sums}"
+        "checksum mismatch in page {page} (of {PAGE_BYTES} bytes): either the page or its checksum in page {sums} is corrupt"
     )]
     Page {
         /// The page.
@@ -33,8 +33,8 @@ pub enum ChecksumMismatch {
     },
     /// A block of sums.
     #[error(
-        "page {page} (of {PAGE_BYTES} bytes) does not have the sum that it was written with, and neither have most of those whose sums are in \
-         page {sums}: that page is damaged, or all of them are"
+        "checksum mismatch in page {page} (of {PAGE_BYTES} bytes) and in most other pages whose checksums are in page \
+         {sums}: either that checksum page or all of those pages are corrupt"
     )]
     Sums {
         /// The page that was read.

@@ -33,8 +33,7 @@ impl ChecksummedFile {
             let mut begin = [0; MAGIC.len()];
             file.read(0, &mut begin)?;
             if &begin != MAGIC {
-                let foreign =
-                    || io::Error::new(io::ErrorKind::InvalidData, "it does not begin as a file with sums does");
+                let foreign = || io::Error::new(io::ErrorKind::InvalidData, "no header of a checksummed file found");
                 return Err(if has_pages(&*file)? { ChecksumMismatch::Beginning.into() } else { foreign() });
             }
         }
@@ -86,7 +85,10 @@ impl ChecksummedFile {
 
 /// redb reads and writes whole pages, and the beginning of the first.
 fn unforeseen(offset: u64, bytes: u64) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, format!("{bytes} bytes at {offset} are neither pages nor the header"))
+    io::Error::new(
+        io::ErrorKind::InvalidInput,
+        format!("an access of {bytes} bytes at offset {offset} covers neither whole pages nor the header"),
+    )
 }
 
 fn is_header(offset: u64, bytes: usize) -> bool {

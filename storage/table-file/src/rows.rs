@@ -49,7 +49,7 @@ pub enum RowProblem {
     #[error("not UTF-8")]
     NotText,
     /// Other rows stand there than before.
-    #[error("other rows stand there than when the file was looked through: leave it alone meanwhile")]
+    #[error("the file changed after it was scanned: do not modify it while it is being read")]
     Changed,
     /// The text cannot be read.
     #[error("cannot be read: {0}")]

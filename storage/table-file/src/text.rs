@@ -26,7 +26,7 @@ pub enum TextError {
     #[error("cannot be read: {0}")]
     Read(#[from] io::Error),
     /// The file is a spreadsheet's own.
-    #[error("is a workbook, not a text: save its sheet as CSV (UTF-8)")]
+    #[error("is a workbook, not a text file: save its sheet as CSV (UTF-8)")]
     Workbook,
     /// A file in another encoding than UTF-8 that does not fit into memory.
     #[error("has more than {RECODED_BYTES_MAX} bytes and is not in UTF-8: save it as UTF-8, or split it")]

@@ -207,7 +207,7 @@ async fn a_damaged_page_of_the_small_file_beside_the_log_is_told_by_its_name_and
                     told += 1;
                     let said = error.to_string();
                     assert!(matches!(error, OpenError::Damaged { .. }), "page {page}, {how:?}: {said}");
-                    assert!(said.contains("log.redb is damaged") && !said.contains("journal"), "{said}");
+                    assert!(said.contains("log.redb is corrupt") && !said.contains("journal"), "{said}");
                 }
                 // It is a page of which nothing is used any more. Then it is so to the end.
                 Ok(storage) => storage.shutdown().unwrap_or_else(|failure| panic!("page {page}, {how:?}: {failure}")),

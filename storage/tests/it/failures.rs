@@ -121,7 +121,7 @@ async fn an_entry_that_leaves_a_hole_in_the_log_is_refused_and_changes_nothing()
     for wrong in [vec![barrier(1, 3, 3)], vec![barrier(1, 1, 1)], vec![barrier(1, 2, 2), barrier(1, 4, 4)]] {
         let (sent, _flushed) = TypeConfig::oneshot();
         let refused = log.append(wrong, IOFlushed::signal(sent)).await.expect_err("it does not follow");
-        assert!(refused.to_string().contains("does not follow"), "{refused}");
+        assert!(refused.to_string().contains("is out of order"), "{refused}");
         assert_eq!(log.get_log_state().await.expect("readable").last_log_id, Some(log_id(1, 1)));
     }
     append(&mut log, vec![barrier(1, 2, 2)]).await;

@@ -123,7 +123,7 @@ async fn a_state_whose_beginning_is_damaged_is_told_as_damaged_with_the_way_out(
         std::fs::write(&path, damaged).expect("written");
         let error = refused(directory.path());
         // Without its first sums nothing in so small a file shows whose it is, but what is beside it does.
-        let is_told = if is_known { "state.redb is damaged" } else { "or its beginning is damaged" };
+        let is_told = if is_known { "state.redb is corrupt" } else { "or its header is corrupt" };
         let said = error.to_string();
         assert!(said.contains(is_told) && said.contains("twind restore --from FILE"), "{bytes} bytes: {said}");
         assert!(!said.contains("move the file away"), "{bytes} bytes: {said}");
@@ -415,7 +415,7 @@ fn a_journal_that_is_empty_or_no_file_is_told_as_what_it_is() {
         std::fs::remove_file(&path).expect("there");
         assert!(std::process::Command::new("mkfifo").arg(&path).status().expect("runs").success());
         let error = refused(directory.path()).to_string();
-        assert!(error.contains(file) && error.contains("it is a pipe"), "{error}");
+        assert!(error.contains(file) && error.contains("the path is a pipe"), "{error}");
         std::fs::remove_file(&path).expect("there");
         drop(tempfile::NamedTempFile::new().expect("a file").persist(&path).expect("in its place"));
     }
@@ -483,7 +483,7 @@ fn files_that_nobody_has_claimed_are_claimed_once_and_those_of_two_nodes_are_ref
     claimed(two.path(), "bbbb").expect("new");
     std::fs::copy(two.path().join("log.redb"), one.path().join("log.redb")).expect("it is there");
     let refused = OpenedFiles::open(options(one.path())).expect_err("two nodes").to_string();
-    assert!(refused.contains("log.redb is of node bbbb") || refused.contains("is of node bbbb"), "{refused}");
+    assert!(refused.contains("log.redb belongs to node bbbb") || refused.contains("belongs to node bbbb"), "{refused}");
     // A crash between the two left one that says nothing: the claim goes on.
     drop(open(two.path()));
     let fresh = tempfile::tempdir().expect("a directory");

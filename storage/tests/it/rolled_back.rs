@@ -38,7 +38,7 @@ fn is_behind(directory: &Path, when: &str) {
     let error = Storage::open(small(directory)).map(drop).expect_err(when);
     assert!(matches!(error, OpenError::LogBehind { found, durable, .. } if found < durable), "{when}: {error}");
     let said = error.to_string();
-    for text in ["log.journal ends with frame", "state.redb says", "older copy", "twind restore --from"] {
+    for text in ["log.journal ends with frame", "state.redb records", "older copy", "twind restore --from"] {
         assert!(said.contains(text), "{when}: {said}");
     }
 }
@@ -91,7 +91,7 @@ async fn an_older_journal_with_a_state_as_old_is_refused_by_what_the_last_stop_l
         take(older, "state.redb");
         let error = Storage::open(small(directory.path())).map(drop).expect_err("it lacks what was acknowledged");
         assert!(matches!(error, OpenError::LogBehind { .. }), "copy {at}: {error}");
-        assert!(error.to_string().contains("log.redb says that frame"), "copy {at}: {error}");
+        assert!(error.to_string().contains("log.redb records frame"), "copy {at}: {error}");
     }
     let oldest = &copies[0];
     for file in ["log.journal", "state.redb", "log.redb"] {

@@ -106,7 +106,7 @@ async fn without_the_key_or_with_another_it_is_refused_and_so_is_a_directory_tha
         "{missing}"
     );
     let wrong = refused(sealed(directory.path(), 8));
-    assert!(matches!(wrong, OpenError::KeyWrong { .. }) && wrong.to_string().contains("another key"), "{wrong}");
+    assert!(matches!(wrong, OpenError::KeyWrong { .. }) && wrong.to_string().contains("a different key"), "{wrong}");
     drop(open(directory.path()));
     let plain = tempfile::tempdir().expect("a directory");
     drop(crate::world::open(plain.path()));
@@ -235,7 +235,7 @@ async fn a_value_at_anothers_place_or_with_a_bit_flipped_is_not_read() {
     let unreadable = || {
         let storage = open(directory.path());
         let refused = storage.reader().get(CELL, Family::TwinHot, KEY.as_bytes()).expect_err("not ours").to_string();
-        assert!(refused.contains("damaged") && refused.contains("state.redb"), "{refused}");
+        assert!(refused.contains("corrupt") && refused.contains("state.redb"), "{refused}");
     };
     let original = std::cell::RefCell::new(Vec::new());
     change(&|table| {

@@ -136,7 +136,7 @@ async fn an_unknown_index_is_refused_with_the_whole_batch() {
     let good = message(0, WireBody::Lost);
     bad_batch(vec![batch(1, vec!["esl-1"], vec![good.clone(), message(1, WireBody::Lost)])], "no twin id 1").await;
     let unknown_path = message(0, WireBody::Report(vec![(5, WireOp::Remove)]));
-    bad_batch(vec![batch(1, vec!["esl-1"], vec![good, unknown_path])], "no path 5").await;
+    bad_batch(vec![batch(1, vec!["esl-1"], vec![good, unknown_path])], "unknown path index 5").await;
 }
 
 #[tokio::test]

@@ -28,19 +28,21 @@ impl QueryParseError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryResultError {
     /// More than [`GROUPS_MAX`].
-    #[error("the answer has more than {GROUPS_MAX} groups: group by something coarser, or narrow it down by WHERE")]
+    #[error("the result has more than {GROUPS_MAX} groups: group by a coarser field, or narrow the query with WHERE")]
     Groups,
     /// More than [`ANSWER_BYTES_MAX`].
-    #[error("the answer takes more than {ANSWER_BYTES_MAX} bytes: select less, or narrow it down by WHERE")]
+    #[error(
+        "the result exceeds the limit of {ANSWER_BYTES_MAX} bytes: select fewer fields, or narrow the query with WHERE"
+    )]
     Bytes,
     /// A sum beyond what a number holds.
-    #[error("the sum {name:?} is beyond what a number can hold")]
+    #[error("the sum {name:?} is out of the range of numbers")]
     Sum {
         /// Name of the item in the answer.
         name: String,
     },
     /// A cell's part that is of another question.
-    #[error("a cell has answered another question: its node may have another release")]
+    #[error("a cell returned a result that does not match the query: its node may run a different release")]
     Part,
 }
 

@@ -114,14 +114,14 @@ pub(crate) fn field(
 ) -> Result<(TwinField, String), String> {
     let segments = below_collection(collection, segments);
     let Some((FieldPathSegment::Key(first), below)) = segments.split_first() else {
-        return Err("a field has a name, such as deviceId or tags.kind".to_owned());
+        return Err("expected a field name, such as deviceId or tags.kind".to_owned());
     };
     if collection == QueriedCollection::Jobs {
         return job_field(segments);
     }
     let single = |field: TwinField, name: &str| match below {
         [] => Ok((field, name.to_owned())),
-        _ => Err(format!("{name} has nothing below it")),
+        _ => Err(format!("{name} has no nested fields")),
     };
     match first.to_ascii_lowercase().as_str() {
         "deviceid" => single(TwinField::DeviceId, "deviceId"),
@@ -142,7 +142,7 @@ pub(crate) fn field(
         "properties" => match below.split_first() {
             Some((FieldPathSegment::Key(name), below)) if name == "desired" => section(SectionKind::Desired, below),
             Some((FieldPathSegment::Key(name), below)) if name == "reported" => section(SectionKind::Reported, below),
-            _ => Err("properties are properties.desired and properties.reported".to_owned()),
+            _ => Err("expected properties.desired or properties.reported".to_owned()),
         },
         "convergence" => convergence(below),
         "capabilities" if is_key(below, "iotEdge") => Ok((TwinField::IotEdge, "iotEdge".to_owned())),
@@ -152,15 +152,18 @@ pub(crate) fn field(
         "x509thumbprint" if is_key(below, "secondaryThumbprint") => {
             Ok((TwinField::Thumbprint(1), "secondaryThumbprint".to_owned()))
         }
-        "x509thumbprint" => Err("x509Thumbprint has primaryThumbprint and secondaryThumbprint".to_owned()),
+        "x509thumbprint" => {
+            Err("expected x509Thumbprint.primaryThumbprint or x509Thumbprint.secondaryThumbprint".to_owned())
+        }
         "desired" | "reported" => {
-            Err(format!("there is no field {first:?}: write properties.{first}, and the property behind it"))
+            Err(format!("there is no field {first:?}: write properties.{first}, followed by the property name"))
         }
         _ => match MISSING.into_iter().find(|name| name.eq_ignore_ascii_case(first)) {
             Some(name) => Ok((TwinField::Missing, last_key(below).unwrap_or(name).to_owned())),
             None => Err(format!(
-                "there is no field {first:?}: there are deviceId, site, gateway, cell, status, connectionState, lastActivityTime, version, etag, \
-                 tags, properties.desired, properties.reported and convergence./property. A string needs quotes: '{first}'"
+                "there is no field {first:?}: valid fields are deviceId, site, gateway, cell, status, \
+                 connectionState, lastActivityTime, version, etag, tags, properties.desired, properties.reported and \
+                 convergence./property. A string needs quotes: '{first}'"
             )),
         },
     }
@@ -181,8 +184,9 @@ fn job_field(segments: &[FieldPathSegment]) -> Result<(TwinField, String), Strin
     ];
     let written = keys(segments)?.keys().join(".");
     let found = FIELDS.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(&written));
-    let unknown =
-        || format!("devices.jobs has no field {written:?}; it has {}", FIELDS.map(|(name, _)| name).join(", "));
+    let unknown = || {
+        format!("devices.jobs has no field {written:?}; valid fields are {}", FIELDS.map(|(name, _)| name).join(", "))
+    };
     found.map(|(name, field)| (field, name.to_owned())).ok_or_else(unknown)
 }
 
@@ -218,7 +222,7 @@ fn keys(segments: &[FieldPathSegment]) -> Result<Path, String> {
     let keys = segments.iter().map(|segment| match segment {
         FieldPathSegment::Key(key) => Ok(key.as_str()),
         FieldPathSegment::Pointer(path) => {
-            Err(format!("a JSON pointer stands behind convergence alone; write .{} with dots", path.keys().join(".")))
+            Err(format!("a JSON pointer is allowed only after convergence; write .{} with dots", path.keys().join(".")))
         }
     });
     Ok(Path::from_keys(keys.collect::<Result<Vec<_>, _>>()?))
@@ -235,12 +239,16 @@ fn section(kind: SectionKind, below: &[FieldPathSegment]) -> Result<(TwinField, 
                 "$lastUpdated" => SectionPart::ChangedAt(at),
                 "$lastUpdatedVersion" => SectionPart::ChangedBy(at),
                 _ => {
-                    return Err("behind $metadata and a property stand $lastUpdated and $lastUpdatedVersion".to_owned());
+                    return Err(
+                        "expected $lastUpdated or $lastUpdatedVersion at the end of a $metadata path".to_owned()
+                    );
                 }
             }
         }
         [key] if **key == *METADATA_KEY => {
-            return Err("write what of $metadata: $metadata.$lastUpdated, or $metadata.price.$lastUpdated".to_owned());
+            return Err(
+                "incomplete $metadata path: write $metadata.$lastUpdated, or $metadata.price.$lastUpdated".to_owned()
+            );
         }
         _ => SectionPart::Value(path),
     };
@@ -254,10 +262,14 @@ fn convergence(below: &[FieldPathSegment]) -> Result<(TwinField, String), String
         [FieldPathSegment::Key(text)] if text.starts_with('/') => {
             Path::from_pointer(text).map_err(|error| error.to_string())?
         }
-        _ => return Err("behind convergence stands the JSON pointer of one property: convergence./price".to_owned()),
+        _ => {
+            return Err(
+                "expected the JSON pointer of one property after convergence, as in convergence./price".to_owned()
+            );
+        }
     };
     if path.is_root() {
-        return Err("convergence is that of one property: convergence./price".to_owned());
+        return Err("convergence applies to a single property, as in convergence./price".to_owned());
     }
     let name = path.keys().last().map(ToString::to_string).unwrap_or_default();
     Ok((TwinField::Convergence(path), name))

@@ -28,7 +28,7 @@ const CLAUSES: [&str; 6] = ["JOIN", "HAVING", "LIMIT", "OFFSET", "UNION", "DISTI
 
 pub(crate) fn question(text: &str) -> Result<ParsedQuery, QueryParseError> {
     let mut parser = QueryParser::new(text)?;
-    parser.expect("SELECT", "a question begins with SELECT")?;
+    parser.expect("SELECT", "a query must begin with SELECT")?;
     let top = parser.top()?;
     // What `FROM` names says what the names before it mean.
     let selection_at = parser.at;
@@ -36,7 +36,7 @@ pub(crate) fn question(text: &str) -> Result<ParsedQuery, QueryParseError> {
     parser.collection = parser.from()?;
     let from_end = std::mem::replace(&mut parser.at, selection_at);
     let (selection, named) = parser.selection()?;
-    parser.expect("FROM", "behind what is selected stands FROM devices; items are separated by commas")?;
+    parser.expect("FROM", "expected FROM devices after the select list; items are separated by commas")?;
     parser.at = from_end;
     let condition = if parser.keyword("WHERE") { Some(parser.condition()?) } else { None };
     let group_by = if parser.keyword("GROUP") { parser.group_by()? } else { Vec::new() };
@@ -59,7 +59,7 @@ pub(crate) fn question(text: &str) -> Result<ParsedQuery, QueryParseError> {
 pub(crate) fn condition(text: &str) -> Result<ParsedQuery, QueryParseError> {
     let mut parser = QueryParser::new(text)?;
     if matches!(parser.peek(), QueryToken::Name(_)) && parser.is_keyword("SELECT") {
-        return Err(parser.wrong("here stands a condition alone, such as tags.kind = 'label', without SELECT"));
+        return Err(parser.wrong("expected only a condition, such as tags.kind = 'label', without SELECT"));
     }
     let condition = parser.condition()?;
     parser.end()?;
@@ -86,7 +86,7 @@ fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) 
                 && !is_common(slot)
             {
                 let why = format!(
-                    "{:?} is no field of GROUP BY, and so differs within a group: add it there, or take MIN or MAX of it",
+                    "{:?} must appear in GROUP BY, or be used in an aggregate function such as MIN or MAX",
                     item.name
                 );
                 return Err(QueryParseError::new(named.position, why));
@@ -95,7 +95,7 @@ fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) 
     } else if !question.group_by.is_empty() {
         return Err(QueryParseError::new(
             named.first().map_or(1, |named| named.position),
-            "with GROUP BY, name what you want of each group: SELECT * has all of each twin",
+            "SELECT * cannot be used with GROUP BY: select grouped fields or aggregates",
         ));
     }
     if !question.order_by.is_empty() && !groups && question.top.is_none() {
@@ -103,7 +103,7 @@ fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) 
         return Err(QueryParseError::new(order_position, why));
     }
     if question.collection == QueriedCollection::Jobs && !matches!(question.selection, SelectClause::Whole) {
-        let why = "of devices.jobs only SELECT * is served";
+        let why = "devices.jobs supports only SELECT *";
         return Err(QueryParseError::new(named.first().map_or(1, |named| named.position), why));
     }
     for order in &question.order_by {
@@ -111,7 +111,7 @@ fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) 
             && groups
             && !question.group_by.contains(&slot)
         {
-            let why = "ORDER BY names a field that GROUP BY lacks: order by what is selected, or by what is grouped by";
+            let why = "ORDER BY names a field that is not in GROUP BY: order by a selected item or a grouped field";
             return Err(QueryParseError::new(order_position, why));
         }
     }
@@ -122,7 +122,8 @@ impl QueryParser {
     fn new(text: &str) -> Result<Self, QueryParseError> {
         let length = text.chars().count();
         if length > QUESTION_CHARACTERS_MAX {
-            let why = format!("a question has at most {QUESTION_CHARACTERS_MAX} characters, this one has {length}");
+            let why =
+                format!("a query can have at most {QUESTION_CHARACTERS_MAX} characters, but this one has {length}");
             return Err(QueryParseError::new(QUESTION_CHARACTERS_MAX + 1, why).with_limit(QUESTION_CHARACTERS_MAX));
         }
         Ok(Self { tokens: tokens(text)?, at: 0, collection: QueriedCollection::Devices, fields: Vec::new(), depth: 0 })
@@ -178,7 +179,7 @@ impl QueryParser {
     /// A clause of other languages, by its name.
     fn not_served(&self) -> Option<QueryParseError> {
         let word = CLAUSES.into_iter().find(|word| self.is_keyword(word))?;
-        Some(self.wrong(format!("{word} is not served")))
+        Some(self.wrong(format!("{word} is not supported")))
     }
 
     fn top(&mut self) -> Result<Option<usize>, QueryParseError> {
@@ -192,7 +193,7 @@ impl QueryParser {
             }
             _ => None,
         };
-        let wrong = || QueryParseError::new(position, format!("behind TOP stands a whole number from 1 to {TOP_MAX}"));
+        let wrong = || QueryParseError::new(position, format!("expected an integer from 1 to {TOP_MAX} after TOP"));
         top.map(Some).ok_or_else(|| wrong().with_limit(TOP_MAX))
     }
 
@@ -224,12 +225,12 @@ impl QueryParser {
             "devices" => Ok(QueriedCollection::Devices),
             "devices.modules" => Ok(QueriedCollection::Modules),
             "devices.jobs" => Ok(QueriedCollection::Jobs),
-            _ => Err(QueryParseError::new(position, "behind FROM stands devices, devices.modules or devices.jobs")),
+            _ => Err(QueryParseError::new(position, "expected devices, devices.modules or devices.jobs after FROM")),
         }
     }
 
     fn group_by(&mut self) -> Result<Vec<FieldIndex>, QueryParseError> {
-        self.expect("BY", "behind GROUP stands BY")?;
+        self.expect("BY", "expected BY after GROUP")?;
         let mut fields = vec![self.field()?];
         while self.symbol(",") {
             let field = self.field()?;
@@ -242,7 +243,7 @@ impl QueryParser {
     }
 
     fn order_by(&mut self, selection: &SelectClause) -> Result<Vec<SortOrder>, QueryParseError> {
-        self.expect("BY", "behind ORDER stands BY")?;
+        self.expect("BY", "expected BY after ORDER")?;
         let source = |by| match (by, selection) {
             (OrderBy::Field(slot), _) => Some(ColumnSource::Field(slot)),
             (OrderBy::Item(item), SelectClause::Items(items)) => Some(items[item].source),
@@ -283,7 +284,7 @@ impl QueryParser {
         let position = self.position();
         let segments = match self.peek() {
             QueryToken::Name(segments) => segments.clone(),
-            _ => return Err(self.wrong("here stands a field, such as deviceId or tags.kind")),
+            _ => return Err(self.wrong("expected a field, such as deviceId or tags.kind")),
         };
         self.at += 1;
         let (field, _) = field(self.collection, &segments).map_err(|why| QueryParseError::new(position, why))?;
@@ -295,7 +296,7 @@ impl QueryParser {
             return Ok(slot);
         }
         if self.fields.len() == FIELDS_MAX {
-            let why = format!("a question names at most {FIELDS_MAX} different fields");
+            let why = format!("a query can name at most {FIELDS_MAX} different fields");
             return Err(QueryParseError::new(position, why).with_limit(FIELDS_MAX));
         }
         self.fields.push(field);
@@ -307,7 +308,7 @@ impl QueryParser {
             QueryToken::End => Ok(()),
             _ => Err(self.not_served().unwrap_or_else(|| {
                 self.wrong(
-                    "the question should end here; clauses come in the order SELECT, FROM, WHERE, GROUP BY, ORDER BY",
+                    "expected the end of the query; clauses come in the order SELECT, FROM, WHERE, GROUP BY, ORDER BY",
                 )
             })),
         }

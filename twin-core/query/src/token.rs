@@ -119,7 +119,7 @@ impl QueryLexer<'_> {
         }
         Err(self.wrong(match c {
             '\u{2018}' | '\u{2019}' | '\u{201c}' | '\u{201d}' => format!("{c} is a typographic quote: write ' or \""),
-            _ => format!("{c:?} means nothing here"),
+            _ => format!("unexpected character {c:?}"),
         }))
     }
 
@@ -134,9 +134,10 @@ impl QueryLexer<'_> {
                 Some('[') if self.begins("[[") => FieldPathSegment::Key(self.bracketed()?),
                 Some('/') => self.pointer()?,
                 _ => {
-                    return Err(
-                        self.wrong("a name is missing behind the dot; odd ones stand in double brackets: tags.[[a-b]]")
-                    );
+                    return Err(self.wrong(
+                        "expected a name after the dot; put names with special characters in double \
+                            brackets, as in tags.[[a-b]]",
+                    ));
                 }
             });
         }
@@ -144,7 +145,7 @@ impl QueryLexer<'_> {
             Some('-') if self.characters.get(self.at + 1).is_some_and(|c| continues_name(*c)) => Err(self.wrong(
                 "put a name that contains '-' in double brackets, as in tags.[[a-b]], or spaces around a subtraction",
             )),
-            Some('[') => Err(self.wrong("elements of arrays cannot be asked for")),
+            Some('[') => Err(self.wrong("array elements cannot be queried")),
             _ => Ok(QueryToken::Name(segments)),
         }
     }
@@ -161,7 +162,7 @@ impl QueryLexer<'_> {
             }
             self.at += 1;
         }
-        Err(QueryParseError::new(from + 1, "these double brackets are not closed by ]]"))
+        Err(QueryParseError::new(from + 1, "unterminated double brackets: expected ]]"))
     }
 
     fn pointer(&mut self) -> Result<FieldPathSegment, QueryParseError> {
@@ -200,7 +201,9 @@ impl QueryLexer<'_> {
                 Err(_) => None,
             },
         };
-        number.map(QueryToken::Number).ok_or_else(|| QueryParseError::new(position, format!("{text:?} is no number")))
+        number
+            .map(QueryToken::Number)
+            .ok_or_else(|| QueryParseError::new(position, format!("{text:?} is not a valid number")))
     }
 
     fn begins_hexadecimal(&self, from: usize) -> bool {
@@ -223,13 +226,13 @@ impl QueryLexer<'_> {
                 c => text.push(c),
             }
         }
-        Err(QueryParseError::new(position, format!("this text is not closed by {quote}")))
+        Err(QueryParseError::new(position, format!("unterminated string: expected a closing {quote}")))
     }
 
     fn escaped(&mut self) -> Result<char, QueryParseError> {
         let escape = self.at;
-        let known = "known are \\' \\\" \\\\ and \\u with four hexadecimal digits";
-        let wrong = || QueryParseError::new(escape, format!("this escape means nothing; {known}"));
+        let known = "valid escapes are \\' \\\" \\\\ and \\u with four hexadecimal digits";
+        let wrong = || QueryParseError::new(escape, format!("invalid escape sequence; {known}"));
         let c = self.peek().ok_or_else(wrong)?;
         self.at += 1;
         match c {

@@ -51,7 +51,7 @@ impl Drop for ReplyHandle {
     fn drop(&mut self) {
         if self.0.is_some() {
             self.tell(Err(Refusal::Unavailable {
-                message: "the twin's owner changed while the command waited".into(),
+                message: "the leader changed while the command was waiting".into(),
                 retry_after_ms: 100,
             }));
         }

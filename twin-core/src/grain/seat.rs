@@ -171,7 +171,7 @@ impl GrainState {
     pub(super) fn turn(&mut self, owner: &impl OwningCell, command: TwinCommand, now: WallTime) -> TurnResult {
         // Commands may still wait for a grain that broke meanwhile: on what it left nothing may be computed.
         let Some(twin) = self.twin.as_mut().filter(|_| !self.is_broken) else {
-            let message = "the twin's grain is being replaced".into();
+            let message = "the twin is being reloaded after an internal error".into();
             return TurnResult { answer: Err(Refusal::Unavailable { message, retry_after_ms: 100 }), change: None };
         };
         if !twin.exists()

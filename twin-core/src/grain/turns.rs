@@ -159,7 +159,7 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
         let turned = catch_unwind(AssertUnwindSafe(|| seat.turn(&**self.owner, command, self.now)));
         drop(inside);
         let Ok(TurnResult { answer, change }) = turned else {
-            let message = "the command failed inside the twin; this is a fault of the node, see its log".into();
+            let message = "internal error while running the twin's command; see the node's log".into();
             reply.send(Err(Refusal::Unavailable { message, retry_after_ms: 1000 }));
             return false;
         };

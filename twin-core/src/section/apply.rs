@@ -96,7 +96,7 @@ impl<S: PropertyMetadata> Section<S> {
                 code: "nodes".to_owned(),
                 pointer: format!("/{name}"),
                 message: format!(
-                    "{name} would have {} nodes (object members and array elements), the limit is {NODES_MAX}",
+                    "{name} would have {} nodes (object members and array elements), which exceeds the limit of {NODES_MAX}",
                     self.nodes
                 ),
                 limit: Some(NODES_MAX as u64),

@@ -52,7 +52,7 @@ impl<S: PropertyMetadata> Section<S> {
             code: "path-through-leaf".to_owned(),
             pointer: format!("/{name}{leaf}"),
             message: format!(
-                "the path /{name}{at} leads through {}, which is replaced whole: write to /{name}{leaf}",
+                "the path /{name}{at} points inside {}, which can only be replaced as a whole: write to /{name}{leaf}",
                 type_name(value)
             ),
             limit: None,

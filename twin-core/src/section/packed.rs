@@ -77,8 +77,9 @@ impl PackedReported {
     /// be. Returns how many bytes it took, too.
     pub fn read(bytes: &Bytes) -> Result<(Self, usize), rmp_serde::decode::Error> {
         use serde::de::Error as _;
-        let wrong =
-            |error: MalformedMsgpack| rmp_serde::decode::Error::custom(format_args!("stored reported: {error}"));
+        let wrong = |error: MalformedMsgpack| {
+            rmp_serde::decode::Error::custom(format_args!("stored reported section: {error}"))
+        };
         let mut reader = MsgpackReader::new(bytes);
         let whole = reader.raw().map_err(wrong)?;
         if !is_sound(whole) {

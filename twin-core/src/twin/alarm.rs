@@ -26,7 +26,8 @@ impl ExistingTwin {
         check_range(first, last)?;
         if let Some(alarm) = &alarm {
             if first != last {
-                let message = format!("an alarm has one number, this one has {first} to {last}");
+                let message =
+                    format!("an alarm must have a single sequence number, but this one has {first} to {last}");
                 return Err(Refusal::Invalid { message });
             }
             alarm.check()?;

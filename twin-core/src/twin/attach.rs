@@ -35,7 +35,7 @@ impl Twin {
     ) -> Result<CommandEffect, Refusal> {
         let sender = &attaching.sender;
         if sender.stay.boot.get() == 0 {
-            return Err(Refusal::Invalid { message: "a stay's boot is 1 or above".to_owned() });
+            return Err(Refusal::Invalid { message: "the boot number of an attachment must be at least 1".to_owned() });
         }
         if let Some(life) = self.life.as_deref_mut() {
             return life.attach(attaching, context);

@@ -68,7 +68,7 @@ impl ExistingTwin {
         let before = self.state_version();
         let is_other = |expected: &u64| short_version(*expected) != short_version(before);
         if let Some(expected) = state_version.filter(is_other) {
-            let message = format!("version {expected} was given, but the state is at {}", short_version(before));
+            let message = format!("version {expected} was given, but the current version is {}", short_version(before));
             return Err(Refusal::PreconditionFailed { message });
         }
         let next = match reported {

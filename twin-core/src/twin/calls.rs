@@ -19,11 +19,11 @@ impl ExistingTwin {
         // What the gateway takes is known where it is sent.
         payload.check_within("method call", CALL_BYTES_MAX)?;
         let Some(gateway) = self.gateway().cloned() else {
-            return Err(Refusal::NotConnected { message: "no gateway serves it now".to_owned() });
+            return Err(Refusal::NotConnected { message: "no gateway currently serves the device".to_owned() });
         };
         if self.head.open_calls.len() >= OPEN_CALLS_MAX {
             return Err(Refusal::Busy {
-                what: format!("the twin's {OPEN_CALLS_MAX} open method calls"),
+                what: format!("the twin's limit of {OPEN_CALLS_MAX} open method calls"),
                 retry_after_ms: CALLS_RETRY_AFTER_MS,
             });
         }

@@ -122,7 +122,7 @@ impl ExistingTwin {
         check_path(&path, SectionKind::Desired)?;
         if reason.len() > REASON_BYTES_MAX {
             return Err(Refusal::TooLarge {
-                what: "the reason of a rejection".to_owned(),
+                what: "the rejection reason".to_owned(),
                 pointer: format!("/desired{path}"),
                 size_bytes: reason.len() as u64,
                 limit_bytes: REASON_BYTES_MAX as u64,
@@ -206,11 +206,11 @@ impl ExistingTwin {
     /// Keeps what is said of the device.
     pub(super) fn note(&mut self, note: DeviceNote) -> Result<CommandEffect, Refusal> {
         let (kept, text, what) = match note {
-            DeviceNote::Model(text) => (&mut self.head.model_id, text, "the id of its model"),
-            DeviceNote::StatusReason(text) => (&mut self.head.status_reason, text, "the reason for its status"),
+            DeviceNote::Model(text) => (&mut self.head.model_id, text, "the model id"),
+            DeviceNote::StatusReason(text) => (&mut self.head.status_reason, text, "the status reason"),
         };
         if text.len() > NOTE_BYTES_MAX {
-            let message = format!("{what} has {} bytes, the limit is {NOTE_BYTES_MAX}", text.len());
+            let message = format!("{what} has {} bytes, which exceeds the limit of {NOTE_BYTES_MAX}", text.len());
             return Err(Refusal::Invalid { message });
         }
         if *kept == text {

@@ -35,7 +35,7 @@ impl Twin {
         let is_call = matches!(change, TwinCommand::CallMethod { .. });
         let is_brief = matches!(change, TwinCommand::PutBriefly { .. } | TwinCommand::SteerBriefly { .. });
         if !is_call && !is_brief && !matches!(change, TwinCommand::Put { .. } | TwinCommand::Steer { .. }) {
-            let message = "only a change of tags and desired, or a method call, takes an idempotency key".to_owned();
+            let message = "only a change of tags and desired, or a method call, accepts an idempotency key".to_owned();
             return Err(Refusal::Invalid { message });
         }
         if let Some(life) = self.life.as_deref() {
@@ -82,7 +82,7 @@ impl ExistingTwin {
             Some(record) if record.fingerprint != fingerprint => {
                 let used_for = match &record.call {
                     Some(IdempotentCall { call, .. }) => format!("method call {call} of twin {twin}"),
-                    None => format!("the change that made version {} of twin {twin}", record.version),
+                    None => format!("the change that created version {} of twin {twin}", record.version),
                 };
                 Err(Refusal::KeyReused { key: key.to_string(), used_for })
             }

@@ -27,7 +27,7 @@ impl Twin {
         match (precondition, self.life.as_deref()) {
             (Precondition::None, _) | (Precondition::Exists, Some(_)) | (Precondition::Absent, None) => Ok(()),
             (Precondition::Exists, None) => failed(format!("If-Match: *, but there is no twin {}", self.id)),
-            (Precondition::Absent, Some(_)) => failed(format!("If-None-Match: *, but there is a twin {}", self.id)),
+            (Precondition::Absent, Some(_)) => failed(format!("If-None-Match: *, but twin {} already exists", self.id)),
             (Precondition::AnyOf(etags), None) => {
                 failed(format!("If-Match: {}, but there is no twin {}", shown(etags), self.id))
             }
@@ -38,13 +38,13 @@ impl Twin {
                 }
                 let asked = shown(etags);
                 failed(format!(
-                    "If-Match: {asked}, but the etag is \"{current}\": get the twin again (one that is sent back is \
-                     compared by the `etag` in it)"
+                    "If-Match: {asked}, but the etag is \"{current}\": get the twin again (a twin sent as the request \
+                     body is compared by its `etag` member)"
                 ))
             }
             (Precondition::LastServedBy(gateway), _) if self.last_gateway() == Some(gateway) => Ok(()),
             (Precondition::LastServedBy(gateway), _) => {
-                failed(format!("it was not gateway {gateway} that served {} last", self.id))
+                failed(format!("gateway {gateway} was not the last to serve {}", self.id))
             }
         }
     }
@@ -113,7 +113,7 @@ impl Twin {
 
 fn shown(etags: &[String]) -> String {
     if etags.is_empty() {
-        return "no etag that can match (a weak one never does)".to_owned();
+        return "no strong etag (a weak etag never matches)".to_owned();
     }
     etags.iter().map(|etag| format!("\"{etag}\"")).collect::<Vec<_>>().join(", ")
 }

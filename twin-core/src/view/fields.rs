@@ -302,7 +302,9 @@ fn row(bytes: Option<&[u8]>, kind: RowKind, fields: usize) -> Result<(MsgpackRea
     let wrong = |why: &str| ViewError::Record(format!("the {kind} row {why}"));
     let mut reader = match bytes.and_then(<[u8]>::split_first) {
         Some((&FORMAT, body)) => MsgpackReader::new(body),
-        Some((format, _)) => return Err(wrong(&format!("has format {format}, this release reads {FORMAT}"))),
+        Some((format, _)) => {
+            return Err(wrong(&format!("has format {format}, but this release reads format {FORMAT}")));
+        }
         None => return Err(wrong("is missing")),
     };
     match reader.array()? {

@@ -164,7 +164,7 @@ fn a_repeat_is_answered_as_the_first_and_changes_nothing() {
 fn the_same_key_with_another_body_is_refused_and_means_the_first_change_still() {
     let mut bench = Bench::registered();
     bench.once("k", 1, patch(1)).unwrap();
-    let used_for = "the change that made version 2 of twin label".into();
+    let used_for = "the change that created version 2 of twin label".into();
     assert_eq!(bench.once("k", 2, patch(2)), Err(Refusal::KeyReused { key: "k".into(), used_for }));
     assert_eq!(bench.n(), Some(1));
     assert!(bench.once("k", 1, patch(1)).unwrap().replayed);

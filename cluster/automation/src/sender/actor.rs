@@ -68,7 +68,7 @@ async fn deliver(leader: &Leader, outlet: &Outlet<'_>, sink: &Sink) {
         match result {
             Ok(Progress::Delivered) => {
                 if outlet.set_failure(None) {
-                    tracing::info!(sink = %name, "sink delivers again");
+                    tracing::info!(sink = %name, "sink delivery recovered");
                 }
                 backoff = BACKOFF_MIN;
             }

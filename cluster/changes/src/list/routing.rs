@@ -109,7 +109,7 @@ impl Changes {
 
 pub(crate) fn site_is_moving() -> Refusal {
     Refusal::Unavailable {
-        message: "a site is moving to another cell: send the list again".to_owned(),
+        message: "a site is moving to another cell: upload the list again".to_owned(),
         retry_after_ms: 1000,
     }
 }

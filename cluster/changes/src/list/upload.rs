@@ -49,10 +49,10 @@ pub enum ListFault {
     #[error("there is no such twin")]
     NoTwin,
     /// The twin stood in the list before, and that line counts.
-    #[error("the list has it twice")]
+    #[error("the twin appears more than once in the list")]
     Twice,
     /// A text is to take the place of a number.
-    #[error("{0} is a number, and the list has a text")]
+    #[error("{0} is a number in the twin, but text in the list")]
     TextForNumber(String),
     /// No twin could take the values.
     #[error(transparent)]
@@ -87,7 +87,7 @@ impl Changes {
     pub async fn start_list(&self, id: &ChangeId) -> Result<ChangeList, ChangeError> {
         let lead = self.cell.lead()?;
         if !self.state.listed.lock().insert(id.clone()) {
-            let what = format!("the room for lists of change {id}: another one is coming");
+            let what = format!("the limit of one list upload at a time for change {id}");
             return Err(Refusal::Busy { what, retry_after_ms: 1000 }.into());
         }
         let mut list =
@@ -207,7 +207,7 @@ impl Changes {
         is_unchecked: bool,
     ) -> Result<ValidatedTwinList, Refusal> {
         let reader = self.cell.reader();
-        let failed = |error| unreadable("twins on the disk", error);
+        let failed = |error| unreadable("twins", error);
         let keys: Vec<Bytes> = part.iter().map(|(twin, _)| twin_head::key(twin)).collect();
         let families = [Family::TwinHead, Family::TwinHot, Family::TwinDesired];
         let stored = reader.join_keys(&families[..if is_unchecked { 3 } else { 1 }], &keys).map_err(failed)?;

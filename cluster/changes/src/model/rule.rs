@@ -40,7 +40,7 @@ pub(crate) fn judge(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts, moment: Wav
     if concerned == 0 && wave.twins() > 0 && rule.next_applied.is_some() {
         let ChangeTwinCounts { superseded, gone, .. } = wave;
         return RolloutDecision::Pause(format!(
-            "no device of the wave has confirmed it: {superseded} twins were overwritten, and {gone} are gone"
+            "no device in the wave confirmed the change: {superseded} twins were overwritten, and {gone} no longer exist"
         ));
     }
     if concerned == 0 || rule.next_applied.or(rule.halt_rejected).is_none() {
@@ -49,7 +49,7 @@ pub(crate) fn judge(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts, moment: Wav
     let needed = answers_needed(rule, wave);
     if answered < needed {
         return RolloutDecision::Pause(format!(
-            "{answered} of {concerned} devices answered in time, and {needed} are needed"
+            "{answered} of {concerned} devices responded in time, but {needed} are required"
         ));
     }
     let silent = wave.open().saturating_sub(wave.away);
@@ -57,10 +57,10 @@ pub(crate) fn judge(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts, moment: Wav
     if let Some(least) = rule.next_applied
         && wave.applied * u64::from(WHOLE) < u64::from(least) * reached
     {
-        let silent = if silent == 0 { String::new() } else { format!("; {silent} are connected, but did not answer") };
+        let silent = if silent == 0 { String::new() } else { format!("; {silent} are connected, but did not respond") };
         let (applied, least) = (wave.applied, shown(least));
         return RolloutDecision::Pause(format!(
-            "{applied} of {reached} devices applied it, which is less than {least} %{silent}"
+            "{applied} of {reached} devices applied the change, which is less than {least} %{silent}"
         ));
     }
     RolloutDecision::Next
@@ -71,7 +71,10 @@ pub(crate) fn halt_reason(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts) -> Op
     let (most, answered, rejected) = (rule.halt_rejected?, wave.answered(), wave.rejected);
     let halts = answered >= answers_needed(rule, wave) && rejected * u64::from(WHOLE) > u64::from(most) * answered;
     halts.then(|| {
-        format!("{rejected} of {answered} devices that answered refuse it, which is more than {} %", shown(most))
+        format!(
+            "{rejected} of {answered} devices that responded rejected the change, which is more than {} %",
+            shown(most)
+        )
     })
 }
 
@@ -145,7 +148,10 @@ mod tests {
     #[test]
     fn a_wave_that_was_overwritten_or_deleted_does_not_pass_next() {
         let undone = ChangeTwinCounts { gone: 5, superseded: 3, ..ChangeTwinCounts::default() };
-        assert!(is_pause(&judge(&RULE, &undone, WavePhase::Settling), "3 twins were overwritten, and 5 are gone"));
+        assert!(is_pause(
+            &judge(&RULE, &undone, WavePhase::Settling),
+            "3 twins were overwritten, and 5 no longer exist"
+        ));
         assert_eq!(
             judge(&WaveAdvanceRule { next_applied: None, ..RULE }, &undone, WavePhase::Settling),
             RolloutDecision::Next
@@ -157,7 +163,7 @@ mod tests {
         let rule = WaveAdvanceRule { at_least: 1, ..RULE };
         let silent = ChangeTwinCounts { applied: 2, delivered: 8, ..ChangeTwinCounts::default() };
         assert_eq!(judge(&rule, &silent, WavePhase::Settling), RolloutDecision::Wait);
-        assert!(is_pause(&judge(&rule, &silent, WavePhase::Settled), "2 of 10 devices applied it"));
+        assert!(is_pause(&judge(&rule, &silent, WavePhase::Settled), "2 of 10 devices applied the change"));
         assert_eq!(judge(&rule, &ChangeTwinCounts { away: 8, ..silent }, WavePhase::Settled), RolloutDecision::Next);
     }
 

@@ -86,11 +86,11 @@ enum EpochEndReason {
     #[error("entry not accepted: {0}")]
     NotAccepted(String),
     /// Another term began: the usual end where nodes are restarted, and no fault.
-    #[error("the lead is over: {0}")]
+    #[error("leadership lost: {0}")]
     LeadOver(String),
-    #[error("no outcome within {COMMIT_DEADLINE:?}")]
+    #[error("commit timed out after {COMMIT_DEADLINE:?}")]
     Deadline,
-    #[error("no quorum has answered for {QUORUM_LOST_AFTER:?}")]
+    #[error("no response from a quorum for {QUORUM_LOST_AFTER:?}")]
     NoQuorum,
     #[error("the group is shutting down")]
     Stopped,
@@ -135,7 +135,7 @@ impl<H: LeadershipHooks> Committer<H> {
             self.handle.stall.end();
             self.handle.reads.begin(epoch, chain.term(), is_sole_voter(&self.raft).await);
             self.host.begin(LeaderHandle { epoch, term: chain.term(), committer: self.handle.clone() });
-            tracing::info!(term = chain.term(), epoch = epoch.0, "the chain begins");
+            tracing::info!(term = chain.term(), epoch = epoch.0, "leader is ready to commit");
             let broken = self.serve(chain, &mut queue, &stop).await;
             self.handle.reads.end();
             self.host.end(epoch);
@@ -146,11 +146,11 @@ impl<H: LeadershipHooks> Committer<H> {
                 return;
             }
             if matches!(broken, EpochEndReason::LeadOver(_) | EpochEndReason::NoQuorum) {
-                tracing::info!(%broken, epoch = epoch.0, "grains are thrown away");
+                tracing::info!(%broken, epoch = epoch.0, "no longer the leader; unloading active twins");
                 continue;
             }
             self.counters.poisonings.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(%broken, epoch = epoch.0, "the chain broke: grains are thrown away");
+            tracing::warn!(%broken, epoch = epoch.0, "commit chain broken; unloading active twins");
         }
     }
 
@@ -173,9 +173,9 @@ impl<H: LeadershipHooks> Committer<H> {
                 match self.propose(EntryData::barrier(link), &leader.to_committed_leader_id()).await {
                     Ok(outcome) => match self.outcome_of_barrier(term, outcome, queue).await {
                         Some(Ok(response)) if matches!(response.data, ApplyOutcome::Applied) => return chain,
-                        other => tracing::debug!(term, ?other, "the barrier was not applied; trying again"),
+                        other => tracing::debug!(term, ?other, "barrier entry was not applied; retrying"),
                     },
-                    Err(broken) => tracing::debug!(term, %broken, "the barrier was not accepted; trying again"),
+                    Err(broken) => tracing::debug!(term, %broken, "barrier entry was not accepted; retrying"),
                 }
                 tokio::time::sleep_until(tokio::time::Instant::now() + pause).await;
                 pause = (2 * pause).min(QUORUM_LOOK_INTERVAL);
@@ -232,7 +232,7 @@ impl<H: LeadershipHooks> Committer<H> {
         stop: &CancellationToken,
     ) -> EpochEndReason {
         let Ok(leader) = self.raft.as_leader() else {
-            return EpochEndReason::LeadOver("it was lost at once".into());
+            return EpochEndReason::LeadOver("deposed before the first commit".into());
         };
         let leader = leader.to_committed_leader_id();
         let mut metrics = self.raft.server_metrics();
@@ -302,8 +302,8 @@ impl<H: LeadershipHooks> Committer<H> {
                         },
                         // Only a node that does not lead, or no longer, refuses an entry.
                         Ok(Ok(Err(error))) => {
-                            tracing::debug!(%error, "an entry was refused");
-                            return EpochEndReason::LeadOver("this node does not lead any more".into());
+                            tracing::debug!(%error, "Raft refused an entry");
+                            return EpochEndReason::LeadOver("this node is no longer the leader".into());
                         }
                         Ok(Err(_)) => return EpochEndReason::NotAccepted("the Raft group stopped".into()),
                         Err(_) => return EpochEndReason::Deadline,
@@ -314,7 +314,7 @@ impl<H: LeadershipHooks> Committer<H> {
                         return EpochEndReason::NotAccepted("the Raft group stopped".into());
                     }
                     if metrics.borrow_watched().vote.leader_id.term != chain.term() {
-                        return EpochEndReason::LeadOver("another term began".into());
+                        return EpochEndReason::LeadOver("a new term started".into());
                     }
                 }
                 _ = quorum_looks.tick(), if !self.handle.reads.is_sole_voter() => {
@@ -429,7 +429,7 @@ impl<H: LeadershipHooks> Committer<H> {
         *held = kept;
         // Before the answers: a caller that has one, lets go of a lock and takes it again finds the stall.
         if self.handle.stall.begin(newest) {
-            tracing::error!("the log waits for room on the disk: whoever waited for a commit is told to ask again");
+            tracing::error!("log write is blocked by a full disk; asking clients with pending commits to retry");
         }
         for done in answered {
             done.tell(Err(disk_full()));

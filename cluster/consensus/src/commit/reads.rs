@@ -123,8 +123,8 @@ async fn run(
                 }
             }
             Err(error) => {
-                tracing::info!(answers = asked.len(), "reads are refused: no quorum says that this node leads");
-                tracing::debug!(%error, "no quorum");
+                tracing::info!(answers = asked.len(), "refusing reads: no quorum confirmed this node's leadership");
+                tracing::debug!(%error, "failed to confirm leadership");
                 for (_, done) in asked.drain(..) {
                     done.tell(Err(owner_changed()));
                 }

@@ -24,7 +24,7 @@ pub const FOUNDING_REPLICA: ReplicaId = 1;
 
 /// Why a group does not start.
 #[derive(Debug, thiserror::Error)]
-#[error("group {group} does not start: {cause}")]
+#[error("failed to start Raft group {group}: {cause}")]
 pub struct GroupError {
     /// The group's name.
     pub group: String,
@@ -154,11 +154,11 @@ impl RaftGroup {
         self.stop.cancel();
         for (what, task) in [("committer", self.committer), ("log keeper", self.log_keeper), ("ticks", self.ticks)] {
             if let Err(error) = task.await {
-                tracing::error!(group = %self.name, what, %error, "a task ended badly");
+                tracing::error!(group = %self.name, what, %error, "background task of Raft group failed");
             }
         }
         if let Err(error) = self.raft.shutdown().await {
-            tracing::error!(group = %self.name, %error, "the replica ended badly");
+            tracing::error!(group = %self.name, %error, "failed to shut down Raft replica");
         }
     }
 }

@@ -58,7 +58,7 @@ impl LogPurger {
             match done {
                 Ok(()) => purged = Some(index),
                 Err(fatal) => {
-                    tracing::error!(error = %fatal, "the log is no longer purged: the group has stopped");
+                    tracing::error!(error = %fatal, "cannot purge the log: the Raft group has stopped");
                     return;
                 }
             }
@@ -86,10 +86,7 @@ impl LogPurger {
             LogRetentionInput { durable, needed, copied, bytes, bytes_max: self.log.bytes_max(), behind_copy_max };
         let LogRetention { purge_upto, shed_below, gives_up_copies } = log.keep();
         if gives_up_copies {
-            tracing::warn!(
-                bytes,
-                "a node that was sent a copy does not catch up with what changes: it is sent another one"
-            );
+            tracing::warn!(bytes, "replica cannot catch up with the log after its snapshot; sending a new snapshot");
             peers.copies().least(|_, _| true, |_| 0);
         }
         if copied.is_some() && !gives_up_copies {

@@ -106,8 +106,8 @@ impl PeerLinks {
 
     async fn serve(&self, connection: Connection) {
         let Some(key) = peer_key(&connection) else {
-            self.refused(connection.remote_address(), "it shows no key".into());
-            return connection.close(0_u32.into(), b"a node shows its key");
+            self.refused(connection.remote_address(), "the peer presented no node key".into());
+            return connection.close(0_u32.into(), b"node key required");
         };
         let is_ours = peer_certificate(&connection).is_some_and(|shown| self.inner.tls.has_signed(&shown));
         let own = self
@@ -121,7 +121,7 @@ impl PeerLinks {
             let (peers, remote) = (self.clone(), connection.remote_address());
             tokio::spawn(async move {
                 if let Err(error) = peers.answer((key, remote), is_ours, send, recv).await {
-                    tracing::debug!(%remote, %error, "a stream of another node ended early");
+                    tracing::debug!(%remote, %error, "stream from peer node ended early");
                     if error.kind() == io::ErrorKind::PermissionDenied {
                         peers.refused(remote, error.to_string());
                     }
@@ -155,14 +155,19 @@ impl PeerLinks {
         }
         let refused = |why: String| io::Error::new(io::ErrorKind::PermissionDenied, why);
         let Some(member) = self.inner.nodes.by_key(&key) else {
-            return Err(refused("its key is no member's: it was removed, or never joined".into()));
+            return Err(refused(
+                "the peer's key does not belong to a cluster member: the node was removed, or never joined".into(),
+            ));
         };
         if header.life != self.inner.nodes.life() {
-            return Err(refused(format!("{} speaks of another life of the cluster", member.name)));
+            return Err(refused(format!(
+                "{} belongs to another lineage of the cluster (from before or after a restore or recovery)",
+                member.name
+            )));
         }
         if header.to != self.inner.me || header.from != member.replica {
             return Err(refused(format!(
-                "{} calls for another node, or one of the two has joined anew since",
+                "{} addressed a different node, or one of the two nodes has rejoined the cluster since",
                 member.name
             )));
         }

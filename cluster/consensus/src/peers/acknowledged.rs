@@ -52,7 +52,7 @@ impl AcknowledgedIndexes {
         };
         if !std::mem::replace(&mut known.is_set_back, true) {
             tracing::warn!(
-                "a node lacks log entries that it had: its disk was set back. It has to join anew, which it does by itself"
+                "peer node lost log entries that it had acknowledged: its disk was rolled back; it will rejoin automatically"
             );
         }
         true

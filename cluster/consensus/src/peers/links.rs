@@ -282,9 +282,10 @@ impl PeerLinks {
     }
 
     async fn connect(&self, to: ReplicaId, carries: TrafficKind) -> io::Result<Connection> {
-        let unknown = || io::Error::new(io::ErrorKind::NotFound, "the node is not among the members");
+        let unknown = || io::Error::new(io::ErrorKind::NotFound, "the node is not a cluster member");
         let member = self.inner.nodes.by_replica(to).ok_or_else(unknown)?;
-        let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{:?} has no address", member.peer));
+        let mut last =
+            io::Error::new(io::ErrorKind::NotFound, format!("{:?} does not resolve to an address", member.peer));
         for addr in tokio::net::lookup_host(&member.peer).await? {
             let connected = match self.side_links(carries) {
                 None => connect_peer(&self.inner.endpoint, addr).await.map_err(|error| {
@@ -301,8 +302,8 @@ impl PeerLinks {
                     return Ok(connection);
                 }
                 Ok(connection) => {
-                    connection.close(0_u32.into(), b"another node was expected here");
-                    last = io::Error::other(format!("at {addr} is another node than {}", member.name));
+                    connection.close(0_u32.into(), b"unexpected node at this address");
+                    last = io::Error::other(format!("the node at {addr} is not {}", member.name));
                 }
                 Err(error) => last = error,
             }
@@ -312,7 +313,7 @@ impl PeerLinks {
 
     /// Ends all connections.
     pub async fn shutdown(&self) {
-        self.inner.endpoint.close(0_u32.into(), b"the node stops");
+        self.inner.endpoint.close(0_u32.into(), b"the node is shutting down");
         let _idle_or_late = timeout(PEER_CONNECT_TIMEOUT, self.inner.endpoint.wait_idle()).await;
     }
 }

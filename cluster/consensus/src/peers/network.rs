@@ -58,7 +58,7 @@ fn unreachable(error: &(impl std::error::Error + 'static)) -> Unreachable<TypeCo
 impl ReplicaClient {
     fn peers(&self) -> io::Result<&GroupPeers> {
         let alone =
-            || io::Error::new(io::ErrorKind::NotConnected, "this node speaks to no others: start it with --peer");
+            || io::Error::new(io::ErrorKind::NotConnected, "this node has no peer address: start it with --peer");
         self.peers.as_ref().ok_or_else(alone)
     }
 
@@ -142,7 +142,8 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
                 let (mut recv, sending, peers, matched) = state?;
                 let result = tokio::select! {
                     result = wire::read::<StreamAppendResult<TypeConfig>>(&mut recv) => result,
-                    () = peers.is_shed(target, matched) => Err(io::Error::other("the replica is too slow for the log: it gets a snapshot")),
+                    () = peers.is_shed(target, matched) => Err(io::Error::other("the replica is too far behind the \
+                        log, and will receive a snapshot")),
                 };
                 // openraft pauses within the stream of requests, of which a replica that does not run yet waits for none. A stream that ends
                 // behind an answer has not failed: a new leader finds a replica's last entry with some ten such streams, one after the other.
@@ -158,7 +159,7 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
                     }
                     // openraft would send it the same entries again at once, and for ever.
                     Ok(Some(Err(StreamAppendError::Conflict(at)))) if peers.acknowledged().lacks(target, at.index) => {
-                        Some((Err(unreachable(&io::Error::other("the replica was set back")).into()), None))
+                        Some((Err(unreachable(&io::Error::other("the replica's disk was rolled back")).into()), None))
                     }
                     Ok(Some(refused)) => Some((Ok(refused), None)),
                     Err(error) => Some((Err(unreachable(&error).into()), None)),

@@ -144,7 +144,7 @@ pub async fn read_bytes(stream: &mut RecvStream, bytes_max: usize) -> io::Result
     }
     let length = u32::from_be_bytes(length) as usize;
     if length > bytes_max {
-        let message = format!("a frame between nodes has {length} bytes, the limit is {bytes_max}");
+        let message = format!("peer frame of {length} bytes exceeds the limit of {bytes_max}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     let mut frame = vec![0; length];

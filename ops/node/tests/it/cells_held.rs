@@ -82,7 +82,7 @@ async fn the_hold_of_a_backup_keeps_a_store_from_its_nearest_cell_and_its_explan
     leave_to_rule(n1, 0);
     await_explanation(&nodes, n1, &lines, |said| {
         assert!(said["place"]["cell"] == "first" && said["place"]["moving"].is_null(), "{said}");
-        said["rule"] == "held" && said["detail"] == "cell berlin is nearer, but a backup is being taken"
+        said["rule"] == "held" && said["detail"] == "cell berlin is nearer, but a backup is in progress"
     })
     .await;
     drop(holds);

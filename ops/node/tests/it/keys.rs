@@ -63,7 +63,7 @@ async fn what_a_key_cannot_promise_is_refused() {
     let reused = keyed(&client, "PATCH", "twins/t", "k", json!({"desired": {"n": 2}}));
     assert_eq!(reused.problem(422), "idempotency-key-reused");
     let detail = reused.json()["detail"].as_str().unwrap().to_owned();
-    for said in ["the change that made version 2 of twin t", "at least 5 minutes", "a new key"] {
+    for said in ["the change that created version 2 of twin t", "at least 5 minutes", "a new key"] {
         assert!(detail.contains(said), "{detail}");
     }
     let elsewhere = keyed(&client, "PATCH", "twins/t/desired", "k", json!({"m": 1}));
@@ -101,7 +101,7 @@ async fn what_a_key_cannot_promise_is_refused() {
     assert!((200..=300).contains(&after), "{after}");
     assert_eq!(refused.json()["limit"], 8);
     let detail = refused.json()["detail"].as_str().unwrap().to_owned();
-    for said in ["8 idempotency keys of changes of twin t", "at least 5 minutes", "without a key"] {
+    for said in ["8 idempotency keys for changes of twin t", "at least 5 minutes", "without a key"] {
         assert!(detail.contains(said), "{detail}");
     }
     assert_eq!(client.get("twins/t/desired/n").expect(200).json(), 7, "nothing was changed");
@@ -218,7 +218,10 @@ async fn a_key_makes_credentials_once_and_a_repeat_is_told_what_to_do() {
     let other = keyed(&client, "POST", "sites/s/gateways", "k", json!({"name": "h"}));
     assert_eq!(other.problem(422), "idempotency-key-reused");
     assert!(
-        other.json()["detail"].as_str().unwrap().contains("used before for credentials made of gateway g of site s")
+        other.json()["detail"]
+            .as_str()
+            .unwrap()
+            .contains("already used for a credential request for gateway g of site s")
     );
     client.put("sites/r", json!({})).expect(201);
     keyed(&client, "POST", "sites/r/gateways", "k", json!({"name": "h"})).expect(201);

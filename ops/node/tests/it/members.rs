@@ -100,8 +100,8 @@ async fn the_audit_log_has_the_nodes_that_were_refused() {
     // A node with another cluster's token trusts that cluster only, and does not even say its name.
     for (join, client, why, name, told) in [
         (to_sealed, &of_sealed, "start the node with a state key", json!("n2"), "start the node with a state key"),
-        (to_plain, &of_plain, "has ended", json!("n2"), "has ended"),
-        (elsewhere, &of_plain, "belongs to another cluster", Value::Null, ""),
+        (to_plain, &of_plain, "has expired", json!("n2"), "has expired"),
+        (elsewhere, &of_plain, "belongs to a different cluster", Value::Null, ""),
     ] {
         let mut options = NodeOptions { peer: Some(among_others(LOCAL, Some(join))), ..local(why) };
         options.cluster.node_name = Some("n2".to_owned());

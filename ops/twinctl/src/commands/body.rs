@@ -65,7 +65,7 @@ mod tests {
         std::fs::write(&file, "{\"a\": 1}\n").unwrap();
         assert_eq!(read(&format!("@{}", file.display())).unwrap(), "{\"a\": 1}\n");
         assert!(
-            read_bounded("endless", std::io::repeat(b' ')).unwrap_err().to_string().contains("endless: it has more")
+            read_bounded("endless", std::io::repeat(b' ')).unwrap_err().to_string().contains("endless: size exceeds")
         );
         std::fs::write(&file, "\u{feff}{\"a\": 1}").unwrap();
         assert_eq!(read(&format!("@{}", file.display())).unwrap(), "{\"a\": 1}", "as Notepad saves it");

@@ -75,12 +75,12 @@ async fn a_flipped_bit_ends_backup_and_export_with_words_and_the_node_as_well() 
         change_price(&data.path().join("state.redb"));
         let ran = run(&operator, &node, arguments);
         assert_ne!(ran.code, 0, "{ran:?}");
-        for text in ["state.redb", "does not have the sum", "twind restore --from FILE --data-dir DIR"] {
+        for text in ["state.redb", "checksum mismatch", "twind restore --from FILE --data-dir DIR"] {
             assert!(ran.stderr.contains(text), "{text}: {ran:?}");
         }
         no_backup_is_left(&operator);
         let ready = run(&operator, &node, &["doctor"]);
-        assert!(ready.code != 0 && ready.stdout.contains("does not have the sum"), "{ready:?}");
+        assert!(ready.code != 0 && ready.stdout.contains("checksum mismatch"), "{ready:?}");
         let failure = tokio::time::timeout(Duration::from_secs(30), node.failed()).await.unwrap();
         assert!(failure.damaged, "{failure}");
         node.shutdown().await;

@@ -92,7 +92,7 @@ fn a_token_a_ca_and_a_certificate_are_not_waited_for() {
     for arguments in [&["site", "ls", "--token-file", "pipe"][..], &["site", "ls", "--ca", "pipe"], &add] {
         let ran = operator.run(url, arguments);
         assert_eq!((ran.code, ran.stdout.as_str()), (2, ""), "{ran:?}");
-        assert!(ran.stderr.contains("pipe: it is a named pipe"), "{ran:?}");
+        assert!(ran.stderr.contains("pipe: the path is a named pipe"), "{ran:?}");
     }
     assert!(!operator.path("g.json").exists());
 }

@@ -154,10 +154,10 @@ fn a_key_that_others_can_read_is_said_with_what_mends_it_and_one_that_is_elsewhe
     std::os::unix::fs::symlink(&target, &key).unwrap();
     for more in [&[][..], &["--new-ca"]] {
         let said = refused(&data, more);
-        assert!(said.contains(&format!("it is a link to {}, which is not there", target.display())), "{said}");
+        assert!(said.contains(&format!("the path is a link to {}, which does not exist", target.display())), "{said}");
     }
     std::fs::remove_file(data.join("ca.pem")).unwrap();
-    assert!(refused(&data, &["--new-ca"]).contains("it is a link to"));
+    assert!(refused(&data, &["--new-ca"]).contains("the path is a link to"));
     assert!(std::fs::symlink_metadata(&key).unwrap().is_symlink(), "it was left as it was");
     std::fs::create_dir(target.parent().unwrap()).unwrap();
     std::fs::rename(dir.path().join("elsewhere"), &target).unwrap();

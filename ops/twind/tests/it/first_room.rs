@@ -35,7 +35,7 @@ fn started(data_dir: &Path) -> (String, bool) {
 
 /// Checks that the message names a path on the disk, the free and the needed space, and the remedy.
 fn is_told(said: &str, data_dir: &Path, when: &str) {
-    for word in ["busy", "damaged", "panicked"] {
+    for word in ["busy", "damaged", "corrupt", "panicked"] {
         assert!(!said.contains(word), "{when}: {said}");
     }
     for text in [data_dir.to_str().unwrap(), "make room"] {
@@ -70,7 +70,10 @@ fn a_restored_directory_on_a_disk_without_room_says_so_and_starts_once_there_is_
         std::fs::create_dir(disk.data_dir()).unwrap();
         disk.leave(left);
         let said = restore(&backup, &disk.data_dir(), &[]).unwrap_err();
-        assert!(!said.contains("damaged") && !said.contains("panicked"), "{left} bytes left: {said}");
+        assert!(
+            !said.contains("damaged") && !said.contains("corrupt") && !said.contains("panicked"),
+            "{left} bytes left: {said}"
+        );
         assert!(said.contains("make room") && said.contains(disk.data_dir().to_str().unwrap()), "{left}: {said}");
         disk.make_room();
         restore(&backup, &disk.data_dir(), &[]).unwrap();

@@ -130,7 +130,7 @@ fn damaged_pages_of_log_redb_keep_a_node_from_starting_and_not_from_stopping() {
     node.signal("-TERM");
     assert!(node.wait().0.success(), "it has no need of the file any more");
     let said = refused(&["--data-dir", dir.path().to_str().unwrap()]);
-    assert!(said.contains("log.redb is damaged") && said.contains("twind restore --from FILE"), "{said}");
+    assert!(said.contains("log.redb is corrupt") && said.contains("twind restore --from FILE"), "{said}");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn an_older_copy_of_the_journal() {
     let newest = std::fs::read(&journal).unwrap();
     std::fs::write(&journal, older).unwrap();
     let said = refused(&["--data-dir", dir.path().to_str().unwrap()]);
-    for text in ["log.journal ends with frame", "state.redb says", "older copy", "twind restore --from FILE"] {
+    for text in ["log.journal ends with frame", "state.redb records", "older copy", "twind restore --from FILE"] {
         assert!(said.contains(text), "{said}");
     }
     std::fs::write(&journal, newest).unwrap();

@@ -347,7 +347,7 @@ fn each_restore_is_a_lineage_of_its_own_and_one_that_goes_back_is_refused() {
     assert_eq!(restore(&file, &again, &["--lineage", "3"]).unwrap()["lineage"], 3);
     assert!(desired(&again) > first);
     let said = restore(&file, &more, &["--lineage", "1"]).unwrap_err();
-    assert!(said.contains("lineage 1 cannot follow lineage 1"), "{said}");
+    assert!(said.contains("lineage 1 cannot follow the backup's lineage 1"), "{said}");
     // A backup of what was restored.
     let node = Twind::start(&once);
     let next = folder.path().join("b.twinbackup");

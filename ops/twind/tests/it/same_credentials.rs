@@ -26,7 +26,7 @@ async fn boxes_with_the_same_credentials_displace_each_other_ever_more_seldom_an
     until("the old one has a session", || old.status().connected.then_some(())).await;
     let _new = open(&dirs[2]);
     let (why, first) = until("the new one takes its place", || displaced(&old)).await;
-    assert!(why.contains("another box came from 127.0.0.1") && why.contains("twinctl gateway add"), "{why}");
+    assert!(why.contains("another gateway connected from 127.0.0.1") && why.contains("twinctl gateway add"), "{why}");
     until("it comes back", || (old.status().counters.sessions == 2).then_some(())).await;
     let (_, second) = until("it is displaced again", || displaced(&old)).await;
     assert!((5..8).contains(&first) && second >= 10, "{first} s, {second} s");

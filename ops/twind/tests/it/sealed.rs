@@ -63,10 +63,10 @@ fn what_a_sealed_node_holds_is_read_with_its_key_only_and_so_is_its_backup() {
     assert!(node.wait().0.success());
     assert!(!shows_a_value(&dir));
 
-    assert!(refused(&dir, &[]).contains("is sealed: give the key that it was sealed with (--state-key-file FILE"));
+    assert!(refused(&dir, &[]).contains("without its state key: provide the key with --state-key-file FILE"));
     assert!(refused(&dir, &["--encrypt-state"]).contains("needs a key"));
     let wrong = with(&other);
-    assert!(refused(&dir, &wrong.each_ref().map(String::as_str)).contains("another key"));
+    assert!(refused(&dir, &wrong.each_ref().map(String::as_str)).contains("a different key"));
     std::fs::set_permissions(&other, std::fs::Permissions::from_mode(0o644)).unwrap();
     assert!(refused(&dir, &wrong.each_ref().map(String::as_str)).contains("chmod 600"));
     std::fs::set_permissions(&other, std::fs::Permissions::from_mode(0o600)).unwrap();
@@ -91,7 +91,7 @@ fn what_a_sealed_node_holds_is_read_with_its_key_only_and_so_is_its_backup() {
     node.kill();
     restore(&backup, &unsaid, &with_key[1..]).unwrap();
     assert!(!shows_a_value(&unsaid));
-    assert!(refused(&unsaid, &[]).contains("is sealed: give the key"));
+    assert!(refused(&unsaid, &[]).contains("without its state key: provide the key"));
     let node = Twind::start(&plain);
     assert_eq!(node.request("PUT", "twins/label", Some(json!({"desired": {"price": VALUE}}))).0, 201);
     // And the way there: a plain node's backup restored with a key.

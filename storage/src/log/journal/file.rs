@@ -132,7 +132,7 @@ impl Journal {
     }
 
     fn write(&mut self, frame: &mut JournalFrameBuilder) -> io::Result<u64> {
-        let Some(slot) = self.current else { return Err(io::Error::other("no slot has begun")) };
+        let Some(slot) = self.current else { return Err(io::Error::other("no journal slot is open")) };
         let (number, opening) = (self.last + 1, self.header.opening);
         let head = JournalFrameHeader { sequence: self.slots[slot].sequence, number, durable: self.durable, opening };
         let at = self.end;
@@ -152,7 +152,9 @@ impl Journal {
         let needed_bytes = begin.file_bytes() + wanted_bytes;
         if needed_bytes > self.header.slot_bytes {
             let slot_bytes = self.header.slot_bytes;
-            return Err(io::Error::other(format!("a frame of {needed_bytes} bytes fits no slot of {slot_bytes}")));
+            return Err(io::Error::other(format!(
+                "a frame of {needed_bytes} bytes exceeds the journal slot size of {slot_bytes}"
+            )));
         }
         let sequence = self.slots.iter().map(|slot| slot.sequence).max().unwrap_or_default() + 1;
         let slot = match self.unused() {

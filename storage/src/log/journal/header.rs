@@ -69,7 +69,7 @@ impl JournalHeader {
         bytes.extend_from_slice(&(said.len() as u32).to_be_bytes());
         bytes.extend_from_slice(&said);
         if bytes.len() as u64 > COPY_BYTES {
-            return Err(io::Error::other("the name of the node is too long for the header"));
+            return Err(io::Error::other("the node name is too long for the journal header"));
         }
         bytes.resize(COPY_BYTES as usize, 0);
         file.write((self.opening % 2) * COPY_BYTES, &bytes)?;

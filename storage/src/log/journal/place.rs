@@ -20,7 +20,10 @@ impl EntryLocation {
         let mut record = vec![0; self.bytes as usize];
         file.read(self.at, &mut record)?;
         if crc32fast::hash(&record) != self.check {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("the record at {} is damaged", self.at)));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("the record at offset {} is corrupt", self.at),
+            ));
         }
         Ok(record)
     }

@@ -71,13 +71,13 @@ impl Journal {
             FoundHeader::Nothing => JournalHeader { opening: 0, slot_bytes, slots: 0, node: None },
             FoundHeader::Newer(found) => return Err(OpenError::Newer { path: path(), found, reads: JOURNAL_VERSION }),
             FoundHeader::Foreign => {
-                return Err(OpenError::Foreign {
-                    path: path(),
-                    cause: "it does not begin as a journal does".to_owned(),
-                });
+                return Err(OpenError::Foreign { path: path(), cause: "no journal header found".to_owned() });
             }
             FoundHeader::Damaged => {
-                return Err(OpenError::Damaged { path: path(), cause: "both copies of its header are".to_owned() });
+                return Err(OpenError::Damaged {
+                    path: path(),
+                    cause: "both copies of the header are corrupt".to_owned(),
+                });
             }
         };
         let is_new = header.opening == 0;
@@ -102,8 +102,8 @@ impl Journal {
             tracing::warn!(
                 file = %path().display(),
                 bytes = opened.unfinished_bytes,
-                "the log ends with a write that was not finished, which is dropped: usual after a power cut; after anything else the file \
-                 was damaged, and what was acknowledged last may be missing"
+                "discarding an incomplete write at the end of the log: normal after a power failure; otherwise the \
+                 file is corrupt, and the last acknowledged writes may be missing"
             );
         }
         Ok(opened)
@@ -157,12 +157,12 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     let len = file.len()?;
     let slot_bytes = 1..=LOG_SLOT_BYTES_MAX;
     if !slot_bytes.contains(&header.slot_bytes) || !header.slot_bytes.is_multiple_of(SECTOR_BYTES) {
-        return Err(JournalOpenError::Damaged(format!("it has slots of {} bytes", header.slot_bytes)));
+        return Err(JournalOpenError::Damaged(format!("invalid slot size of {} bytes", header.slot_bytes)));
     }
     // **Invariant:** the file is never shorter than its header says, as it grew durably before that was written.
     let len_min = header.slots.saturating_mul(header.slot_bytes).saturating_add(SLOTS_AT);
     if header.opening > 0 && len < len_min {
-        return Err(JournalOpenError::Damaged(format!("it is cut short: of {len_min} bytes there are {len}")));
+        return Err(JournalOpenError::Damaged(format!("the file is truncated: expected {len_min} bytes, found {len}")));
     }
     let count = len.saturating_sub(SLOTS_AT).div_ceil(header.slot_bytes) as usize;
     let walk = |slot: usize, sequence: u64| {
@@ -181,7 +181,7 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     }
     begun.sort_unstable();
     if begun.windows(2).any(|pair| pair[0].0 == pair[1].0) {
-        return Err(JournalOpenError::Damaged("two of its slots say that they are the same".to_owned()));
+        return Err(JournalOpenError::Damaged("two slots have the same sequence number".to_owned()));
     }
     let mut slots = vec![JournalSlot::default(); count];
     for (sequence, slot) in &begun {
@@ -228,12 +228,13 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     while let Some((at, found)) = walk.next(true)? {
         for item in &found.items {
             let said = item.place(at);
-            let damaged =
-                |error| JournalOpenError::Damaged(format!("a record of its frame {} ({error})", found.head.number));
+            let damaged = |error| {
+                JournalOpenError::Damaged(format!("unreadable record in frame {} ({error})", found.head.number))
+            };
             if item.kind == JournalItemKind::Begin {
                 roots = codec::decode(&said.read(&*file)?).map_err(damaged)?;
                 if let Some((group, _)) = roots.iter().find(|(_, roots)| roots.first > roots.next) {
-                    return Err(JournalOpenError::Damaged(format!("group {group} ends before it begins")));
+                    return Err(JournalOpenError::Damaged(format!("group {group} has an invalid range of entries")));
                 }
                 for (group, places) in &mut places {
                     let range = roots.get(group).map_or(0..0, |roots| roots.first..roots.next);
@@ -252,7 +253,7 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
         }
     }
     let Some(last) = walk.last else {
-        return Err(JournalOpenError::Damaged("a slot changed while it was read".to_owned()));
+        return Err(JournalOpenError::Damaged("a slot changed while it was being read".to_owned()));
     };
     (journal.current, journal.end) = (Some(newest.1), walk.at);
     journal.last = last.number;
@@ -274,7 +275,7 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
         let wanted = roots.next - roots.first;
         if of_group.len() as u64 != wanted {
             let missing = (roots.first..roots.next).find(|index| !of_group.contains_key(index)).unwrap_or_default();
-            return Err(JournalOpenError::Damaged(format!("entry {missing} of group {group} is not in it")));
+            return Err(JournalOpenError::Damaged(format!("entry {missing} of group {group} is missing")));
         }
         let places: Vec<EntryLocation> = of_group.into_values().collect();
         for place in &places {
@@ -327,7 +328,7 @@ fn look(
             if let Some(found) = found.filter(tells) {
                 let (missing, number) = (last + 1, found.head.number);
                 return Err(JournalOpenError::Damaged(format!(
-                    "its frame {missing} is, which was durable before frame {number}"
+                    "frame {missing} is unreadable, although it was durable before frame {number}"
                 )));
             }
         }

@@ -62,14 +62,14 @@ pub fn read_rows(mut bytes: Bytes) -> Result<Vec<BackupRow>, BackupError> {
     let mut rows = Vec::new();
     while bytes.has_remaining() {
         if bytes.remaining() < HEAD_BYTES {
-            return Err(malformed("a row is cut short"));
+            return Err(malformed("a row is truncated"));
         }
         let number = bytes.get_u8();
         let family = Family::from_number(number).ok_or(BackupError::Family(number))?;
         let (key, value) = (usize::from(bytes.get_u16()), bytes.get_u32());
         let value_bytes = if value == GONE { 0 } else { value as usize };
         if key == 0 || key > KEY_BYTES_MAX || bytes.remaining() < key.saturating_add(value_bytes) {
-            return Err(malformed("a row is longer than what holds it"));
+            return Err(malformed("a row has an invalid length"));
         }
         let key = bytes.split_to(key);
         let content = bytes.split_to(value_bytes);

@@ -26,34 +26,36 @@ use crate::state::tables::{CheckpointMetadata, row_key};
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// Another backup is under way. Only one runs at a time, as each reads the whole file.
-    #[error("another backup is under way: wait until it has ended")]
+    #[error("another backup is in progress: wait for it to finish")]
     UnderWay,
     /// The checkpoint that a backup begins with waits.
-    #[error("the node's disk is full, and changes wait to be written to state.redb: make room, and begin again")]
+    #[error(
+        "the node's disk is full, and changes are waiting to be written to state.redb: make room on the disk and retry"
+    )]
     DiskFull,
     /// Changes come faster than the backup is taken.
     #[error(
-        "rows change faster than the backup is taken ({BACKUP_CHANGED_BYTES_MAX} bytes of names of changed rows wait, which is the \
-         bound): take it over a faster link, or at a quieter time"
+        "data is changing faster than the backup can copy it (the backlog of changed row keys reached the limit of \
+         {BACKUP_CHANGED_BYTES_MAX} bytes): use a faster link, or retry under lower load"
     )]
     Overtaken,
     /// A snapshot replaced all rows of a group meanwhile.
-    #[error("group {0} was replaced by a snapshot of another node meanwhile: begin again")]
+    #[error("group {0} was replaced by a snapshot from another node during the backup: retry")]
     Replaced(CellId),
     /// The storage failed or is shut down.
     #[error(transparent)]
     Storage(#[from] StorageFailure),
     /// The storage is shut down.
-    #[error("the storage is shut down: start the node, and begin again")]
+    #[error("the storage is shut down: start the node and retry")]
     ShutDown,
     /// The file cannot be read.
     #[error("state.redb cannot be read: {0}; check the disk, or {RESTORE_A_BACKUP}")]
     File(redb::Error),
     /// The system gave no random bytes.
-    #[error("the system gives no random bytes to seal the backup with")]
+    #[error("cannot seal the backup: the system random number generator failed")]
     Entropy,
     /// The backup contains data that is not a valid row.
-    #[error("not rows of a backup: {0}")]
+    #[error("malformed backup data: {0}")]
     Malformed(&'static str),
     /// A family that this release does not know.
     #[error(

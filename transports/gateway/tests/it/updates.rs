@@ -49,7 +49,7 @@ async fn an_update_that_breaks_a_rule_is_told_and_changes_nothing() {
         assert!(gateway.update_all(updates).await.is_err(), "{wrong:?}");
     }
     let long = Update::new(id("a")).set_text(&price, &"x".repeat(9000));
-    assert!(gateway.update(long).await.unwrap_err().to_string().contains("the limit is 8192"));
+    assert!(gateway.update(long).await.unwrap_err().to_string().contains("the limit of 8192"));
     let error = other.update(Update::new(id("a")).set(&price, 1)).await.unwrap_err();
     assert!(error.to_string().contains("another gateway"), "{error}");
     for pointer in ["", "price", "/a b", "/$version"] {

@@ -163,7 +163,8 @@ impl DefinitionSet {
     pub fn without_secrets(mut self) -> Self {
         for definition in &mut self.all {
             if definition.target.take().is_some() {
-                definition.paused = Some("its URL was not in the backup; put the sink again with its url".to_owned());
+                definition.paused =
+                    Some("the sink's URL was not in the backup; PUT the sink again with its url".to_owned());
             }
         }
         self

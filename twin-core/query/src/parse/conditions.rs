@@ -37,7 +37,7 @@ impl QueryParser {
             return self.comparison();
         }
         let condition = self.nested(position, Self::condition)?;
-        self.expect_symbol(")", "a bracket is not closed here, or AND or OR is missing")?;
+        self.expect_symbol(")", "expected a closing parenthesis, AND or OR")?;
         Ok(condition)
     }
 
@@ -48,7 +48,7 @@ impl QueryParser {
         parse: fn(&mut Self) -> Result<T, QueryParseError>,
     ) -> Result<T, QueryParseError> {
         if self.depth == NESTING_MAX {
-            let why = format!("brackets and NOT nest at most {NESTING_MAX} deep");
+            let why = format!("parentheses and NOT can nest at most {NESTING_MAX} deep");
             return Err(QueryParseError::new(position, why).with_limit(NESTING_MAX));
         }
         self.depth += 1;
@@ -63,7 +63,7 @@ impl QueryParser {
         if !is_equal && !self.symbol("!=") && !self.symbol("<>") {
             return Ok(condition);
         }
-        let error = self.wrong("a function's result is compared with true or false");
+        let error = self.wrong("a function's result can only be compared with true or false");
         let Some(Value::Bool(truth)) = self.literal()? else { return Err(error) };
         Ok(if truth == is_equal { condition } else { QueryCondition::Not(Box::new(condition)) })
     }
@@ -104,13 +104,13 @@ impl QueryParser {
             QueryToken::Symbol(">") => Comparison::Greater,
             QueryToken::Symbol(">=") => Comparison::GreaterOrEqual,
             QueryToken::Name(segments) if is_word(segments, "LIKE") => {
-                return Err(self.wrong("LIKE is not served: there are STARTSWITH, ENDSWITH and CONTAINS"));
+                return Err(self.wrong("LIKE is not supported: use STARTSWITH, ENDSWITH or CONTAINS"));
             }
             QueryToken::Name(segments) if is_word(segments, "IS") => {
-                return Err(self.wrong("IS is not served: there is IS_DEFINED(field)"));
+                return Err(self.wrong("IS is not supported: use IS_DEFINED(field)"));
             }
             QueryToken::Name(segments) if is_word(segments, "BETWEEN") => {
-                return Err(self.wrong("BETWEEN is not served: write >= and <="));
+                return Err(self.wrong("BETWEEN is not supported: use >= and <="));
             }
             _ => return Err(self.wrong("expected a comparison: = != < <= > >= IN or NIN")),
         };
@@ -126,11 +126,13 @@ impl QueryParser {
     }
 
     fn list(&mut self, operand: &Operand) -> Result<ValueList, QueryParseError> {
-        self.expect_symbol("[", "behind IN stands a list in square brackets: IN ['a', 'b']")?;
+        self.expect_symbol("[", "expected a list in square brackets after IN, as in IN ['a', 'b']")?;
         let (mut values, mut times) = (Vec::new(), Vec::new());
         loop {
             let position = self.position();
-            let value = self.literal()?.ok_or_else(|| self.wrong("a list holds one or more constants"))?;
+            let value = self
+                .literal()?
+                .ok_or_else(|| self.wrong("expected a constant: a list must have one or more constants"))?;
             match self.adapted(Operand::Literal(value), operand, position)? {
                 Operand::Literal(value) => values.push(value),
                 Operand::Time(at) => times.push(at),
@@ -140,7 +142,7 @@ impl QueryParser {
                 break;
             }
         }
-        self.expect_symbol("]", "the list is not closed by ], or a comma is missing")?;
+        self.expect_symbol("]", "expected a comma or ] in the list")?;
         Ok(ValueList::new(values, times))
     }
 
@@ -158,7 +160,7 @@ impl QueryParser {
             "CONTAINS" => Some(StringPredicate::Contains),
             _ => {
                 let why = format!(
-                    "{name} is not served; in conditions there are IS_DEFINED, STARTSWITH, ENDSWITH and CONTAINS"
+                    "{name} is not supported; conditions can use IS_DEFINED, STARTSWITH, ENDSWITH and CONTAINS"
                 );
                 return Err(QueryParseError::new(position, why));
             }
@@ -168,9 +170,12 @@ impl QueryParser {
         let condition = match test {
             None => QueryCondition::IsDefined(slot),
             Some(test) => {
-                self.expect_symbol(",", "behind the field stand a comma and a text: STARTSWITH(deviceId, 'shelf-')")?;
+                self.expect_symbol(
+                    ",",
+                    "expected a comma and a string after the field, as in STARTSWITH(deviceId, 'shelf-')",
+                )?;
                 let QueryToken::Text(text) = self.peek().clone() else {
-                    return Err(self.wrong("here stands a text in quotes"));
+                    return Err(self.wrong("expected a quoted string"));
                 };
                 let condition = match self.fields[slot].fixed_values() {
                     None => QueryCondition::Text { operand: Operand::Field(slot), test, text },
@@ -188,7 +193,7 @@ impl QueryParser {
                 condition
             }
         };
-        self.expect_symbol(")", "the function's bracket is not closed here")?;
+        self.expect_symbol(")", "expected ) after the function's arguments")?;
         Ok(condition)
     }
 }

@@ -23,7 +23,7 @@ impl QueryParser {
             let position = self.position();
             let item = self.item()?;
             if items.iter().any(|other| other.name == item.name) {
-                let why = format!("two items are named {:?}: give one another name with AS", item.name);
+                let why = format!("two items are named {:?}: rename one with AS", item.name);
                 return Err(QueryParseError::new(position, why));
             }
             items.push(item);
@@ -37,7 +37,7 @@ impl QueryParser {
     fn item(&mut self) -> Result<SelectItem, QueryParseError> {
         let position = self.position();
         let QueryToken::Name(segments) = self.peek().clone() else {
-            return Err(self.wrong("here stands what is selected: *, a field, or COUNT()"));
+            return Err(self.wrong("expected an item to select: *, a field, or COUNT()"));
         };
         if let Some(error) = self.not_served() {
             return Err(error);
@@ -67,7 +67,7 @@ impl QueryParser {
             "count" => {
                 self.expect_symbol(
                     ")",
-                    "COUNT takes nothing: write COUNT(), and WHERE IS_DEFINED(…) to count what has a field",
+                    "COUNT takes no arguments: write COUNT(), and add WHERE IS_DEFINED(…) to count twins that have a field",
                 )?;
                 return Ok((ColumnSource::Count, name));
             }
@@ -76,12 +76,12 @@ impl QueryParser {
             "min" => AggregateFunction::Min,
             "max" => AggregateFunction::Max,
             _ => {
-                let why = "this function is not served here; behind SELECT there are COUNT, SUM, AVG, MIN and MAX";
+                let why = "this function is not supported in SELECT; use COUNT, SUM, AVG, MIN or MAX";
                 return Err(QueryParseError::new(position, why));
             }
         };
         let slot = self.field()?;
-        self.expect_symbol(")", "the bracket is not closed: it holds one field")?;
+        self.expect_symbol(")", "expected ): an aggregate function takes one field")?;
         Ok((ColumnSource::Aggregate(function, slot), name))
     }
 
@@ -93,7 +93,7 @@ impl QueryParser {
             },
             _ => None,
         };
-        let name = name.ok_or_else(|| self.wrong("behind AS stands a name of letters, digits and _"))?;
+        let name = name.ok_or_else(|| self.wrong("expected a name of letters, digits and _ after AS"))?;
         self.at += 1;
         Ok(name)
     }

@@ -89,7 +89,7 @@ impl QueryParser {
             QueryToken::Name(segments) if is_word(segments, "false") => false.into(),
             QueryToken::Name(segments) if is_word(segments, "null") || is_word(segments, "undefined") => {
                 return Err(
-                    self.wrong("null and undefined are not served, as nothing equals them: there is IS_DEFINED(field)")
+                    self.wrong("null and undefined are not supported, as nothing equals them: use IS_DEFINED(field)")
                 );
             }
             _ => return Ok(None),

@@ -36,7 +36,7 @@ fn what_is_wrong_is_named_with_its_position() {
         ("SELECT * FROM devices WHERE ARRAY_CONTAINS(parentScopes, 'x')", 29, "ARRAY_CONTAINS"),
         ("SELECT * FROM devices WHERE tags.a IN []", 40, "constants"),
         ("SELECT * FROM devices WHERE tags.a IN ('x')", 39, "square"),
-        ("SELECT * FROM devices WHERE (tags.a = 1", 40, "bracket"),
+        ("SELECT * FROM devices WHERE (tags.a = 1", 40, "parenthesis"),
         ("SELECT * FROM devices WHERE color = 'red'", 29, "color"),
         ("SELECT * FROM devices WHERE convergence.price = 'applied'", 29, "convergence./price"),
         ("SELECT * FROM devices WHERE lastActivityTime > 'yesterday'", 48, "2026"),
@@ -49,7 +49,7 @@ fn what_is_wrong_is_named_with_its_position() {
         assert!(error.message.contains(word), "{text}: {error}");
     }
     let error = ParsedQuery::parse_condition("SELECT * FROM devices").unwrap_err();
-    assert!(error.message.contains("condition alone"), "{error}");
+    assert!(error.message.contains("only a condition"), "{error}");
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn rows_of_another_format_or_damaged_or_missing_are_refused_by_name() {
             head[0] = 9;
             rows.head = Some(head.into());
         })
-        .contains("the head row has format 9, this release reads 1: upgrade")
+        .contains("the head row has format 9, but this release reads format 1: upgrade")
     );
     assert!(load(&|rows| rows.hot = None).contains("the hot row is missing"));
     assert!(load(&|rows| rows.desired = Some(bytes::Bytes::new())).contains("the desired row is empty"));
@@ -71,7 +71,7 @@ fn rows_of_another_format_or_damaged_or_missing_are_refused_by_name() {
             let hot = rows.hot.as_mut().unwrap();
             hot.truncate(hot.len() - 1);
         })
-        .contains("the hot row is damaged")
+        .contains("the hot row is corrupt")
     );
     for kind in RowKind::ALL {
         let Some(row) = twin.rows.get(kind) else { continue };

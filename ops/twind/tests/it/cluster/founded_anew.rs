@@ -48,7 +48,7 @@ fn a_first_node_that_begins_anew_on_an_empty_disk_is_noticed_by_both_clusters_an
     wait_for(
         "they are ready, and say so",
         || readyz(&others[0]),
-        |said| said.contains(" 200 ") && said.contains("answers at the address of n1"),
+        |said| said.contains(" 200 ") && said.contains("responds at the address of n1"),
     );
 
     for other in others {

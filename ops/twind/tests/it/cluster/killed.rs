@@ -21,12 +21,9 @@ async fn whichever_node_is_killed_the_store_goes_on_and_nothing_acknowledged_is_
         reporting.goes_on();
         let (other, name) = (&three.members[(active + 1) % 3], &three.members[active].name);
         let log = || other.log();
-        let leads = |line: &str| {
-            line.contains("another node is the active one") && line.contains(&format!("before=\"{name}\""))
-        };
+        let leads = |line: &str| line.contains("active node changed") && line.contains(&format!("before=\"{name}\""));
         wait_for("who led is named", log, |log| log.lines().any(|line| leads(line) && line.contains("silent_for_ms=")));
-        let is_silent =
-            |line: &str| line.contains("says nothing any more") && line.contains(&format!("node=\"{name}\""));
+        let is_silent = |line: &str| line.contains("stopped responding") && line.contains(&format!("node=\"{name}\""));
         wait_for("who fell silent is named", log, |log| log.lines().any(is_silent));
         for line in log().lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR ")) {
             assert!(!line.contains("NodeId(") && !line.contains("replica="), "{line}");

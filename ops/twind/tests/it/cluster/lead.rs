@@ -42,7 +42,7 @@ fn nobody_is_told_that_a_node_leads_where_another_one_took_the_lead() {
             let (status, answer) = active.request("POST", &format!("nodes/{}/prefer", next.name), None);
             next.process().signal("-CONT");
             assert_ne!(status, 204, "{} leads though it stood still", next.name);
-            refused |= answer.to_string().contains("took the lead, as that node was not ready");
+            refused |= answer.to_string().contains("became the leader because the target node was not ready");
             refused
         },
         |refused| *refused,

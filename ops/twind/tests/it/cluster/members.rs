@@ -53,7 +53,7 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
         !matches!(status, 503 | 504) && !said.to_string().contains("is the active node")
     };
     let said = wait_for("the cluster needs the other one", remove_other, is_about_standby);
-    assert!(said.0 == 409 && said.1["detail"].as_str().unwrap().contains("no majority"), "{said:?}");
+    assert!(said.0 == 409 && said.1["detail"].as_str().unwrap().contains("not a majority"), "{said:?}");
 
     // The new node dies as soon as the cluster has let it in, before it has noted that.
     let name = three.members[lost].name.clone();
@@ -84,7 +84,7 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
 
     // The lost one turns up again.
     let said = gives_up(old.spawn_again());
-    assert!(said.contains("is no member, or no longer"), "{said}");
+    assert!(said.contains("is not a cluster member"), "{said}");
     let audit = || answer(three.any(), "GET", "audit?node=all&kind=security&limit=1000", None).1;
     let refusals = |audit: &Value| {
         let refused = audit["entries"].as_array().unwrap().iter().filter(|entry| entry["what"] == "node-refused");

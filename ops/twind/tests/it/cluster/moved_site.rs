@@ -57,6 +57,6 @@ async fn a_site_moves_whichever_node_is_killed_and_each_of_its_reports_takes_eff
     let leader = wait_for("a node leads the second cell", leader, Value::is_string);
     three.members.iter_mut().find(|member| leader.as_str() == Some(&*member.name)).unwrap().kill();
     let logs = || [0, 1, 2].map(|at| three.members[at].log()).concat();
-    let says_who = |line: &str| line.contains("another node leads the cell") && line.contains("cell=\"berlin\"");
+    let says_who = |line: &str| line.contains("cell leader changed") && line.contains("cell=\"berlin\"");
     wait_for("who leads now is named", logs, |logs| logs.lines().any(says_who));
 }

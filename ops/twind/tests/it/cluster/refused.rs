@@ -41,7 +41,7 @@ async fn a_node_without_a_good_invitation_is_refused_with_words() {
     let used = three.folder.path().join("n2.token").to_str().unwrap().to_owned();
     let (at, unused) = three.invitation("n4");
     assert!(refused("n4", "a", &at, &used).contains("used by another node"));
-    assert!(refused("n2", "b", &at, &unused).contains("there is a node n2 already"));
+    assert!(refused("n2", "b", &at, &unused).contains("node n2 already exists"));
     std::fs::write(&unused, "twm.admin.x").unwrap();
     assert!(refused("n4", "c", &at, &unused).contains("not a join token"));
     // In the log of the node that led then, and a moment after the answer.
@@ -59,7 +59,7 @@ async fn a_node_without_a_good_invitation_is_refused_with_words() {
     let nodes = || three.any().request("GET", "nodes", None).1;
     wait_for("its loss is seen", nodes, |nodes| nodes["nodes"][lost]["state"] == "away");
     let remove = || answer(three.any(), "DELETE", &format!("nodes/{}", three.members[three.active()].name), None);
-    let (status, needed) = wait_for("it still leads", remove, |(_, said)| !said.to_string().contains("no majority"));
+    let (status, needed) = wait_for("it still leads", remove, |(_, said)| !said.to_string().contains("not a majority"));
     assert!(needed.to_string().contains("is the active node"), "{needed}");
     assert_eq!((status, &needed["code"]), (409, &json!("node-needed")));
     assert_eq!(answer(three.any(), "DELETE", "nodes/n9", None).0, 404);
@@ -78,11 +78,11 @@ fn a_node_that_does_not_fit_the_cluster_is_refused_with_words() {
     let said = refused("n2", &dir("a"), &at, &file, &[]);
     assert!(said.contains("start the node with a state key"), "{said}");
     let said = refused("n2", &dir("b"), &at, &file, &["--state-key-file", key]);
-    assert!(said.contains("start it with --encrypt-state"), "{said}");
+    assert!(said.contains("start the node with --encrypt-state"), "{said}");
     let said = refused("n2", &dir("c"), &elsewhere, &file, &sealed[2..]);
-    assert!(said.contains("belongs to another cluster"), "{said}");
+    assert!(said.contains("belongs to a different cluster"), "{said}");
     let said = refused("n2", &dir("d"), first.ready["quic"].as_str().unwrap(), &file, &sealed[2..]);
-    assert!(said.contains("does not speak to nodes"), "{said}");
+    assert!(said.contains("is not a peer address"), "{said}");
     let args = ["--node-name", "n2", "--join", &at, "--join-token-file", &file];
     Twind::start_with(&dir("e"), &[&sealed[..], &args].concat()).kill();
 }

@@ -192,7 +192,7 @@ fn upgrade_node_by_node(release: Release) {
             three.any().request("POST", "cells", Some(json!({"name": "berlin"})))
         };
         let names_old_node =
-            |(_, problem): &(u16, Value)| problem["detail"].to_string().contains("node n3 has a release");
+            |(_, problem): &(u16, Value)| problem["detail"].to_string().contains("node n3 runs a release");
         assert_eq!(wait_for("the cell is refused", add, names_old_node).0, 400);
     }
     let rule = json!({"when": "properties.reported.speed > 0", "alarm": {}});
