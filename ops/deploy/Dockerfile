@@ -1,5 +1,5 @@
 # syntax=docker/dockerfile:1
-# A node in an image that holds the two programs, the C library that they were linked with, and nothing else.
+# A minimal node image: twind, twinctl and the C library that they are linked against.
 #
 #   docker build -f ops/deploy/Dockerfile -t twinmesh .
 #   docker run -p 8080:8080 -p 8443:8443/udp -p 8443:8443 -v twinmesh:/data --name twinmesh twinmesh
@@ -14,7 +14,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
 
 FROM scratch
 COPY --from=build /image/ /
-# A volume takes over whose the directory is; 65532 is nobody on the host.
+# A new volume inherits this directory's owner. UID 65532 is an unprivileged user with no account on the host.
 COPY --from=build --chown=65532:65532 /image/data /data
 USER 65532:65532
 ENV PATH=/usr/bin \
@@ -24,7 +24,7 @@ ENV PATH=/usr/bin \
     TWINMESH_URL=https://127.0.0.1:8080 \
     TWINMESH_TOKEN_FILE=/data/admin.token \
     TWINMESH_CA=/data/ca.pem
-# The last one is for other nodes, with TWIND_PEER: compose-cluster.yml shows it.
+# Port 9443 is for traffic between nodes, if TWIND_PEER is set: see compose-cluster.yml.
 EXPOSE 8080/tcp 8443/udp 8443/tcp 9443/udp
 VOLUME /data
 STOPSIGNAL SIGTERM

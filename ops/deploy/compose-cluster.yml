@@ -1,14 +1,14 @@
 # Three nodes:  docker compose -f ops/deploy/compose-cluster.yml up --build
 # Then:         docker compose -f ops/deploy/compose-cluster.yml exec n1 twinctl node ls
 #
-# n1 founds the cluster and invites the others, which are started again until their join tokens are there: some seconds, the first time.
-# Gateways on this machine take 127.0.0.1:8443,127.0.0.1:8444,127.0.0.1:8445. For others say TWINMESH_HOST=this-machine before `docker`.
+# n1 creates the cluster. On the first run, n2 and n3 restart for a few seconds until their join tokens have been written.
+# Gateways on this machine use 127.0.0.1:8443,127.0.0.1:8444,127.0.0.1:8445. For remote gateways, set TWINMESH_HOST to this machine's name.
 x-node: &node
   image: twinmesh
   restart: unless-stopped
-  # Longer than handing over and a last checkpoint may take.
+  # Allows time for the leadership transfer and the final checkpoint.
   stop_grace_period: 45s
-  # It writes to /data and nowhere else.
+  # The node writes only to /data.
   read_only: true
   cap_drop: [ALL]
   security_opt:
@@ -16,7 +16,7 @@ x-node: &node
 x-invitation: &invitation
   image: twinmesh
   depends_on: [n1]
-  # Until n1 answers. Of a node that has joined it says so, and ends.
+  # Retries until n1 responds. If the node has already joined, the command reports that and exits.
   restart: on-failure
   read_only: true
   cap_drop: [ALL]
@@ -43,7 +43,7 @@ services:
     <<: *node
     environment:
       TWIND_NODE_NAME: n2
-      # Others are told the ports at which it listens, so the host has the same.
+      # The node advertises the ports that it listens on, so the host must publish the same ports.
       TWIND_HTTP: 0.0.0.0:8081
       TWIND_QUIC: 0.0.0.0:8444
       TWIND_PEER: 0.0.0.0:9443

@@ -7,7 +7,7 @@ services:
       dockerfile: ops/deploy/Dockerfile
     image: twinmesh
     restart: unless-stopped
-    # Longer than a last checkpoint may take.
+    # Allows time for the final checkpoint.
     stop_grace_period: 45s
     ports:
       - "8080:8080"
@@ -15,7 +15,7 @@ services:
       - "8443:8443/tcp"
     volumes:
       - data:/data
-    # It writes to /data and nowhere else.
+    # The node writes only to /data.
     read_only: true
     cap_drop: [ALL]
     security_opt:

@@ -1,15 +1,15 @@
-# Does every alert fire on a node on which everything is wrong, and none on one that is well?
+# Checks that every alert fires for a failing node, and that none fires for a healthy one.
 #
 #   promtool test rules ops/deploy/prometheus/alerts_test.yml
 #
-# Another test holds the series against those that a running node shows. One sample a minute, for eight hours.
+# Another test checks these series against the metrics of a running node. One sample per minute, for eight hours.
 rule_files:
   - alerts.yml
 evaluation_interval: 1m
 tests:
   - interval: 1m
     input_series:
-      # Everything is wrong.
+      # A node on which everything fails.
       - series: 'up{job="twinmesh", instance="bad"}'
         values: '0x480'
       - series: 'twinmesh_ready{job="twinmesh", instance="bad"}'
@@ -78,7 +78,7 @@ tests:
         values: '700x480'
       - series: 'twinmesh_gateways_on_battery{job="twinmesh", instance="bad"}'
         values: '1x480'
-      # All is well.
+      # A healthy node.
       - series: 'up{job="twinmesh", instance="well"}'
         values: '1x480'
       - series: 'twinmesh_ready{job="twinmesh", instance="well"}'
@@ -121,7 +121,7 @@ tests:
         values: '0+100x480'
       - series: 'twinmesh_chain_poisonings_total{job="twinmesh", instance="well"}'
         values: '0x480'
-      # Fewer than the other one ever has: they are of one cluster here.
+      # Fewer sessions than the other node ever has: both nodes belong to one cluster here.
       - series: 'twinmesh_gateway_sessions{job="twinmesh", instance="well"}'
         values: '10x480'
       - series: 'twinmesh_quic_sessions_total{job="twinmesh", instance="well"}'
@@ -180,7 +180,7 @@ tests:
             value: 1
           - labels: '{instance="bad", alertname="TwinmeshChainPoisoned"}'
             value: 1
-          # Of the whole cluster.
+          # Cluster-wide alerts.
           - labels: '{alertname="TwinmeshGatewaysLost"}'
             value: 1
           - labels: '{instance="bad", alertname="TwinmeshGatewaysFlap"}'
@@ -205,14 +205,14 @@ tests:
             value: 1
           - labels: '{instance="bad", alertname="TwinmeshGatewaysOnBattery"}'
             value: 1
-  # The lead moves and comes back, as in a rolling restart, and all gateways with it. Prometheus sees both nodes with sessions for a moment.
+  # Leadership moves away and back, as in a rolling restart, and all gateways follow. Prometheus briefly sees sessions on both nodes.
   - interval: 1m
     input_series:
       - series: 'twinmesh_gateway_sessions{job="moved", instance="n1"}'
         values: '100x120 0x30 100x30'
       - series: 'twinmesh_gateway_sessions{job="moved", instance="n2"}'
         values: '0x119 100x31 0x30'
-      # The same, but only half of them follow.
+      # The same, but only half of the gateways follow.
       - series: 'twinmesh_gateway_sessions{job="lost", instance="n1"}'
         values: '100x120 0x60'
       - series: 'twinmesh_gateway_sessions{job="lost", instance="n2"}'

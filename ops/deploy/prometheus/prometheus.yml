@@ -1,6 +1,6 @@
-# What Prometheus needs to watch a cluster, or a node by itself. `/metrics` is open: it tells figures, no twin and no secret. Beyond loopback a
-# node is served over TLS with its own CA: copy `ca.pem` from its data directory; it is the same on all nodes.
-# Name every node: only the active one shows how many losses are survived. A job has one cluster: give others jobs of their own, such as `twinmesh-south`.
+# Prometheus configuration for a cluster or a single node. `/metrics` needs no token, and exposes no twin data or secrets. On non-loopback
+# addresses a node serves TLS with the cluster's own CA: copy `ca.pem` from any node's data directory.
+# List every node, since only the active one reports twinmesh_losses_survived. Use one job per cluster, such as `twinmesh-south` for a second one.
 scrape_configs:
   - job_name: twinmesh
     scrape_interval: 15s
