@@ -18,7 +18,7 @@ use crate::token::TokenError;
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The data directory.
-    #[error("cannot use the data directory {path}: {cause}; give a directory that this user may write to")]
+    #[error("cannot use the data directory {path}: {cause}; specify a directory that this user can write to")]
     DataDir {
         /// The data directory.
         path: PathBuf,
@@ -27,8 +27,8 @@ pub enum NodeError {
     },
     /// A first start on a disk that is too small.
     #[error(
-        "the disk of the data directory {path} has {free_bytes} bytes free, and a first start needs {needed_bytes}: make room, or give a \
-         data directory on another disk with --data-dir"
+        "the disk of the data directory {path} has {free_bytes} bytes free, but the first start needs {needed_bytes}: make room on it, \
+         or use --data-dir to choose another disk"
     )]
     TooSmall {
         /// The data directory.
@@ -40,8 +40,8 @@ pub enum NodeError {
     },
     /// A start that found no room for one of its small files.
     #[error(
-        "the disk of {path} is full: {free_bytes} bytes are free, and with less than {needed_bytes} a node takes no writes; make room on it, \
-         and start again"
+        "the disk of {path} is full: {free_bytes} bytes are free, and a node needs {needed_bytes} to accept writes; make room on \
+         the disk and restart"
     )]
     NoRoom {
         /// The file that could not be written.
@@ -62,7 +62,7 @@ pub enum NodeError {
     Token(#[from] TokenError),
     /// The audit log.
     #[error(
-        "cannot use the audit log in {path}: {cause}; give a data directory that this user may write to and that has room"
+        "cannot use the audit log in {path}: {cause}; specify a data directory that this user can write to and that has free space"
     )]
     Audit {
         /// The data directory.
@@ -71,20 +71,21 @@ pub enum NodeError {
         cause: io::Error,
     },
     /// The directory does not take the first admin token.
-    #[error("the admin token of the data directory cannot be handed over: {0}")]
+    #[error("failed to register the data directory's admin token: {0}")]
     HandOver(#[from] Refusal),
     /// CA or certificate.
-    #[error("the node's certificates: {0}")]
+    #[error("failed to load the node's certificates: {0}")]
     Tls(#[from] TlsError),
     /// The data files.
     #[error(transparent)]
     Storage(#[from] OpenError),
     /// The Raft groups.
-    #[error("the cluster part does not start: {0}")]
+    #[error("failed to start the node's Raft groups: {0}")]
     Cluster(#[from] StartError),
     /// The address for MQTT.
     #[error(
-        "cannot listen for MQTT on {addr}: {cause}; choose another address with --mqtt or --mqtt-https, or stop what listens there"
+        "cannot listen for MQTT on {addr}: {cause}; choose another address with --mqtt or --mqtt-https, or stop the process that uses \
+         this one"
     )]
     Mqtt {
         /// The address to listen on for MQTT.
@@ -94,7 +95,7 @@ pub enum NodeError {
     },
     /// The REST's address.
     #[error(
-        "the REST cannot listen on {addr}: {cause}; choose another address with --http, or stop what listens there"
+        "the REST API cannot listen on {addr}: {cause}; choose another address with --http, or stop the process that uses this one"
     )]
     Http {
         /// The address to listen on for REST.
@@ -103,10 +104,12 @@ pub enum NodeError {
         cause: io::Error,
     },
     /// The gateways' address.
-    #[error("the QUIC endpoint does not start: {0}; choose another address with --quic, or stop what listens there")]
+    #[error(
+        "failed to start the QUIC endpoint: {0}; choose another address with --quic, or stop the process that uses this one"
+    )]
     Quic(#[from] ServerError),
     /// A task of the start died.
-    #[error("a part of the start died: {0}")]
+    #[error("a startup task failed: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
 

@@ -42,9 +42,9 @@ const FILE_BYTES_MAX: u64 = 4096;
 pub enum IdentityError {
     /// Data files are gone.
     #[error(
-        "{missing} missing, but {witness} is there: this directory was a node's, and all its twins and gateways were in \
-         those files; restore all of them from one backup (`twind restore --from FILE --data-dir DIR`, DIR empty), or mount the disk that has them, or, to begin with nothing, start once \
-         with --begin-empty (every gateway must then be added again)"
+        "{missing} missing, but {witness} exists: this directory belonged to a node, whose data files held all its twins and gateways; \
+         restore all files from one backup (`twind restore --from FILE --data-dir DIR`, with DIR empty), mount the disk that has them, \
+         or start once with --begin-empty to discard the data (every gateway must then be added again)"
     )]
     StateLost {
         /// The names of the missing files, followed by "is" or "are".
@@ -54,8 +54,8 @@ pub enum IdentityError {
     },
     /// Asked to begin with nothing where there is something.
     #[error(
-        "--begin-empty was given, but {present} is there: start without it, or, if its twins are really to be forgotten, move \
-         all data files away first"
+        "--begin-empty was given, but {present} exists: start without the flag, or, to discard the stored twins, move all data files out \
+         of the directory first"
     )]
     NotEmpty {
         /// A data file.
@@ -63,15 +63,15 @@ pub enum IdentityError {
     },
     /// Half of a backup.
     #[error(
-        "{mark} is there: a backup is being restored into this directory, or that was cut short; let it end, or empty the directory and \
-         restore again"
+        "{mark} exists: a restore into this directory is in progress or was interrupted; wait for it to finish, or empty the directory \
+         and restore again"
     )]
     HalfRestored {
         /// The marker file of the unfinished restore.
         mark: PathBuf,
     },
     /// The file cannot be read or written.
-    #[error("cannot read or make the node's identity {path}: {cause}")]
+    #[error("cannot read or create the node identity file {path}: {cause}")]
     Io {
         /// The file.
         path: PathBuf,
@@ -80,7 +80,8 @@ pub enum IdentityError {
     },
     /// The file holds no identity.
     #[error(
-        "the node's identity {path} {why}: put back the file that was there, or remove it: the data files know the id, and a backup does not"
+        "the node identity file {path} {why}: put back the original file, or remove it to have the id recovered from the data files (a \
+         backup does not contain the id)"
     )]
     Malformed {
         /// The file.
@@ -89,7 +90,7 @@ pub enum IdentityError {
         why: String,
     },
     /// The system gave no random bytes.
-    #[error("the system gives no random bytes for a new identity")]
+    #[error("failed to get random bytes from the operating system for a new node identity")]
     Entropy,
 }
 
@@ -119,7 +120,7 @@ pub(crate) fn check(data_dir: &Path, disk: &dyn Disk, begin_empty: bool) -> Resu
     let is_empty = |file: &Path| fs::metadata(file).is_ok_and(|found| found.is_file() && found.len() == 0);
     let missing = match (log.exists(), state.exists()) {
         (true, true) if is_empty(&log) && is_empty(&state) => {
-            format!("what was in {} and {} is", log.display(), state.display())
+            format!("the contents of {} and {} are", log.display(), state.display())
         }
         // Whether they belong together is for the storage to say.
         (true, true) => return Ok(()),
@@ -216,9 +217,9 @@ fn draw() -> Result<String, IdentityError> {
 fn parse(path: &Path, bytes: &[u8]) -> Result<IdentityFile, IdentityError> {
     let malformed = |why: String| IdentityError::Malformed { path: path.to_owned(), why };
     let written: IdentityFile =
-        serde_json::from_slice(bytes).map_err(|error| malformed(format!("is not what a node writes ({error})")))?;
+        serde_json::from_slice(bytes).map_err(|error| malformed(format!("is malformed ({error})")))?;
     if written.version != VERSION {
-        return Err(malformed(format!("has version {}, this release reads {VERSION}", written.version)));
+        return Err(malformed(format!("has version {}, but this release reads version {VERSION}", written.version)));
     }
     let is_hex =
         |text: &str, bytes: usize| text.len() == 2 * bytes && text.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -227,7 +228,7 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<IdentityFile, IdentityError> {
     }
     if written.ca.as_ref().is_some_and(|ca| !is_hex(ca, FINGERPRINT_BYTES)) {
         return Err(malformed(format!(
-            "has a CA's fingerprint that is not {} hexadecimal digits",
+            "has a CA fingerprint that is not {} hexadecimal digits",
             2 * FINGERPRINT_BYTES
         )));
     }

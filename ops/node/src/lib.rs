@@ -1,8 +1,12 @@
-//! A node put together: storage, cells, the QUIC endpoint and the admin REST.
+//! A complete Twinmesh node: storage, cells, the QUIC endpoint for gateways and the admin REST API.
 //!
-//! [`NodeOptions`] -> [`Node::start`] -> [`Node`]. [`telemetry`] sets up logs and traces, once per process; [`token`] hands
-//! over the first admin token, [`identity`] says who a data directory is, [`restore`] makes one of a backup; `rest` is the REST and
-//! `metrics` what it shows under `/metrics`.
+//! Pass [`NodeOptions`] to [`Node::start`] to get a running [`Node`].
+//!
+//! - [`telemetry`] sets up logging and tracing, once per process.
+//! - [`token`] creates and reads the initial admin token.
+//! - [`identity`] records which node a data directory belongs to.
+//! - [`restore`] creates a data directory from a backup.
+//! - The private modules `rest` and `metrics` implement the REST API and `/metrics`.
 
 mod addresses;
 mod audit;
@@ -36,7 +40,7 @@ pub use twin_storage::StateKey;
 pub use twin_transports::open_files;
 pub use twin_transports::swap::CertificateFiles;
 
-/// The OpenAPI description that `/openapi.json` serves, for tools that want it without a node.
+/// The OpenAPI description that `/openapi.json` serves, for tools that need it without a running node.
 pub fn openapi_json() -> String {
     serde_json::to_string(&rest::openapi::description::description()).unwrap_or_default()
 }

@@ -49,7 +49,7 @@ impl LogQueue {
         self.writer.call_once(|| {
             let writer = std::thread::Builder::new().name("twinmesh-log".to_owned());
             if let Err(error) = writer.spawn(|| self.write_to(io::stderr())) {
-                eprintln!("there is no log, as its thread did not start: {error}");
+                eprintln!("logging is disabled: failed to start the log thread: {error}");
             }
         });
     }
@@ -91,7 +91,7 @@ impl LogQueue {
             write_all(&mut out, &text, LOG_RETRY_PAUSE);
             let dropped = self.dropped();
             if dropped > told {
-                tracing::warn!(lines = dropped - told, "lines of the log were dropped, as nothing read it for a while");
+                tracing::warn!(lines = dropped - told, "log lines were dropped because stderr was not read in time");
                 told = dropped;
             }
         }

@@ -36,13 +36,14 @@ pub enum MemberError {
     Join(#[from] JoinError),
     /// A directory that has twins already.
     #[error(
-        "--join was given, but this data directory has a cluster of its own: give a new directory, or start without --join"
+        "--join was given, but this data directory already has its own cluster: use an empty directory, or start without --join"
     )]
     Founded,
     /// The directory of a member without its file.
     #[error(
-        "{path} is missing, or node.key beside it is another one: this data directory is that of a node that joined a cluster. Put the file back that was \
-         there; or move the directory away, and invite the node anew with an empty one (`twinctl node invite --replace NAME`)"
+        "{path} is missing or does not match node.key, but this data directory belongs to a node that joined a cluster; put back the \
+         original file, or move the directory away and invite the node again with an empty directory (`twinctl node invite --replace \
+         NAME`)"
     )]
     FileLost {
         /// The path of the lost file.
@@ -60,7 +61,7 @@ pub enum MemberError {
         cause: io::Error,
     },
     /// An address that others cannot use.
-    #[error("others cannot reach {addr}: say where they do with {flag}")]
+    #[error("other machines cannot connect to {addr}: specify a reachable address with {flag}")]
     Unspecified {
         /// The address that the node listens on.
         addr: SocketAddr,
@@ -69,7 +70,7 @@ pub enum MemberError {
     },
     /// The node cannot listen for other nodes.
     #[error(
-        "cannot listen for other nodes on {addr} (UDP): {cause}; choose another address with --peer, or stop what listens there"
+        "cannot listen for other nodes on {addr} (UDP): {cause}; choose another address with --peer, or stop the process that uses this one"
     )]
     Peer {
         /// The address to listen on.
@@ -78,7 +79,7 @@ pub enum MemberError {
         cause: io::Error,
     },
     /// An address that is none.
-    #[error("{given:?} is no address that others could reach: {flag}")]
+    #[error("{given:?} is not a valid address to advertise: {flag}")]
     NoAddress {
         /// The text that was given as an address.
         given: String,
@@ -109,7 +110,7 @@ pub(crate) fn check_addresses(options: &NodeOptions) -> Result<(), MemberError> 
     if let Some(given) = options.advertise.as_ref().filter(|given| !is_host(given)) {
         return Err(no_address(
             given,
-            "--advertise takes a host name, an IPv4 address, or an IPv6 address in brackets, and no port",
+            "--advertise takes a host name, an IPv4 address, or an IPv6 address in brackets, without a port",
         ));
     }
     if let Some(given) = peer.advertise.as_ref().filter(|given| !is_host_and_port(given)) {
@@ -168,7 +169,7 @@ pub(crate) async fn joined(
         encrypts: Some(is_sealed),
         renewed: None,
     };
-    tracing::info!(at = asked.at, "asking to join the cluster");
+    tracing::info!(at = asked.at, "requesting to join the cluster");
     let (joined, files) = join(std::slice::from_ref(&asked.at), &key.as_guest(&token.ca)?, &request).await?;
     for (name, content) in files {
         let path = options.data_dir.join(&name);

@@ -61,8 +61,8 @@ pub async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: bool) ->
     };
     let (joined, _) = join(peers, &old.as_guest(&ca)?, &request).await?;
     if joined.members.iter().all(|member| member.replica != replica) {
-        let why = "the active node is of a release that takes no member anew: invite this node with an empty directory (`twinctl node invite \
-                   --replace`)";
+        let why = "the active node runs a release that does not support rejoining: invite this node again with an empty data directory \
+                   (`twinctl node invite --replace`)";
         return Err(JoinError::Refused(why.to_owned()).into());
     }
     let path = beside.join(MEMBER_FILE);
@@ -95,7 +95,7 @@ pub(crate) fn begin(data_dir: &Path, disk: &dyn Disk) -> Result<RejoinStart, Mem
         let bytes = fs::read(&from).map_err(failed(&from))?;
         private_file::write(&to, &bytes).map_err(failed(&to))?;
     }
-    tracing::warn!("this node begins anew with a copy of the cluster's twins, as its disk was set back");
+    tracing::warn!("this node's disk was rolled back; discarding its data and replicating all twins from the cluster");
     Ok(RejoinStart { begins: true, is_sealed: beside.join(SEALED_FILE).exists() })
 }
 

@@ -14,7 +14,7 @@ pub enum ReloadError {
     #[error(transparent)]
     Bad(#[from] TlsError),
     /// The reload could not be written to the audit log, so it was not made.
-    #[error("nothing was changed, because it could not be logged before: {0}; make room on the disk, and ask again")]
+    #[error("nothing was changed, because the audit entry could not be written: {0}; free some disk space and retry")]
     Unlogged(String),
 }
 
@@ -36,7 +36,8 @@ pub(crate) async fn reload(
     match &reloaded {
         Ok(now) => {
             record.status = Some(StatusCode::OK.as_u16());
-            record.detail = Some(format!("gateways see {}, REST clients {}", now.quic_sha256, now.rest_sha256));
+            record.detail =
+                Some(format!("certificate for gateways {}, for REST clients {}", now.quic_sha256, now.rest_sha256));
         }
         Err(error) => {
             record.status = Some(StatusCode::CONFLICT.as_u16());

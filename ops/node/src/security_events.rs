@@ -18,13 +18,15 @@ pub(crate) fn telling(watch: SecurityMonitor, audit: AuditLog) -> OnSecurityEven
         }
         SecurityEvent::CertificateDistrusted { peer, how } => {
             watch.seen(SecurityEventKind::CertificateDistrusted, peer.clone(), |record| {
-                record.detail = Some(format!("a gateway there trusts another CA than this node's; it said: {how}"));
+                record.detail = Some(format!(
+                    "a gateway at this address does not trust this node's CA; the gateway reported: {how}"
+                ));
                 record.from = Some(peer);
             });
         }
         SecurityEvent::CredentialConflict { gateway, peer, standing, denied } => {
             watch.seen(SecurityEventKind::CredentialConflict, gateway.to_string(), |record| {
-                let became = if denied { "the newer one was refused" } else { "the older session was closed" };
+                let became = if denied { "the newer connection was refused" } else { "the older session was closed" };
                 record.detail = Some(format!("another session was open from {standing}; {became}"));
                 record.from = Some(peer);
                 record.target = Some(gateway.to_string());
@@ -58,7 +60,7 @@ pub(crate) fn telling(watch: SecurityMonitor, audit: AuditLog) -> OnSecurityEven
         }
         SecurityEvent::MessagesRefused { gateway, count, how } => {
             watch.seen(SecurityEventKind::MessagesRefused, gateway.to_string(), |record| {
-                record.detail = Some(format!("{count} in one batch, the first of them: {how}"));
+                record.detail = Some(format!("{count} refused in one batch; the first: {how}"));
                 record.target = Some(gateway.to_string());
             });
         }

@@ -48,7 +48,7 @@ impl Default for TelemetryOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     /// The filter.
-    #[error("{filter:?} is not a log filter ({cause}); it looks like `info` or `warn,twin_cluster=debug`")]
+    #[error("{filter:?} is not a valid log filter ({cause}); examples: `info`, `warn,twin_cluster=debug`")]
     Filter {
         /// The filter as given.
         filter: String,
@@ -59,7 +59,7 @@ pub enum TelemetryError {
     #[error(transparent)]
     Exporter(#[from] OtlpError),
     /// Another logger is installed in this process.
-    #[error("logging was set up before in this process")]
+    #[error("logging is already initialized in this process")]
     Twice,
 }
 

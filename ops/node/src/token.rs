@@ -34,7 +34,7 @@ const FILE_BYTES_MAX: u64 = 4096;
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
     /// The file cannot be read or written.
-    #[error("cannot read or make the admin token {path}: {cause}")]
+    #[error("cannot read or create the admin token file {path}: {cause}")]
     Io {
         /// The file.
         path: PathBuf,
@@ -43,7 +43,8 @@ pub enum TokenError {
     },
     /// Others may read the token's file.
     #[error(
-        "the admin token {path} has mode {mode:03o}, so others on this machine can read it: run `chmod 600 {path}`, or remove the file to get a new token"
+        "the admin token file {path} has mode {mode:03o}, so other users can read it: run `chmod 600 {path}`, or remove the file to get \
+         a new token"
     )]
     Exposed {
         /// The file.
@@ -53,7 +54,8 @@ pub enum TokenError {
     },
     /// The file holds no token.
     #[error(
-        "the admin token {path} {why}; a token is one line of {TOKEN_CHARACTERS_MIN} to {TOKEN_CHARACTERS_MAX} characters A-Z a-z 0-9 - _: mend the file, or remove it to get a new token"
+        "the admin token file {path} {why}; a token must be one line of {TOKEN_CHARACTERS_MIN} to {TOKEN_CHARACTERS_MAX} characters from \
+         A-Z a-z 0-9 - _: fix the file, or remove it to get a new token"
     )]
     Malformed {
         /// The file.
@@ -62,7 +64,7 @@ pub enum TokenError {
         why: String,
     },
     /// The system gave no random bytes.
-    #[error("the system gives no random bytes for a new admin token")]
+    #[error("failed to get random bytes from the operating system for a new admin token")]
     Entropy,
 }
 
@@ -97,7 +99,7 @@ impl TokenFile {
             return Err(malformed(format!("has {} characters", text.len())));
         }
         if !text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_') {
-            return Err(malformed("has characters that a token has not".to_owned()));
+            return Err(malformed("contains invalid characters".to_owned()));
         }
         Ok(Self(text.to_owned()))
     }
@@ -173,7 +175,7 @@ mod tests {
             (b"", 0o600, "is empty"),
             (b"\n", 0o600, "is empty"),
             (b"short", 0o600, "5 characters"),
-            (b"0123456789 123456789012345678901234567890", 0o600, "characters that a token has not"),
+            (b"0123456789 123456789012345678901234567890", 0o600, "invalid characters"),
             (&[0xff; 22], 0o600, "not text"),
         ] {
             let error = with_file(content, mode).unwrap_err().to_string();

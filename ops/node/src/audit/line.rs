@@ -5,14 +5,14 @@ use utoipa::ToSchema;
 
 use crate::limits::AUDIT_TEXT_BYTES_MAX;
 
-/// The series of the audit log that a line belongs to.
+/// The category of an audit log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = AuditKind)]
 pub(crate) enum Kind {
-    /// Of what needs scope `operate`.
+    /// Administrative changes, which require scope `operate`.
     Changes,
-    /// Of twins.
+    /// Changes to twins.
     Steering,
     /// Security events, such as refused credentials.
     Security,
@@ -34,7 +34,7 @@ impl Kind {
     }
 }
 
-/// A line to be written, without its number and time.
+/// The content of an audit log entry, without its number and time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Record {
@@ -44,25 +44,25 @@ pub(crate) struct Record {
     /// Name of the admin token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) who: Option<String>,
-    /// The address that it came from: of the proxy, where there is one between.
+    /// The client's address, or the proxy's if the request came through one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) from: Option<String>,
     /// The object that the request or event concerned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) target: Option<String>,
-    /// More about it, for people.
+    /// Human-readable details.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) detail: Option<String>,
-    /// HTTP status of the answer. Absent from a change: it was begun, and how it ended is not known.
+    /// HTTP status of the response. If absent from a change, the change was started and its outcome is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) status: Option<u16>,
-    /// Code of the problem, if it was refused.
+    /// The error code, if the request was refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) code: Option<String>,
-    /// Number of the line that said that it was begun.
+    /// Number of the entry that recorded the start of this change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) begun: Option<u64>,
-    /// How many times, where several are one line.
+    /// Number of occurrences, if this entry aggregates several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) count: Option<u64>,
 }
@@ -90,12 +90,12 @@ impl Record {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = AuditEntry)]
 pub(crate) struct Line {
-    /// Rises from entry to entry, of all kinds.
+    /// Sequence number, shared by entries of all kinds.
     pub(crate) n: u64,
-    /// By the node's clock.
+    /// Time of the entry, by the node's clock.
     #[schema(format = DateTime)]
     pub(crate) at: String,
-    /// The node that wrote it, where those of several are together. In its own log it is left out.
+    /// The node that wrote the entry. Present only when the logs of several nodes are merged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<String>,
     #[serde(flatten)]

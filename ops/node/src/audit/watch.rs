@@ -127,7 +127,7 @@ impl RepeatedEvents {
         (record.who, record.from) = (self.who, self.from);
         let others = if self.and_others { ", and others" } else { "" };
         record.target = (!self.targets.is_empty()).then(|| self.targets.join(", ") + others);
-        record.detail = Some("more of the same within a minute".to_owned());
+        record.detail = Some("repeated within a minute".to_owned());
         record
     }
 }
@@ -145,7 +145,7 @@ impl SecurityMonitor {
     pub(crate) fn register(&self, registry: &mut Registry) {
         registry.register(
             "twinmesh_security_events",
-            "Credentials or the node's certificate refused, credentials used twice, scopes exceeded, unknown devices",
+            "Security events: refused or duplicate credentials, distrusted node certificate, insufficient scope, unknown devices",
             self.0.counted.clone(),
         );
     }

@@ -30,15 +30,13 @@ use crate::limits::{
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuditError {
     /// The disk.
-    #[error("the audit log cannot be written: {0}")]
+    #[error("failed to write the audit log: {0}")]
     Io(io::Error),
     /// The audit log's disk is full.
-    #[error(
-        "the node's disk is full: there is no room for the audit log in {0}; make room on that disk, and ask again"
-    )]
+    #[error("the node's disk is full: no space for the audit log in {0}; make room on that disk and retry")]
     NoRoom(PathBuf),
     /// Too much waits, or the disk takes too long.
-    #[error("the audit log does not keep up")]
+    #[error("the audit log cannot keep up with writes")]
     Late,
     /// The node stops.
     #[error("the audit log is closed")]
@@ -187,7 +185,7 @@ impl AuditWriter {
             let now = self.clock.monotonic();
             let lost = if stop { self.losses.rest() } else { self.losses.due(now) };
             if let Some(lines) = lost {
-                tracing::error!(lines, dir = %self.dir.display(), "more lines of the audit log are lost");
+                tracing::error!(lines, dir = %self.dir.display(), "more audit log entries were lost");
             }
             if stop || now.saturating_sub(self.synced_at) >= AUDIT_SYNC_INTERVAL {
                 self.synced_at = now;
@@ -203,7 +201,7 @@ impl AuditWriter {
     fn sync(&mut self) {
         for series in &mut self.series {
             if let Err(error) = series.sync() {
-                tracing::warn!(%error, "the audit log cannot be synced");
+                tracing::warn!(%error, "failed to sync the audit log");
             }
         }
     }
@@ -232,7 +230,7 @@ impl AuditWriter {
                 Err(error) => {
                     self.losses.add();
                     if let Some(lines) = self.losses.due(self.clock.monotonic()) {
-                        tracing::error!(%error, lines, kind = kind.as_str(), dir = %self.dir.display(), "the audit log loses lines");
+                        tracing::error!(%error, lines, kind = kind.as_str(), dir = %self.dir.display(), "failed to write the audit log; entries are being lost");
                     }
                     self.counts.lost.fetch_add(1, Ordering::Relaxed)
                 }

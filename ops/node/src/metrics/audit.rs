@@ -28,13 +28,13 @@ impl Collector for AuditCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let name = "twinmesh_audit_lines";
         let mut family =
-            encoder.encode_descriptor(name, "Lines of the audit log written, by kind", None, MetricType::Counter)?;
+            encoder.encode_descriptor(name, "Audit log entries written, by kind", None, MetricType::Counter)?;
         for kind in Kind::ALL {
             let labels = [("kind", kind.as_str())];
             ConstCounter::new(self.0.written(kind)).encode(family.encode_family(&labels)?)?;
         }
         let lost = ConstCounter::new(self.0.lost_lines());
-        let help = "Lines of the audit log that could not be written";
+        let help = "Audit log entries that could not be written";
         lost.encode(encoder.encode_descriptor("twinmesh_audit_lost", help, None, MetricType::Counter)?)
     }
 }

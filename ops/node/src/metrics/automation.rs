@@ -16,17 +16,21 @@ use super::collected::MetricWriter;
 pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Result {
     let counters = &cluster.feature_context().settings::<AutomationSettings>().counters;
     for (name, help, counter) in [
-        ("twinmesh_rule_transitions", "Rules that started or ended for a twin", &counters.rule_transitions),
-        ("twinmesh_alarms_opened", "Alarms that opened", &counters.alarms_opened),
-        ("twinmesh_reminders_fired", "Reminders that fired", &counters.reminders_fired),
-        ("twinmesh_filter_refusals", "Writes that a filter refused", &counters.filter_refusals),
-        ("twinmesh_sink_items_delivered", "Items that receivers accepted", &counters.items_delivered),
+        (
+            "twinmesh_rule_transitions",
+            "Times that an automation rule became active or inactive for a twin",
+            &counters.rule_transitions,
+        ),
+        ("twinmesh_alarms_opened", "Alarms opened", &counters.alarms_opened),
+        ("twinmesh_reminders_fired", "Reminders fired", &counters.reminders_fired),
+        ("twinmesh_filter_refusals", "Twin writes refused by a filter", &counters.filter_refusals),
+        ("twinmesh_sink_items_delivered", "Sink items accepted by their receivers", &counters.items_delivered),
         (
             "twinmesh_sink_items_dropped",
-            "Items dropped from a full queue, or rejected by their receiver",
+            "Sink items dropped from a full queue or rejected by their receiver",
             &counters.items_dropped,
         ),
-        ("twinmesh_sink_failures", "Deliveries that failed and are retried", &counters.delivery_failures),
+        ("twinmesh_sink_failures", "Sink deliveries that failed and will be retried", &counters.delivery_failures),
     ] {
         out.counter(name, help, counter.load(Ordering::Relaxed))?;
     }
@@ -42,7 +46,9 @@ pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Re
         sums.into_iter()
             .try_for_each(|(sink, sum)| ConstGauge::new(sum).encode(family.encode_family(&[("sink", sink)])?))
     };
-    gauge("twinmesh_sink_queued_items", "Items that wait for delivery", |sink| sink.queued_items)?;
-    gauge("twinmesh_sink_queued_bytes", "Bytes of those items", |sink| sink.queued_bytes)?;
-    gauge("twinmesh_sink_failing_cells", "Cells whose latest delivery failed", |sink| sink.failure.is_some().into())
+    gauge("twinmesh_sink_queued_items", "Items queued for delivery to a sink", |sink| sink.queued_items)?;
+    gauge("twinmesh_sink_queued_bytes", "Bytes queued for delivery to a sink", |sink| sink.queued_bytes)?;
+    gauge("twinmesh_sink_failing_cells", "Cells whose latest delivery to a sink failed", |sink| {
+        sink.failure.is_some().into()
+    })
 }

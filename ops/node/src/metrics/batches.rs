@@ -60,28 +60,28 @@ pub(crate) struct BatchMetrics {
 impl BatchMetrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let mut items = |name, help| ItemCounts::register(registry, name, help);
-        let updates = items("twinmesh_batch_update_items", "Items of batches of changes answered, by outcome");
-        let gets = items("twinmesh_batch_get_items", "Items of batches of readings answered, by outcome");
-        let imports = items("twinmesh_import_items", "Items of imports answered, by outcome");
+        let updates = items("twinmesh_batch_update_items", "Batch update items completed, by outcome");
+        let gets = items("twinmesh_batch_get_items", "Batch read items completed, by outcome");
+        let imports = items("twinmesh_import_items", "Import items completed, by outcome");
         let (in_flight, window, stalls) = (Gauge::default(), Gauge::default(), Counter::default());
         let (exports_open, exported) = (Gauge::default(), Counter::default());
         registry.register(
             "twinmesh_batch_update_items_in_flight",
-            "Items of batches of any kind taken and not yet answered",
+            "Batch and import items accepted and not yet completed",
             in_flight.clone(),
         );
         registry.register(
             "twinmesh_batch_update_window_items",
-            "Items of all batches that may be under way in the core, by how quickly they are answered",
+            "Batch items allowed in flight across all batches; adapts to commit latency",
             window.clone(),
         );
         registry.register(
             "twinmesh_batch_update_stalls",
-            "How often a batch stopped reading because a budget of the node was used up",
+            "Times that a batch paused reading its request because a node budget was exhausted",
             stalls.clone(),
         );
-        registry.register("twinmesh_exports_open", "Exports under way", exports_open.clone());
-        registry.register("twinmesh_exported_twins", "Twins that exports sent", exported.clone());
+        registry.register("twinmesh_exports_open", "Exports in progress", exports_open.clone());
+        registry.register("twinmesh_exported_twins", "Twins exported", exported.clone());
         Self { updates, gets, imports, in_flight, window, stalls, exports_open, exported }
     }
 }

@@ -83,45 +83,53 @@ impl CellMetricsWriter<'_, '_> {
     }
 
     fn work(&mut self, admitted_bytes_max: u64) -> fmt::Result {
-        self.gauge("twinmesh_grains_active", "Grains in memory now", |cell| Some(cell.stats.grains_active))?;
-        self.counter("twinmesh_grain_activations", "Grains started", |stats| stats.activations)?;
-        let help = "Grains stopped for idleness or for room";
+        self.gauge("twinmesh_grains_active", "Twin actors (grains) in memory", |cell| Some(cell.stats.grains_active))?;
+        self.counter("twinmesh_grain_activations", "Twin actors (grains) loaded into memory", |stats| {
+            stats.activations
+        })?;
+        let help = "Twin actors (grains) unloaded because they were idle or evicted";
         self.counter("twinmesh_grain_passivations", help, |stats| stats.passivations)?;
-        self.counter("twinmesh_commands", "Commands given to grains", |stats| stats.commands)?;
-        self.counter("twinmesh_commands_busy", "Commands refused for want of budget", |stats| stats.commands_busy)?;
-        self.counter("twinmesh_alarms_busy", "Batches of alarms among them", |stats| stats.alarms_busy)?;
-        let help = "Budget of twinmesh_admitted_bytes";
+        self.counter("twinmesh_commands", "Commands dispatched to twin actors (grains)", |stats| stats.commands)?;
+        self.counter("twinmesh_commands_busy", "Commands refused because a node budget was exhausted", |stats| {
+            stats.commands_busy
+        })?;
+        self.counter(
+            "twinmesh_alarms_busy",
+            "Alarm batches refused because the budget reserved for alarms was exhausted",
+            |stats| stats.alarms_busy,
+        )?;
+        let help = "Limit for twinmesh_admitted_bytes";
         self.gauge("twinmesh_admitted_bytes_max", help, |_| Some(admitted_bytes_max))?;
-        let help = "Bytes of commands admitted and not yet answered";
+        let help = "Bytes of commands admitted and not yet completed";
         self.gauge("twinmesh_admitted_bytes", help, |cell| Some(cell.stats.admitted_bytes))?;
         self.counter("twinmesh_entries", "Raft entries committed", |stats| stats.entries)?;
         self.counter("twinmesh_entry_changes", "Row changes in committed entries", |stats| stats.entry_changes)?;
         self.counter("twinmesh_entry_bytes", "Bytes in committed entries", |stats| stats.entry_bytes)?;
         let help = "Raft entries proposed and not yet applied";
         self.gauge("twinmesh_entries_in_flight", help, |cell| Some(cell.stats.entries_in_flight))?;
-        let help = "How often a rejected or unknown entry poisoned its chain";
+        let help = "Times that a refused or unknown Raft entry invalidated the entries proposed after it";
         self.counter("twinmesh_chain_poisonings", help, |stats| stats.poisonings)?;
-        self.counter("twinmesh_method_calls", "Method calls made", |stats| stats.method_calls)?;
-        let help = "Bytes of events and alarms kept for observers that come back";
+        self.counter("twinmesh_method_calls", "Device method calls made", |stats| stats.method_calls)?;
+        let help = "Bytes of events and alarms retained for event stream clients that reconnect";
         self.gauge("twinmesh_kept_event_bytes", help, |cell| Some(cell.stats.kept_event_bytes))?;
         self.gauge("twinmesh_gateway_sessions", "Open gateway sessions", |cell| Some(cell.stats.sessions))
     }
 
     /// Figures that only the active node knows are shown by that node alone.
     fn nodes(&mut self) -> fmt::Result {
-        let help = "1 if this node is the active one";
+        let help = "1 if this node is the active node (leader), otherwise 0";
         self.gauge("twinmesh_active", help, |cell| Some(u64::from(cell.is_active)))?;
-        let help = "Leaders that this node saw elected in the last five minutes";
+        let help = "Leader elections that this node saw in the last five minutes";
         self.gauge("twinmesh_recent_elections", help, |cell| Some(cell.stats.recent_elections))?;
         if let Some(all) = self.cells.iter().find_map(|cell| cell.overview.as_ref()) {
-            self.out.gauge("twinmesh_nodes", "Nodes of the cluster", all.nodes.len() as u64)?;
+            self.out.gauge("twinmesh_nodes", "Nodes in the cluster", all.nodes.len() as u64)?;
         }
         let of_first = self.cells.iter().find(|cell| cell.is_first).and_then(|cell| cell.overview.as_ref());
         if let Some(all) = of_first {
             let away = all.nodes.iter().filter(|node| node.state == NodeState::Away).count();
-            self.out.gauge("twinmesh_nodes_away", "Nodes that do not answer", away as u64)?;
+            self.out.gauge("twinmesh_nodes_away", "Nodes that are unreachable", away as u64)?;
         }
-        let help = "Voting nodes that answer, have caught up and may be lost now before writes stop";
+        let help = "Voting nodes that can fail now without stopping writes";
         let losses = |cell: &CellMetrics| Some(cell.overview.as_ref()?.losses_survived.unwrap_or_default() as u64);
         self.gauge("twinmesh_losses_survived", help, losses)?;
         let lag = |cell: &CellMetrics| {
@@ -129,7 +137,7 @@ impl CellMetricsWriter<'_, '_> {
             let copies = cell.overview.as_ref()?.nodes.iter().filter(|node| cell.is_first || node.voter);
             Some(copies.filter_map(|node| node.lag_entries).max().unwrap_or_default())
         };
-        self.gauge("twinmesh_copy_lag_entries_max", "Log entries that the furthest copy lacks", lag)
+        self.gauge("twinmesh_copy_lag_entries_max", "Replication lag of the slowest replica, in log entries", lag)
     }
 
     /// Writes the gateways' metrics as sums: with a label for each gateway there would be ten thousand series.
@@ -141,12 +149,12 @@ impl CellMetricsWriter<'_, '_> {
         let help = "Age of the oldest message in the outbox of any connected gateway";
         let age = |cell: &CellMetrics| Some(cell.gateways.oldest_message_ms / 1000);
         self.gauge("twinmesh_gateway_backlog_age_seconds_max", help, age)?;
-        let help = "Connected gateways that run on their batteries";
+        let help = "Connected gateways that are running on battery";
         self.gauge("twinmesh_gateways_on_battery", help, |cell| Some(cell.gateways.on_battery))?;
         self.round_trip()?;
         let help = "Highest load average of any connected gateway, in percent of its CPUs";
         self.gauge("twinmesh_gateway_load_percent_max", help, |cell| Some(cell.gateways.load_percent_max))?;
-        let help = "Connected gateways whose uplink's signal is at or below so many dBm";
+        let help = "Connected gateways whose uplink signal strength is at or below the dbm label";
         let mut family =
             self.out.0.encode_descriptor("twinmesh_gateways_rssi_at_most", help, None, MetricType::Gauge)?;
         for cell in &self.cells {
@@ -161,7 +169,8 @@ impl CellMetricsWriter<'_, '_> {
     }
 
     fn round_trip(&mut self) -> fmt::Result {
-        let (name, help) = ("twinmesh_gateway_round_trip_seconds_max", "Longest round trip of any connected gateway");
+        let (name, help) =
+            ("twinmesh_gateway_round_trip_seconds_max", "Longest round-trip time of any connected gateway");
         let mut family = self.out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for cell in &self.cells {
             let longest = ConstGauge::new(cell.gateways.round_trip_us_max as f64 / 1e6);

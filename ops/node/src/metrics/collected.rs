@@ -87,15 +87,23 @@ impl Collector for NodeCollector {
 impl NodeCollector {
     fn node(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let up = self.0.clock.monotonic().saturating_sub(self.0.started);
-        out.gauge("twinmesh_ready", "1 if a request would be answered now", u64::from(self.0.cluster.would_answer()))?;
-        out.gauge("twinmesh_uptime_seconds", "Time since the node was started", up.as_secs())?;
+        out.gauge(
+            "twinmesh_ready",
+            "1 if the node is ready to serve requests, otherwise 0",
+            u64::from(self.0.cluster.would_answer()),
+        )?;
+        out.gauge("twinmesh_uptime_seconds", "Time since the node started", up.as_secs())?;
         let observers = self.0.observers_max.saturating_sub(self.0.observers.available_permits());
         out.gauge("twinmesh_observers", "Open event streams", observers as u64)?;
         let waiting = self.0.cluster.followers() as u64;
-        out.gauge("twinmesh_changes_waiting", "Changes over REST that wait for their devices", waiting)?;
+        out.gauge("twinmesh_changes_waiting", "REST writes that are waiting for their device (?wait=)", waiting)?;
         let batches = BATCHES_MAX.saturating_sub(self.0.batches.available_permits());
-        out.gauge("twinmesh_batch_updates_open", "Batches under way", batches as u64)?;
-        out.counter("twinmesh_log_lines_dropped", "Lines of the log that nothing read in time", LOG.dropped())?;
+        out.gauge("twinmesh_batch_updates_open", "Batches and imports in progress", batches as u64)?;
+        out.counter(
+            "twinmesh_log_lines_dropped",
+            "Log lines dropped because stderr was not read in time",
+            LOG.dropped(),
+        )?;
         if let Some(bytes) = resident_bytes() {
             out.gauge("process_resident_memory_bytes", "Resident memory of the process", bytes)?;
         }
@@ -105,66 +113,66 @@ impl NodeCollector {
     fn transport(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let stats = &self.0.transport;
         out.counter("twinmesh_quic_connections", "QUIC connections accepted", stats.connections.get())?;
-        let retries = "QUIC connections asked to show that they receive at their address";
+        let retries = "QUIC connections asked to validate their source address";
         out.counter("twinmesh_quic_retries", retries, stats.retries.get())?;
-        let help = "Gateways refused because this node is a standby; they ask the next one";
+        let help = "Gateway connections refused because this node is a standby; the gateway tries the next node";
         out.counter("twinmesh_quic_standby_refusals", help, stats.standby_refusals.get())?;
-        let help = "First packets of QUIC connections dropped unread, because their source sent too many";
+        let help = "Initial QUIC packets dropped by the per-source rate limit";
         out.counter("twinmesh_quic_first_packets_dropped", help, stats.first_packets.dropped())?;
-        out.gauge("twinmesh_quic_connections_open", "QUIC connections open now", stats.connections_open.get())?;
-        let help = "TCP connections of gateways accepted, where QUIC does not get through";
+        out.gauge("twinmesh_quic_connections_open", "Open QUIC connections", stats.connections_open.get())?;
+        let help = "Gateway TCP connections accepted (the fallback when QUIC is blocked)";
         out.counter("twinmesh_tcp_connections", help, stats.tcp_connections.get())?;
-        out.gauge(
-            "twinmesh_tcp_connections_open",
-            "TCP connections of gateways open now",
-            stats.tcp_connections_open.get(),
-        )?;
-        let help = "Links of gateways that came on the link of another gateway";
+        out.gauge("twinmesh_tcp_connections_open", "Open gateway TCP connections", stats.tcp_connections_open.get())?;
+        let help = "Gateway links accepted through a proxy gateway";
         out.counter("twinmesh_carried_links", help, stats.carried_links.get())?;
-        let help = "Links on those of other gateways open now";
+        let help = "Open gateway links through a proxy gateway";
         out.gauge("twinmesh_carried_links_open", help, stats.carried_links_open.get())?;
-        let help = "Addresses of gateways that refused the node's certificate within the last five minutes";
+        let help = "Gateway addresses that did not trust the node's certificate in the last five minutes";
         out.gauge("twinmesh_gateways_distrusting", help, stats.distrust.sources() as u64)?;
         out.counter("twinmesh_quic_sessions", "Gateway sessions opened", stats.sessions.get())?;
         let by_certificate = stats.sessions_by_certificate.get();
-        let help = "Gateway sessions opened by a certificate rather than a secret";
+        let help = "Gateway sessions authenticated by a certificate rather than a secret";
         out.counter("twinmesh_quic_sessions_by_certificate", help, by_certificate)?;
-        out.counter("twinmesh_frames_received", "Frames received", stats.frames_received.get())?;
-        out.counter("twinmesh_frame_bytes_received", "Bytes of frames received", stats.bytes_received.get())?;
+        out.counter("twinmesh_frames_received", "Frames received from gateways", stats.frames_received.get())?;
         out.counter(
-            "twinmesh_frames_skipped",
-            "Frames of unknown kinds that were skipped",
-            stats.frames_skipped.get(),
+            "twinmesh_frame_bytes_received",
+            "Bytes of frames received from gateways",
+            stats.bytes_received.get(),
         )?;
-        out.counter("twinmesh_frames_sent", "Frames sent", stats.frames_sent.get())?;
-        out.counter("twinmesh_frames_unsendable", "Frames too long to be sent", stats.frames_unsendable.get())?;
-        out.counter("twinmesh_batches", "Batches received", stats.batches.get())?;
-        out.counter("twinmesh_batch_acks", "Batches acknowledged", stats.acks.get())?;
-        out.counter("twinmesh_messages", "Messages received in batches", stats.messages.get())?;
+        out.counter("twinmesh_frames_skipped", "Frames of unknown kind that were skipped", stats.frames_skipped.get())?;
+        out.counter("twinmesh_frames_sent", "Frames sent to gateways", stats.frames_sent.get())?;
+        out.counter(
+            "twinmesh_frames_unsendable",
+            "Frames not sent because they were too large",
+            stats.frames_unsendable.get(),
+        )?;
+        out.counter("twinmesh_batches", "Message batches received from gateways", stats.batches.get())?;
+        out.counter("twinmesh_batch_acks", "Message batches acknowledged to gateways", stats.acks.get())?;
+        out.counter("twinmesh_messages", "Messages received from gateways", stats.messages.get())?;
         out.counter(
             "twinmesh_credit_withheld",
-            "Times that a gateway's stream had used its credit and the node was too full to give more",
+            "Times that a gateway stream ran out of flow-control credit while the node was at capacity",
             stats.credit_withheld.get(),
         )?;
-        out.counter("twinmesh_credit_frames", "Credit given later, when there was room", stats.credit_frames.get())?;
+        out.counter(
+            "twinmesh_credit_frames",
+            "Flow-control credit grants sent once the node had capacity again",
+            stats.credit_frames.get(),
+        )?;
         let window = self.0.cluster.gateway_backend().load().window_bytes(stats.sessions_open.get());
-        out.gauge("twinmesh_credit_window_bytes", "What a gateway's stream may have under way now", window)?;
-        out.counter("twinmesh_alarms", "Alarms among them", stats.alarms.get())?;
+        out.gauge("twinmesh_credit_window_bytes", "Bytes that each gateway stream may have in flight", window)?;
+        out.counter("twinmesh_alarms", "Alarms received from gateways", stats.alarms.get())?;
         out.counter(
             "twinmesh_messages_duplicate",
-            "Messages that had been taken before, and took no effect again",
+            "Duplicate gateway messages that were ignored",
             stats.messages_duplicate.get(),
         )?;
-        out.counter(
-            "twinmesh_messages_refused",
-            "Messages of batches that were refused",
-            stats.messages_refused.get(),
-        )?;
-        out.counter("twinmesh_heartbeats", "Heartbeats received", stats.heartbeats.get())?;
-        out.counter("twinmesh_desired_sent", "Desired changes sent down", stats.desired_sent.get())?;
-        out.counter("twinmesh_calls_sent", "Method calls sent down", stats.calls_sent.get())?;
+        out.counter("twinmesh_messages_refused", "Gateway messages refused", stats.messages_refused.get())?;
+        out.counter("twinmesh_heartbeats", "Heartbeats received from gateways", stats.heartbeats.get())?;
+        out.counter("twinmesh_desired_sent", "Desired property changes sent to gateways", stats.desired_sent.get())?;
+        out.counter("twinmesh_calls_sent", "Method calls sent to gateways", stats.calls_sent.get())?;
         let name = "twinmesh_sessions_refused";
-        let help = "Connections and sessions refused or ended, by code";
+        let help = "Gateway connections and sessions refused or closed, by code";
         let mut family = out.0.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (code, count) in stats.refusals() {
             let labels = [("code", code.as_str())];
@@ -175,9 +183,9 @@ impl NodeCollector {
 
     fn mqtt(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let stats = &self.0.mqtt;
-        let help = "Devices and clients of shadows that are connected by MQTT";
+        let help = "Devices and AWS shadow clients connected over MQTT";
         out.gauge("twinmesh_mqtt_devices", help, stats.connected())?;
-        let help = "MQTT clients that were not let in, by reason";
+        let help = "MQTT connections refused, by reason";
         let mut family = out.0.encode_descriptor("twinmesh_mqtt_refused", help, None, MetricType::Counter)?;
         for why in RejectionReason::ALL {
             let labels = [("reason", why.name())];
@@ -192,32 +200,44 @@ impl NodeCollector {
         out.counter("twinmesh_log_entries", "Raft entries made durable", stats.entries.get())?;
         out.counter("twinmesh_log_entry_bytes", "Encoded bytes of Raft entries made durable", stats.entry_bytes.get())?;
         out.counter("twinmesh_log_disk_reads", "Raft entries read back from the log file", stats.log_disk_reads.get())?;
-        out.latency("twinmesh_log_round_duration_seconds", "Time of a durable round of the log", &stats.round_latency)?;
+        out.latency(
+            "twinmesh_log_round_duration_seconds",
+            "Duration of one round of log writes, including its durable commit",
+            &stats.round_latency,
+        )?;
         out.latency(
             "twinmesh_log_commit_duration_seconds",
-            "Time of the log file's durable commit alone",
+            "Duration of a durable commit of the log file",
             &stats.commit_latency,
         )?;
         out.counter("twinmesh_checkpoints", "Durable commits of the state file", stats.checkpoints.get())?;
-        out.counter("twinmesh_checkpoint_rows", "Rows that checkpoints wrote", stats.checkpoint_rows.get())?;
-        out.counter("twinmesh_checkpoint_bytes", "Bytes that checkpoints wrote", stats.checkpoint_bytes.get())?;
-        out.latency("twinmesh_checkpoint_duration_seconds", "Time of a checkpoint", &stats.checkpoint_latency)?;
-        out.counter("twinmesh_applied_rows", "Rows applied to the state", stats.applied_rows.get())?;
+        out.counter("twinmesh_checkpoint_rows", "Rows written by checkpoints", stats.checkpoint_rows.get())?;
+        out.counter("twinmesh_checkpoint_bytes", "Bytes written by checkpoints", stats.checkpoint_bytes.get())?;
+        out.latency("twinmesh_checkpoint_duration_seconds", "Duration of a checkpoint", &stats.checkpoint_latency)?;
+        out.counter("twinmesh_applied_rows", "Rows applied to the state machine", stats.applied_rows.get())?;
         out.counter(
             "twinmesh_chain_refused",
-            "Committed entries that did not fit the chain",
+            "Committed Raft entries skipped because they did not follow the last applied entry",
             stats.chain_refused.get(),
         )?;
         let budgets = &self.0.budgets;
-        out.gauge("twinmesh_dirty_bytes", "Applied bytes that wait for a checkpoint", budgets.dirty_bytes())?;
-        out.gauge("twinmesh_dirty_bytes_max", "Budget of twinmesh_dirty_bytes", budgets.dirty_bytes_max())?;
-        out.gauge("twinmesh_log_bytes", "Bytes of log that are not purged", budgets.log_bytes())?;
-        out.gauge("twinmesh_log_bytes_max", "Budget of twinmesh_log_bytes", budgets.log_bytes_max())?;
+        out.gauge(
+            "twinmesh_dirty_bytes",
+            "Bytes of applied changes not yet written by a checkpoint",
+            budgets.dirty_bytes(),
+        )?;
+        out.gauge("twinmesh_dirty_bytes_max", "Limit for twinmesh_dirty_bytes", budgets.dirty_bytes_max())?;
+        out.gauge("twinmesh_log_bytes", "Bytes of Raft log not yet purged", budgets.log_bytes())?;
+        out.gauge("twinmesh_log_bytes_max", "Limit for twinmesh_log_bytes", budgets.log_bytes_max())?;
         if let Some(bytes) = budgets.disk_free_bytes() {
-            out.gauge("twinmesh_disk_free_bytes", "What is free on the disk of the data directory", bytes)?;
+            out.gauge("twinmesh_disk_free_bytes", "Free space on the disk of the data directory", bytes)?;
         }
         let full = u64::from(budgets.disk_is_full());
-        out.gauge("twinmesh_disk_full", "1 while nothing is admitted for want of room on the disk", full)?;
-        out.counter("twinmesh_disk_waits", "How often a file began to wait for room", stats.disk_waits.get())
+        out.gauge("twinmesh_disk_full", "1 while writes are refused because the disk is full", full)?;
+        out.counter(
+            "twinmesh_disk_waits",
+            "Times that a file write had to wait for free disk space",
+            stats.disk_waits.get(),
+        )
     }
 }

@@ -38,12 +38,12 @@ impl RequestMetrics {
         let latency = Family::new_with_constructor((|| Histogram::new(LATENCY_BUCKETS_S)) as fn() -> Histogram);
         registry.register(
             "twinmesh_http_requests",
-            "Requests answered, by method, route template and status",
+            "HTTP requests served, by method, route template and status",
             requests.clone(),
         );
         registry.register(
             "twinmesh_http_request_duration_seconds",
-            "Time from a request's head to the head of its answer, by method and route template",
+            "Time from request headers to response headers, by method and route template",
             latency.clone(),
         );
         Self { requests, latency }
@@ -62,10 +62,10 @@ impl ForwardingMetrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
         let (sent, lost) = (metrics.sent.clone(), metrics.lost.clone());
-        registry.register("twinmesh_http_forwarded", "Requests sent on to the active node", sent);
+        registry.register("twinmesh_http_forwarded", "Requests forwarded to the active node", sent);
         registry.register(
             "twinmesh_http_forwarded_lost",
-            "Requests among them that were lost before an answer came",
+            "Forwarded requests whose connection was lost before the response",
             lost,
         );
         metrics

@@ -104,7 +104,8 @@ impl DeviceRouting for ClusterMqttRouting {
         Box::pin(async move {
             if cluster.node().is_mistaken_for_member() {
                 let message =
-                    "another cluster takes this node for one of its own, which may know the device".to_owned();
+                    "another cluster lists this node as a member, and the device may be registered in that cluster"
+                        .to_owned();
                 return Err(Refusal::Unavailable { message, retry_after_ms: 1000 });
             }
             cluster.committed_before().await
@@ -201,8 +202,9 @@ fn tell(watch: &SecurityMonitor, happened: MqttIncident) {
         MqttIncident::Replaced { device, peer, standing } => {
             watch.seen(SecurityEventKind::CredentialConflict, device.clone(), |record| {
                 let standing = standing.ip();
-                record.detail =
-                    Some(format!("over MQTT: it was connected from {standing}, and that connection was closed"));
+                record.detail = Some(format!(
+                    "over MQTT: the device was already connected from {standing}; that connection was closed"
+                ));
                 record.from = Some(peer.ip().to_string());
                 record.target = Some(device);
             });

@@ -159,7 +159,7 @@ fn tell_of_recovery(openings: &StorageOpenStats, stats: &StorageStats, groups: D
         groups_ms = ms(groups),
         entries_read_back = stats.log_disk_reads.get(),
         rows_reapplied = stats.applied_rows.get(),
-        "storage opened, and the log behind the last checkpoint applied again"
+        "opened storage and replayed the log since the last checkpoint"
     );
 }
 

@@ -50,7 +50,7 @@ impl AnswerMemory {
         let count = if queue.is_site_token { ANSWERS_BUILT_MAX / SITE_TOKENS_SHARE } else { ANSWERS_BUILT_MAX };
         let slots = self.slots.lock().entry(queue).or_insert_with(|| Arc::new(Semaphore::new(count))).clone();
         let slot = timeout(QUESTION_WAIT, slots.acquire_owned()).await.ok().and_then(Result::ok);
-        slot.ok_or_else(|| busy(format!("{count} queries and lists are running, which is the limit"), count))
+        slot.ok_or_else(|| busy(format!("the limit of {count} concurrent queries and list requests is reached"), count))
     }
 }
 
@@ -82,7 +82,10 @@ pub(crate) fn counted_response(rest: &RestState, mut json: Vec<u8>) -> Result<Ht
     let unsent = &rest.answers.unsent;
     let fits = ANSWERS_UNSENT_BYTES_MAX - unsent.available_permits() + length <= limit;
     let Some(permit) = fits.then(|| unsent.clone().try_acquire_many_owned(length as u32).ok()).flatten() else {
-        return Err(busy(format!("answers that clients have not read yet fill the limit of {limit} bytes"), limit));
+        return Err(busy(
+            format!("responses that clients have not read yet have reached the limit of {limit} bytes"),
+            limit,
+        ));
     };
     json.shrink_to_fit();
     // In chunks: the server copies each whole into a buffer that it keeps as long as the connection.

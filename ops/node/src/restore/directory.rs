@@ -29,7 +29,7 @@ impl RestoreDirectory {
             if name != "lost+found" {
                 let mut present = name.to_string_lossy().into_owned();
                 if path.join(RESTORE_MARK).exists() {
-                    present = format!("{RESTORE_MARK}, of a restore that was cut short: what it left may go,");
+                    present = format!("{RESTORE_MARK}, left by an interrupted restore whose files can be deleted,");
                 }
                 return Err(RestoreError::NotEmpty { path: path.to_owned(), present });
             }
@@ -85,7 +85,7 @@ impl Drop for RestoreDirectory {
             if let Err(error) = fs::remove_file(&path)
                 && error.kind() != io::ErrorKind::NotFound
             {
-                tracing::warn!(path = %path.display(), %error, "what was restored is of no use and cannot be removed");
+                tracing::warn!(path = %path.display(), %error, "failed to remove a file of the incomplete restore");
                 return;
             }
         }

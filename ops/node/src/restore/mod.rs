@@ -75,8 +75,8 @@ pub enum RestoreError {
     },
     /// Rows of a newer release.
     #[error(
-        "the backup {path} was taken by release {release}, whose rows have format {found}; this release reads up to {FORMAT_READ}: \
-         restore with that release"
+        "the backup {path} was taken by release {release} with storage format {found}, but this release reads formats up to \
+         {FORMAT_READ}: restore with that release"
     )]
     Newer {
         /// The backup's path.
@@ -88,8 +88,8 @@ pub enum RestoreError {
     },
     /// Sealed, and no key.
     #[error(
-        "the backup {path} is sealed: give the key of the node that it was taken of, as to that node (--state-key-file, \
-         TWIND_STATE_KEY, or the credential state.key)"
+        "the backup {path} is sealed: provide the state key of the node that it was taken from (--state-key-file, TWIND_STATE_KEY, or \
+         the credential state.key)"
     )]
     Sealed {
         /// The backup's path.
@@ -105,8 +105,8 @@ pub enum RestoreError {
     },
     /// The directory is not empty.
     #[error(
-        "{path} is not empty ({present} is there): a backup is restored into an empty directory, so that nothing is lost by mistake; give \
-         another one, or move away what is there"
+        "{path} is not empty ({present} exists): to prevent data loss, a backup is restored only into an empty directory; choose another \
+         directory, or move the contents away"
     )]
     NotEmpty {
         /// The directory.
@@ -115,7 +115,7 @@ pub enum RestoreError {
         present: String,
     },
     /// A file.
-    #[error("cannot write {path}: {cause}; make room or mend that, or give another directory, and restore again")]
+    #[error("cannot write {path}: {cause}; make room, fix the cause or choose another directory, and restore again")]
     Io {
         /// The path that the operation failed on.
         path: PathBuf,
@@ -135,7 +135,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
     /// The frames make no node.
-    #[error("the backup is not of a whole node: {0}; take another one")]
+    #[error("the backup is incomplete or invalid: {0}; take a new backup")]
     Incomplete(String),
 }
 
@@ -160,7 +160,8 @@ pub fn restore(
     }
     if let Some(salt) = &manifest.sealed {
         let key = options.key.as_ref().ok_or_else(|| RestoreError::Sealed { path: options.from.clone() })?;
-        let salt = unhex(salt).ok_or_else(|| unreadable(BackupReadError::Damaged("its salt is none".to_owned())))?;
+        let salt = unhex(salt)
+            .ok_or_else(|| unreadable(BackupReadError::Damaged("the encryption salt is invalid".to_owned())))?;
         reader.unseal(&key.derived(&salt, SEAL_PURPOSE));
     }
     let lineage = options.lineage.unwrap_or_else(|| LineageRecovery::next_lineage(manifest.lineage));

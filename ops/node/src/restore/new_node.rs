@@ -61,20 +61,20 @@ impl<'a> NodeRestorer<'a> {
         let incomplete = |what: &str| Err(RestoreError::Incomplete(what.to_owned()));
         match frame {
             // Opened, or never come to.
-            BackupFrame::Sealed { .. } => return incomplete("it is sealed"),
+            BackupFrame::Sealed { .. } => return incomplete("it contains an unexpected sealed frame"),
             BackupFrame::File { name, content } => {
                 if name != CA_FILE && name != CA_KEY_FILE {
-                    return incomplete(&format!("it holds a file {name}, which no node has"));
+                    return incomplete(&format!("it contains an unexpected file {name}"));
                 }
                 self.write_file(&name, content)?;
             }
             BackupFrame::Group(group) => {
                 if self.group.replace(CellId::new(group)).is_some() {
-                    return incomplete("a group begins within another");
+                    return incomplete("a Raft group starts inside another group");
                 }
             }
             BackupFrame::Rows { count, bytes } => {
-                let Some(group) = self.group else { return incomplete("there are rows of no group") };
+                let Some(group) = self.group else { return incomplete("it contains rows outside any Raft group") };
                 let rows = read_rows(bytes.into())?;
                 if rows.len() != count as usize {
                     return incomplete("rows are missing");
@@ -85,7 +85,7 @@ impl<'a> NodeRestorer<'a> {
             BackupFrame::GroupEnd { group, covered } => {
                 let group = CellId::new(group);
                 if self.group.take() != Some(group) {
-                    return incomplete("a group ends that did not begin");
+                    return incomplete("a Raft group has an end marker but no start");
                 }
                 let row = |(family, key, value)| BackupRow { family, key, value: Some(value) };
                 if group == FIRST_CELL {
@@ -108,7 +108,8 @@ impl<'a> NodeRestorer<'a> {
             return self.directory.write(name, 0o644, &content);
         }
         let Some(seal) = &self.seal else { return self.directory.write(name, 0o600, &content) };
-        let text = String::from_utf8(content).map_err(|_| RestoreError::Incomplete("its ca.key is no text".into()))?;
+        let text =
+            String::from_utf8(content).map_err(|_| RestoreError::Incomplete("its ca.key is not valid text".into()))?;
         let pem = seal.open(&text).map_err(|why| RestoreError::CaKey { path: self.from.to_owned(), why })?;
         let failed = |error| RestoreError::Io { path: self.directory.path.join(name), cause: io::Error::other(error) };
         let sealed = seal.seal(&pem).map_err(failed)?;
@@ -138,9 +139,9 @@ impl<'a> NodeRestorer<'a> {
     }
 
     pub(super) fn finish(self, node: &str) -> Result<(), RestoreError> {
-        for (group, name) in [(self.last_group(), "the directory"), (FIRST_CELL, "the cell")] {
+        for (group, name) in [(self.last_group(), "the cluster directory"), (FIRST_CELL, "the first cell")] {
             if !self.ended.contains(&group) {
-                return Err(RestoreError::Incomplete(format!("{name} is not in it")));
+                return Err(RestoreError::Incomplete(format!("{name} is missing")));
             }
         }
         Ok(self.restorer.finish(node)?)

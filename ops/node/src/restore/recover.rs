@@ -70,13 +70,15 @@ pub struct RecoverOutcome {
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The directory is not a node's.
-    #[error("there is no {missing}: give the data directory of a node of the cluster")]
+    #[error("{missing} does not exist: specify the data directory of one of the cluster's nodes")]
     NoNode {
         /// A data file.
         missing: PathBuf,
     },
     /// A node that had not joined, or a cell that was never founded.
-    #[error("{path} has no cluster in it: the node was about to join one; give the directory of another node")]
+    #[error(
+        "{path} contains no cluster data, because the node had not finished joining; specify the data directory of another node"
+    )]
     NoCluster {
         /// The old directory.
         path: PathBuf,
@@ -97,7 +99,7 @@ pub enum RecoverError {
     #[error(transparent)]
     Log(#[from] LogTailError),
     /// The old node's rows cannot be recovered.
-    #[error("the rows of {path} cannot be brought into a new lineage: {cause}")]
+    #[error("cannot convert the rows of {path} to a new lineage: {cause}")]
     Rows {
         /// The old directory.
         path: PathBuf,

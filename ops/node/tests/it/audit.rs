@@ -97,7 +97,7 @@ async fn an_import_that_brings_credentials_is_a_change_and_logged_when_the_first
         // Behind the end of the answer.
         let ended = entries(&client, "?kind=changes");
         if ended.len() == 1 && ended[0]["status"] == 200 {
-            assert_eq!(ended[0]["detail"], "credentials of 2 devices taken over");
+            assert_eq!(ended[0]["detail"], "imported credentials of 2 devices");
             break;
         }
         assert!(std::time::Instant::now() < deadline, "{ended:?}");

@@ -80,7 +80,7 @@ async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
     hold_move(&nodes, n1, MoveBreakpoint::Opened);
     let refused = until(back_up, |answer| {
         assert_ne!(answer.status, 200, "a backup begins while a site changes its cell");
-        answer.status == 429 && answer.json()["detail"].as_str().is_some_and(|detail| detail.contains("on its way"))
+        answer.status == 429 && answer.json()["detail"].as_str().is_some_and(|detail| detail.contains("is moving"))
     });
     assert!(refused.header("retry-after").is_some(), "{refused:?}");
     for node in &nodes {

@@ -239,7 +239,7 @@ async fn a_certificate_that_has_ended_is_not_registered_and_one_that_has_not_beg
             (&json!("certificate-expired"), &json!("/certificate")),
             "{told}"
         );
-        assert!(told["detail"].as_str().unwrap().contains("this node's clock says"), "{told}");
+        assert!(told["detail"].as_str().unwrap().contains("this node's time is"), "{told}");
     };
     refused("sites/store/gateways", json!({"name": "g1", "certificate": ended.certificate}));
     assert_eq!(store.client.get("sites/store").expect(200).json()["gateways"], json!([]));

@@ -263,7 +263,7 @@ async fn a_gateway_that_trusts_another_ca_is_seen_at_the_node_by_its_address() {
     let lines = store.security("certificate-distrusted");
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert_eq!(lines[0]["from"], "127.0.0.1");
-    assert!(lines[0]["detail"].as_str().unwrap().contains("trusts another CA"), "{lines:#?}");
+    assert!(lines[0]["detail"].as_str().unwrap().contains("does not trust this node's CA"), "{lines:#?}");
     gateway.shutdown().await;
     // Who comes with the present CA is no such gateway.
     let gateway = store.gateway(&store.credentials, store.state.path());

@@ -68,7 +68,10 @@ async fn a_node_that_listens_everywhere_has_to_say_where_others_reach_it() {
         let options =
             NodeOptions { http, quic, peer: Some(among_others(peer, None)), ..NodeOptions::local(dir.path()) };
         let why = refused(options).await;
-        assert!(why.starts_with("others cannot reach ") && why.ends_with(&format!(" with {flag}")), "{why}");
+        assert!(
+            why.starts_with("other machines cannot connect to ") && why.ends_with(&format!(" with {flag}")),
+            "{why}"
+        );
     }
 }
 

@@ -101,7 +101,7 @@ fn twinctl_defines_lists_and_tests_and_doctor_names_a_failing_sink() {
         0,
         "refused by filter closed",
     );
-    fridge.says("filter delete nothing", None, 1, "there is no filter nothing");
+    fridge.says("filter delete nothing", None, 1, "filter nothing not found");
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn state_that_is_gone_is_not_silently_begun_anew() {
     for round in 0..2 {
         let said = refused(dir.path(), &[]);
         assert_eq!(said.lines().count(), 1, "{said}");
-        for text in ["log.redb", "state.redb", "are missing", "restore all of them from one backup", "--begin-empty"] {
+        for text in ["log.redb", "state.redb", "are missing", "restore all files from one backup", "--begin-empty"] {
             assert!(said.contains(text), "{text} in {said}");
         }
         assert!(!dir.path().join("log.redb").exists(), "round {round}: nothing was made");
@@ -47,7 +47,7 @@ fn state_that_is_gone_is_not_silently_begun_anew() {
         std::fs::write(file, "").unwrap();
     }
     let said = refused(dir.path(), &[]);
-    assert!(said.contains("what was in") && said.contains("--begin-empty"), "{said}");
+    assert!(said.contains("the contents of") && said.contains("--begin-empty"), "{said}");
     for file in &files {
         std::fs::remove_file(file).unwrap();
     }
@@ -58,7 +58,7 @@ fn state_that_is_gone_is_not_silently_begun_anew() {
     assert_ne!(identity(), before, "another life");
     // The option is for one start: left where it is, it must not wait for the next loss.
     let said = refused(dir.path(), &["--begin-empty"]);
-    assert!(said.contains("log.redb") && said.contains("start without it"), "{said}");
+    assert!(said.contains("log.redb") && said.contains("start without the flag"), "{said}");
     Twind::start(dir.path()).kill();
 }
 

@@ -72,7 +72,7 @@ fn a_log_filter_that_is_none() {
     let dir = tempfile::tempdir().unwrap();
     let output = twind(&["dev", "--data-dir", dir.path().to_str().unwrap(), "--log", "a=b=c"]).output().unwrap();
     assert!(!output.status.success());
-    assert!(String::from_utf8(output.stderr).unwrap().contains("is not a log filter"));
+    assert!(String::from_utf8(output.stderr).unwrap().contains("is not a valid log filter"));
 }
 
 #[test]

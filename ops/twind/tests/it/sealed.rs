@@ -80,7 +80,7 @@ fn what_a_sealed_node_holds_is_read_with_its_key_only_and_so_is_its_backup() {
     // The backup: not without the key, nor with another; and sealed again, also where nobody says so.
     let [sealed, unsaid, plain] = ["sealed", "unsaid", "plain"].map(|name| folder.path().join(name));
     let said = restore(&backup, &sealed, &[]).unwrap_err();
-    assert!(said.contains("is sealed: give the key"), "{said}");
+    assert!(said.contains("is sealed: provide the state key"), "{said}");
     let said = restore(&backup, &sealed, &wrong.each_ref().map(String::as_str)).unwrap_err();
     assert!(said.contains("cannot be unsealed"), "{said}");
     assert!(!sealed.exists(), "it was not there before");

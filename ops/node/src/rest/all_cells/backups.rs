@@ -68,7 +68,8 @@ pub(crate) async fn back_up_all_cells(
         is_download: true,
     };
     let moving = || {
-        let detail = "a site is on its way to another cell, and could be missing in a backup".to_owned();
+        let detail =
+            "a site is moving to another cell and could be missing from the backup; retry after the move".to_owned();
         HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BACKUP_RETRY_AFTER)
     };
     let sites_held = rest.cluster.registry()?.hold_sites();
@@ -159,12 +160,12 @@ impl BackupAssembler {
         let why = match self.write(head, &mut parts) {
             Ok(()) => {
                 let _ = self.to_client.blocking_send(self.writer.end().into());
-                return tracing::info!("a backup of all cells was taken");
+                return tracing::info!("backup of all cells completed");
             }
-            Err(BackupAbortReason::ClientLeft) => return tracing::warn!("a backup was given up: its client has left"),
+            Err(BackupAbortReason::ClientLeft) => return tracing::warn!("backup aborted: the client disconnected"),
             Err(BackupAbortReason::Failed(why)) => why,
         };
-        tracing::error!(%why, "a backup was given up");
+        tracing::error!(%why, "backup failed");
         // If nobody reads it, nobody needs it.
         let _ = self.to_client.blocking_send(self.writer.failed(&why).into());
     }
@@ -178,7 +179,7 @@ impl BackupAssembler {
                     let name = self.rest.cluster.name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
                     self.take_sent(cell, chunks).map_err(|stopped| match stopped {
                         BackupAbortReason::Failed(why) => {
-                            BackupAbortReason::Failed(format!("the part of cell {name}: {why}"))
+                            BackupAbortReason::Failed(format!("failed to back up cell {name}: {why}"))
                         }
                         BackupAbortReason::ClientLeft => BackupAbortReason::ClientLeft,
                     })?;
@@ -197,7 +198,7 @@ impl BackupAssembler {
             let (key, salt) = (self.rest.backups.key.as_ref(), unhex(salt));
             let (Some(key), Some(salt)) = (key, salt) else {
                 return Err(BackupAbortReason::Failed(
-                    "it is sealed, and this node has no key: give all nodes the same".to_owned(),
+                    "the data is sealed, and this node has no state key: give all nodes the same key".to_owned(),
                 ));
             };
             reader.unseal(&key.derived(&salt, SEAL_PURPOSE));
@@ -219,7 +220,7 @@ impl BackupAssembler {
                     // Rows that change are read again until here, and what came to a further cell meanwhile is in no part.
                     if self.rest.cluster.placement().map_err(failed)? != Some(self.placement) {
                         return Err(failed(
-                            "a site went to another cell meanwhile, and could be missing: take the backup again",
+                            "a site moved to another cell during the backup and could be missing: take the backup again",
                         ));
                     }
                     let floors = self.into_one.floors();

@@ -219,7 +219,7 @@ impl MergedExport {
 fn write_line(line: &impl Serialize, out: &mut Vec<u8>) {
     if let Err(error) = serde_json::to_writer(&mut *out, line) {
         // Without its last line the answer is not whole, which is so.
-        tracing::error!(%error, "an export's last line cannot be written as JSON");
+        tracing::error!(%error, "failed to serialize the last line of an export");
     }
     out.push(b'\n');
 }
@@ -273,7 +273,7 @@ impl CellExportLines {
                 self.answer = None;
                 self.breaks += 1;
                 if self.breaks > CELL_STREAM_BREAKS_MAX {
-                    return Err(unavailable(rest, self.cell, "its lines break off again and again"));
+                    return Err(unavailable(rest, self.cell, "the cell's export stream was interrupted repeatedly"));
                 }
                 continue;
             };
@@ -304,7 +304,7 @@ impl CellExportLines {
         }
         self.unread.extend_from_slice(rest);
         if self.unread.len() > CELL_ANSWER_BYTES_MAX {
-            return Err(format!("a line of it has more than {CELL_ANSWER_BYTES_MAX} bytes"));
+            return Err(format!("an export line exceeds the limit of {CELL_ANSWER_BYTES_MAX} bytes"));
         }
         Ok(())
     }

@@ -90,7 +90,7 @@ async fn settled(rest: &RestState) -> Result<u64, HttpProblem> {
 }
 
 fn unsettled() -> HttpProblem {
-    let detail = "sites are changing their cells, and could be missing in an answer".to_owned();
+    let detail = "sites are moving between cells and could be missing from the response; try again later".to_owned();
     HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(FORWARD_RETRY_AFTER)
 }
 
@@ -125,7 +125,11 @@ async fn ask_each_once(
 
 /// An answer that this release cannot read.
 fn not_read(rest: &RestState, cell: CellId, error: impl std::fmt::Display) -> HttpProblem {
-    unavailable(rest, cell, &format!("its answer cannot be read, and may be of another release ({error})"))
+    unavailable(
+        rest,
+        cell,
+        &format!("cannot parse the response of the cell's leader, which may run a different release ({error})"),
+    )
 }
 
 /// A query for [`CellRequest::target`], without what is `None`.

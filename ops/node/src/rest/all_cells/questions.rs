@@ -131,7 +131,7 @@ async fn ask_all_cells_once(
     let part = async |cell: CellId| {
         let answer = ask_cell(rest, request, cell, &asked).await?;
         if answer.content_type != PART {
-            return Err(not_read(rest, cell, format_args!("it is {}", answer.content_type)));
+            return Err(not_read(rest, cell, format_args!("unexpected content type {}", answer.content_type)));
         }
         Ok((cell, answer))
     };

@@ -16,7 +16,7 @@ pub(crate) async fn ask_device_jobs(rest: &RestState, ask: &QueryRequest) -> Res
     if ask.question.is_ordered() {
         return Err(HttpProblem::bad_request(
             "bad-question",
-            "devices.jobs comes in the order of jobId: leave out ORDER BY",
+            "ORDER BY is not supported for devices.jobs; results are always ordered by jobId",
         ));
     }
     let page = rest.cluster.device_jobs(ask).await.map_err(|refusal| unanswered(refusal.into()))?;

@@ -72,7 +72,7 @@ pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
         record.who = Some(name.to_string());
         record.from = request.peer_addr().map(|peer| peer.to_string());
         record.target = Some(request.path().to_owned());
-        record.detail = Some("shows its keys".to_owned());
+        record.detail = Some("device keys returned".to_owned());
         rest.audit.write(record).await.map_err(|error| unaudited(&error))?;
     }
     identity(&rest, &document, sees_keys)
@@ -83,7 +83,7 @@ fn policy(request: &HttpRequest) -> Result<AzureAccessPolicy, HttpProblem> {
         .extensions()
         .get::<AzureAccessPolicy>()
         .cloned()
-        .ok_or_else(|| HttpProblem::internal("the request has no policy"))
+        .ok_or_else(|| HttpProblem::internal("the request has no access policy"))
 }
 
 /// Registers a device. With `If-Match` it is one that is registered. What it is given lets it in from then on, and nothing else.
@@ -93,7 +93,7 @@ pub(super) async fn put(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "registering a device (whose repeat is a 409 once it is registered)")?;
+    keyless(&request, "registering a device (a retry gets 409 once the device is registered)")?;
     let device = twin_id(&request)?;
     let precondition = precondition(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
@@ -131,7 +131,7 @@ pub(super) async fn put(
         // An answer may have been lost, or the device may be one that was registered without credentials and is not used yet.
         let is_unused = present == DeviceCredentials::default() && document.attachment == AttachmentNo::default();
         if credentials == DeviceCredentials::default() || present != credentials && !is_unused {
-            let detail = format!("device {device} is registered already; with If-Match it is shown");
+            let detail = format!("device {device} is already registered; send If-Match to update it");
             return Err(HttpProblem::new(StatusCode::CONFLICT, "device-exists", detail));
         }
     }
@@ -158,7 +158,7 @@ pub(super) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Resul
             deleted => return deleted.map(|_| HttpResponse::NoContent().finish()).map_err(Into::into),
         }
     }
-    let detail = format!("twin {device} changes all the time; nothing was deleted");
+    let detail = format!("twin {device} kept changing during the request; nothing was deleted, try again");
     Err(HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BUSY_RETRY_AFTER))
 }
 
@@ -166,7 +166,7 @@ fn must_match(rest: &RestState, document: &TwinDocument, asked: &Precondition) -
     let etag = etag(rest, document)?;
     match asked {
         Precondition::AnyOf(etags) if !etags.contains(&etag) => {
-            let detail = format!("If-Match names none of the device's current etag {etag:?}");
+            let detail = format!("If-Match does not match the device's current etag {etag:?}");
             Err(HttpProblem::new(StatusCode::PRECONDITION_FAILED, "precondition-failed", detail))
         }
         _ => Ok(()),
@@ -215,7 +215,7 @@ struct DevicePutFields {
 fn object(path: &Path, value: Value, what: &str) -> Result<Members, HttpProblem> {
     match value {
         Value::Object(members) => Ok(members),
-        _ => Err(HttpProblem::rule("not-an-object", path.to_string(), format!("{what} is a JSON object"))),
+        _ => Err(HttpProblem::rule("not-an-object", path.to_string(), format!("{what} must be a JSON object"))),
     }
 }
 
@@ -223,13 +223,13 @@ impl DevicePutFields {
     /// Reads a device's fields, and refuses what would not be kept.
     fn read(device: &TwinId, mut given: Members) -> Result<Self, HttpProblem> {
         if given.get("deviceId").and_then(Value::as_str).is_some_and(|id| id != device.as_str()) {
-            let detail = format!("the document is of another device than {device}: send it to its own address");
+            let detail = format!("deviceId in the body does not match device {device} in the URL");
             return Err(HttpProblem::rule("other-twin", "/deviceId", detail));
         }
         let is_disabled = authentication::is_disabled(&given)?;
         let capabilities = given.get("capabilities").and_then(Value::as_object);
         if capabilities.and_then(|given| given.get("iotEdge")) == Some(&Value::Bool(true)) {
-            let detail = "edge devices are not served here";
+            let detail = "IoT Edge devices are not supported";
             return Err(HttpProblem::rule("not-served", "/capabilities/iotEdge", detail));
         }
         let authentication = match given.remove("authentication") {
@@ -258,9 +258,9 @@ impl DevicePutFields {
     /// Describes the request for the audit log.
     fn said(&self) -> String {
         let by = match &self.authentication {
-            Some(DeviceAuthentication::Sas(keys)) if !keys.is_empty() => ", with keys that it has",
+            Some(DeviceAuthentication::Sas(keys)) if !keys.is_empty() => ", with its own keys",
             Some(DeviceAuthentication::SelfSigned(thumbprints)) if !thumbprints.is_empty() => {
-                ", with a certificate that it has"
+                ", with its own certificate"
             }
             _ => "",
         };
@@ -283,7 +283,8 @@ impl DevicePutFields {
             }
             Some(DeviceAuthentication::SelfSigned(given)) if given.is_empty() => {
                 if !present.proof.is_certificate() {
-                    let detail = "which certificate? Send its thumbprint, or register it with `twinctl azure device ID --x509 FILE`";
+                    let detail = "the device has no certificate: send a thumbprint, or register a certificate with `twinctl azure device \
+                        ID --x509 FILE`";
                     return Err(HttpProblem::rule("missing-member", "/authentication/x509Thumbprint", detail));
                 }
                 present.proof.clone()

@@ -115,7 +115,7 @@ async fn answer(
 ) -> Result<ServiceResponse, Error> {
     if let Some(service) = other_service(request.path()) {
         let detail =
-            format!("{service} is not served here; `twinctl azure device ID` prints what a device connects with");
+            format!("{service} is not supported; `twinctl azure device ID` prints a device's connection string");
         let problem = HttpProblem::new(StatusCode::NOT_FOUND, "not-served", detail);
         return Ok(request.error_response(problem));
     }
@@ -175,9 +175,7 @@ fn in_our_form(request: &ServiceRequest) -> Result<Uri, HttpProblem> {
     let is_change = path.starts_with("/twins/") && matches!(*request.method(), Method::PATCH | Method::PUT);
     let query = given.chain(is_change.then_some(SET_AGAIN)).collect::<Vec<_>>().join("&");
     let target = if query.is_empty() { format!("{API}{path}") } else { format!("{API}{path}?{query}") };
-    target
-        .parse()
-        .map_err(|error| HttpProblem::bad_request("bad-address", format!("the address cannot be read: {error}")))
+    target.parse().map_err(|error| HttpProblem::bad_request("bad-address", format!("invalid request URL: {error}")))
 }
 
 /// Names the other Azure service to which a path belongs, if any. Programs that begin with it hear its name before their token is looked at,
@@ -194,8 +192,10 @@ fn other_service(path: &str) -> Option<&'static str> {
 
 fn not_found(request: &ServiceRequest) -> HttpProblem {
     let served = routes().iter().map(|endpoint| endpoint.path).collect::<Vec<_>>().join(", ");
-    let detail =
-        format!("{} is not served here; of Azure IoT Hub's service REST these are: {served}", request.uri().path());
+    let detail = format!(
+        "{} is not supported; the supported routes of Azure IoT Hub's service API are: {served}",
+        request.uri().path()
+    );
     HttpProblem::new(StatusCode::NOT_FOUND, "route-not-found", detail)
 }
 

@@ -52,7 +52,7 @@ pub(super) fn shown_view(rest: &RestState, notes: AzureDeviceFields<'_>, twin: &
 /// The answer to a change, which has the twin in our form.
 pub(super) async fn answered(rest: &RestState, answer: HttpResponse) -> Result<HttpResponse, HttpProblem> {
     let (mut answer, body) = answer.into_parts();
-    let bytes = body.try_into_bytes().map_err(|_| unreadable("it is not all here"))?;
+    let bytes = body.try_into_bytes().map_err(|_| unreadable("the response body is incomplete"))?;
     let twin: Value = serde_json::from_slice(&bytes).map_err(unreadable)?;
     let id = TwinId::new(twin["deviceId"].as_str().unwrap_or_default()).map_err(unreadable)?;
     let (document, _) = document_of(rest, &id, TwinCommand::Read, 0).await?;
@@ -114,7 +114,7 @@ fn shorten_all(value: &mut Value) {
 }
 
 fn unreadable(why: impl std::fmt::Display) -> HttpProblem {
-    HttpProblem::internal(format!("a twin cannot be shown in Azure's form: {why}"))
+    HttpProblem::internal(format!("failed to convert the twin to Azure's format: {why}"))
 }
 
 #[cfg(test)]

@@ -26,17 +26,24 @@ pub(super) const DEVICE_METHOD: &str = "scheduleDeviceMethod";
 pub(super) fn read(id: &ChangeId, body: Value) -> Result<ChangePlan, HttpProblem> {
     let mut given = object(Some(body), "")?;
     if text(&mut given, "jobId")?.is_some_and(|named| named != id.as_str()) {
-        return Err(HttpProblem::rule("id", "/jobId", format!("jobId is not {id}, which the address names")));
+        return Err(HttpProblem::rule("id", "/jobId", format!("jobId in the body does not match job {id} in the URL")));
     }
     let (mut tags, mut desired, mut method) = (None, None, None);
     match text(&mut given, "type")?.as_deref() {
         Some(UPDATE_TWIN) => (tags, desired) = patches(given.remove("updateTwin"))?,
         Some(DEVICE_METHOD) => method = Some(read_method(given.remove("cloudToDeviceMethod"))?),
-        _ => return Err(HttpProblem::rule("job-type", "/type", format!("type is {UPDATE_TWIN} or {DEVICE_METHOD}"))),
+        _ => {
+            return Err(HttpProblem::rule(
+                "job-type",
+                "/type",
+                format!("type must be {UPDATE_TWIN} or {DEVICE_METHOD}"),
+            ));
+        }
     }
     let condition = text(&mut given, "queryCondition")?.unwrap_or_default();
     let targets = ChangeTargets::Where(read_condition(&condition)?);
-    let no_time = || HttpProblem::rule("time", "/startTime", "startTime is a time such as \"2026-12-24T00:00:00Z\"");
+    let no_time =
+        || HttpProblem::rule("time", "/startTime", "startTime must be a timestamp such as \"2026-12-24T00:00:00Z\"");
     let start_at = text(&mut given, "startTime")?.map(|at| parse_time(&at).ok_or_else(no_time)).transpose()?;
     let execution_max_ms = match given.remove("maxExecutionTimeInSeconds") {
         None | Some(Value::Number(Number::Integer(0))) => None,
@@ -44,7 +51,7 @@ pub(super) fn read(id: &ChangeId, body: Value) -> Result<ChangePlan, HttpProblem
             Some(limit.cast_unsigned().min(JOB_EXECUTION_MAX.as_secs()) * 1000)
         }
         Some(_) => {
-            let detail = "maxExecutionTimeInSeconds is a whole number from 0 on";
+            let detail = "maxExecutionTimeInSeconds must be a non-negative integer";
             return Err(HttpProblem::rule("bad-number", "/maxExecutionTimeInSeconds", detail));
         }
     };
@@ -58,7 +65,7 @@ pub(super) fn read(id: &ChangeId, body: Value) -> Result<ChangePlan, HttpProblem
 fn read_condition(given: &str) -> Result<String, HttpProblem> {
     if given.trim().is_empty() || given.chars().count() > CHANGE_WHERE_CHARACTERS_MAX {
         let detail = format!(
-            "queryCondition is `*` or a condition of up to {CHANGE_WHERE_CHARACTERS_MAX} characters, such as \"tags.sku = '4711'\""
+            "queryCondition must be `*` or a condition of up to {CHANGE_WHERE_CHARACTERS_MAX} characters, such as \"tags.sku = '4711'\""
         );
         return Err(HttpProblem::rule("missing-member", "/queryCondition", detail));
     }
@@ -78,13 +85,15 @@ fn patches(twin: Option<Value>) -> Result<(Option<Value>, Option<Value>), HttpPr
         None => Ok(None),
         Some(patch @ Value::Object(_)) => Ok(Some(without_reserved(patch))),
         Some(_) => {
-            Err(HttpProblem::rule("not-an-object", pointer, format!("{pointer} is a merge patch: a JSON object")))
+            Err(HttpProblem::rule("not-an-object", pointer, format!("{pointer} must be a JSON object (a merge patch)")))
         }
     };
     match (patch(twin.remove("tags"), "/updateTwin/tags")?, patch(desired, "/updateTwin/properties/desired")?) {
-        (None, None) => {
-            Err(HttpProblem::rule("missing-member", "/updateTwin", "updateTwin has tags, properties.desired or both"))
-        }
+        (None, None) => Err(HttpProblem::rule(
+            "missing-member",
+            "/updateTwin",
+            "updateTwin must contain tags, properties.desired or both",
+        )),
         patches => Ok(patches),
     }
 }
@@ -102,7 +111,7 @@ fn read_method(method: Option<Value>) -> Result<ChangeMethod, HttpProblem> {
 fn object(given: Option<Value>, pointer: &str) -> Result<Members, HttpProblem> {
     let Some(Value::Object(mut members)) = given else {
         let what = pointer.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("a job");
-        return Err(HttpProblem::rule("not-an-object", pointer, format!("{what} is a JSON object")));
+        return Err(HttpProblem::rule("not-an-object", pointer, format!("{what} must be a JSON object")));
     };
     members.retain(|_, member| *member != Value::Null);
     Ok(members)
@@ -112,7 +121,7 @@ fn text(given: &mut Members, member: &str) -> Result<Option<String>, HttpProblem
     match given.remove(member) {
         None => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.into())),
-        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} is a string"))),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} must be a string"))),
     }
 }
 

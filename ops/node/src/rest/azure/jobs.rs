@@ -29,7 +29,7 @@ pub(super) async fn put(
     let id = job_id(&request)?;
     let plan = job_plan::read(&id, read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     let by = request.extensions().get::<AuthenticatedAdmin>().map(|admin| admin.name.to_string());
-    let by = by.ok_or_else(|| HttpProblem::internal("the request has no policy"))?;
+    let by = by.ok_or_else(|| HttpProblem::internal("the request has no access policy"))?;
     let (job, _) = rest.cluster.changes()?.start(&id, plan, &by).await?;
     answer(StatusCode::OK, &shown(&job))
 }
@@ -73,7 +73,7 @@ async fn find(rest: &RestState, id: &ChangeId) -> Result<ChangeView, HttpProblem
     match rest.cluster.changes()?.get(id).await {
         Ok(change) if change.plan.job.is_some() => Ok(change),
         Ok(_) | Err(ChangeError::NotFound(_)) => {
-            Err(HttpProblem::new(StatusCode::NOT_FOUND, "change-not-found", format!("there is no job {id}")))
+            Err(HttpProblem::new(StatusCode::NOT_FOUND, "change-not-found", format!("job {id} not found")))
         }
         Err(error) => Err(error.into()),
     }
@@ -108,7 +108,9 @@ fn shown(job: &ChangeView) -> Value {
     }
     match &job.hold {
         Some(PauseReason::Rule(why)) if job.state.is_over() => body["failureReason"] = why.as_str().into(),
-        Some(_) => body["statusMessage"] = format!("paused: `twinctl change show {}` says why", job.id).into(),
+        Some(_) => {
+            body["statusMessage"] = format!("paused: run `twinctl change show {}` for the reason", job.id).into()
+        }
         None => {}
     }
     if let Some(method) = &plan.method {

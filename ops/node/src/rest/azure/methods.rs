@@ -38,7 +38,7 @@ pub(super) async fn call(
             return Err(HttpProblem::rule(
                 "missing-member",
                 "/methodName",
-                "methodName is the method's name, a string",
+                "methodName is required and must be a string",
             ));
         }
     };

@@ -34,8 +34,8 @@ fn token(request: &ServiceRequest) -> Result<SasToken<'_>, HttpProblem> {
     };
     token.ok_or_else(|| {
         unauthorized(
-            "send a SAS token once, as `Authorization: SharedAccessSignature sr=...&sig=...&se=...&skn=...`; `twinctl azure policy` makes \
-             what it is signed with",
+            "send exactly one SAS token, as `Authorization: SharedAccessSignature sr=...&sig=...&se=...&skn=...`; `twinctl azure policy` \
+             creates the signing key",
         )
     })
 }
@@ -56,7 +56,7 @@ pub(super) fn made_for_this(rest: &RestState, request: &ServiceRequest) -> Resul
     if rest.names.iter().any(|name| is_host(host, name)) {
         return Ok(());
     }
-    let why = format!("the token is for {host:?}, which is no name of this node; --tls-name gives it another one");
+    let why = format!("the token is for host {host:?}, which is not a name of this node; add the name with --tls-name");
     tell(rest, request, SecurityEventKind::TokenRefused, |record| record.detail = Some(why.clone()));
     Err(unauthorized(why))
 }
@@ -78,13 +78,17 @@ pub(super) async fn admit(
     let token = token(request)?;
     let named = token.policy().unwrap_or_default();
     let unknown = || {
-        let why = format!("there is no policy {named:?}, or the token is signed with another key");
+        let why = format!("policy {named:?} does not exist, or the token is signed with a different key");
         tell(rest, request, SecurityEventKind::TokenRefused, |record| record.detail = Some(why.clone()));
         unauthorized(why)
     };
     let ended = |name: &str, what: &str| {
         tell(rest, request, SecurityEventKind::TokenExpired, |record| record.who = Some(name.to_owned()));
-        HttpProblem::new(StatusCode::UNAUTHORIZED, "token-expired", format!("{what} has ended by this node's clock"))
+        HttpProblem::new(
+            StatusCode::UNAUTHORIZED,
+            "token-expired",
+            format!("{what} has expired according to this node's clock"),
+        )
     };
     let name = TokenName::new(named).map_err(|_| unknown())?;
     let admitted = rest.cluster.registry()?.admit_policy(&name, |key| token.is_signed_by(key)).await;

@@ -78,7 +78,7 @@ pub(super) fn page_limit(request: &HttpRequest) -> Result<u64, HttpProblem> {
         // Tools ask for as many as they want in all, and take what comes.
         Some(text) => {
             let wrong = || {
-                let detail = format!("header {ITEMS_MAX} is a whole number from 1 on, not {text:?}");
+                let detail = format!("header {ITEMS_MAX} must be a positive integer, not {text:?}");
                 HttpProblem::bad_request("bad-number", detail)
             };
             text.parse::<u64>().ok().filter(|limit| *limit > 0).ok_or_else(wrong)?.min(PAGE_LIMIT_MAX)
@@ -89,7 +89,7 @@ pub(super) fn page_limit(request: &HttpRequest) -> Result<u64, HttpProblem> {
 /// A header's text; `None`: it is absent or empty.
 pub(super) fn text_of<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, HttpProblem> {
     let text = headers.get(name).map(HeaderValue::to_str).transpose().map_err(|_| {
-        HttpProblem::bad_request("bad-header", format!("header {name} has characters that are not visible ASCII"))
+        HttpProblem::bad_request("bad-header", format!("header {name} must contain only visible ASCII characters"))
     })?;
     Ok(text.filter(|text| !text.is_empty()))
 }

@@ -75,7 +75,7 @@ fn is_for_any(request: &HttpRequest) -> bool {
 /// `If-Match: *` fails only where there is no twin, and Azure says so.
 fn of_none(problem: HttpProblem, any: bool) -> HttpProblem {
     if any && problem.code() == "precondition-failed" {
-        return HttpProblem::new(StatusCode::NOT_FOUND, "twin-not-found", "there is no such device");
+        return HttpProblem::new(StatusCode::NOT_FOUND, "twin-not-found", "device not found");
     }
     problem
 }

@@ -50,7 +50,7 @@ impl ForwardedStreams {
     /// [`io::ErrorKind::NotConnected`]: the REST has stopped.
     pub(crate) async fn serve(&self, stream: Box<dyn ByteStream>, client: Option<SocketAddr>) -> io::Result<()> {
         let sent = self.0.send(ForwardedClientStream { stream, client }).await;
-        sent.map_err(|_| io::Error::new(io::ErrorKind::NotConnected, "the REST has stopped"))
+        sent.map_err(|_| io::Error::new(io::ErrorKind::NotConnected, "the REST server has stopped"))
     }
 }
 
@@ -79,14 +79,14 @@ pub(crate) async fn serve<const BY_STANDBY: bool>(
             service = http(serves.clone(), stopping.clone()).new_service(()).await.ok();
         }
         let Some(service) = &service else {
-            tracing::error!("requests that did not come to the REST's listener cannot be served");
+            tracing::error!("failed to start the HTTP service for forwarded requests");
             return;
         };
         let connection = ForwardedConnection::<BY_STANDBY> { stream, client, stranger: strangers.stranger() };
         let served = service.call((connection, Protocol::Http1, client));
         connections.spawn_local(async move {
             if let Err(error) = served.await {
-                tracing::debug!(%error, "a forwarded connection ended");
+                tracing::debug!(%error, "forwarded connection closed with an error");
             }
         });
     }

@@ -112,7 +112,7 @@ impl RestServer {
             Ok(handle) => Ok(Self { handle, workers, forwarded, azure, thread: Some(thread) }),
             Err(_) => Err(match thread.join() {
                 Ok(Err(error)) => error,
-                Ok(Ok(())) | Err(_) => io::Error::other("the REST's thread ended before it served"),
+                Ok(Ok(())) | Err(_) => io::Error::other("the REST server thread exited during startup"),
             }),
         }
     }
@@ -138,7 +138,7 @@ impl RestServer {
         let Some(thread) = self.thread.take() else { return };
         let joined = tokio::task::spawn_blocking(|| thread.join()).await;
         if !matches!(joined, Ok(Ok(Ok(())))) {
-            tracing::warn!(?joined, "the REST did not stop as it should");
+            tracing::warn!(?joined, "the REST server did not stop cleanly");
         }
     }
 }
@@ -236,7 +236,7 @@ async fn agree(entered: TrackedStream, tls: RestTls) -> io::Result<TlsStream<Tra
     if let Some(gateways) = tls.gateways.filter(|_| is_for_gateways(&hello.client_hello())) {
         let stream = hello.io.into_stream().into_std()?;
         gateways.hand_over(GatewayTcpConnection { hello: hello.accepted, stream });
-        return Err(io::Error::other("it is a gateway"));
+        return Err(io::Error::other("the connection was handed over to the gateway listener"));
     }
     Ok(hello.into_stream(tls.config).await?.into())
 }

@@ -35,11 +35,17 @@ pub(crate) async fn answering<T>(
         Data::new(StartupState { budgets: Arc::clone(&budgets), strangers: AnonymousConnections::default() });
     let server = async { RestServer::start(ServiceKind::Starting(starting), listener.try_clone()?, tls).await };
     // Nothing but answers is lost by it: the start goes on.
-    let server = server.await.inspect_err(|error| tracing::warn!(%error, "nobody is answered during the start")).ok();
+    let server = server
+        .await
+        .inspect_err(|error| {
+            tracing::warn!(%error, "failed to start the temporary REST server; requests are not \
+        served until startup completes")
+        })
+        .ok();
     if let Some(pressure) = budgets.disk_pressure() {
-        tracing::warn!(%pressure, "the start may have to wait for room on the disk");
+        tracing::warn!(%pressure, "startup may have to wait for free disk space");
     } else {
-        tracing::info!("the start takes a while");
+        tracing::info!("startup is still in progress");
     }
     let done = work.await;
     if let Some(server) = server {

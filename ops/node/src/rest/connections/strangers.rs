@@ -124,8 +124,12 @@ impl AnonymousConnections {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let strangers = Self::default();
         let (open, cut) = (strangers.0.open.clone(), strangers.0.cut.clone());
-        registry.register("twinmesh_http_strangers", "Open connections of the REST that showed no token yet", open);
-        registry.register("twinmesh_http_strangers_cut", "Connections closed because too many showed no token", cut);
+        registry.register("twinmesh_http_strangers", "Open REST connections that have not authenticated yet", open);
+        registry.register(
+            "twinmesh_http_strangers_cut",
+            "Unauthenticated REST connections closed because there were too many",
+            cut,
+        );
         strangers
     }
 

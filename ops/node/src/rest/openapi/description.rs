@@ -54,9 +54,10 @@ use crate::rest::routing::routes;
 #[derive(OpenApi)]
 #[openapi(
     info(
-        title = "Twinmesh admin REST",
-        description = "Read and steer device twins. Everything under /api/v1 needs an admin token of a scope: `read`, `steer` (which \
-                       includes `read`) or `operate` (which includes both). Errors are RFC 9457 problems with a stable `code`."
+        title = "Twinmesh admin REST API",
+        description = "Read and update device twins. Every route under /api/v1 requires an admin token with one of these scopes: `read`, \
+                       `steer` (update twins and call devices; includes `read`) or `operate` (administration; includes both). Errors are \
+                       RFC 9457 problem details with a stable `code`."
     ),
     paths(
         twins::list, twins::get, twins::put, twins::patch, twins::delete, questions::query, batch::update, batch::get, batch::import,
@@ -91,7 +92,7 @@ pub(crate) fn description() -> utoipa::openapi::OpenApi {
 }
 
 #[utoipa::path(
-    get, path = "/openapi.json", tag = "health", operation_id = "openapi", summary = "This description",
+    get, path = "/openapi.json", tag = "health", operation_id = "openapi", summary = "Returns this OpenAPI description",
     responses((status = 200, description = "OpenAPI 3.1", body = serde_json::Value)), security(()),
 )]
 pub(crate) async fn openapi_json(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
@@ -118,10 +119,12 @@ pub(crate) async fn docs(request: HttpRequest) -> Result<HttpResponse, HttpProbl
             .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
             .content_type(file.content_type)
             .body(file.bytes.into_owned())),
-        Ok(None) => {
-            Err(HttpProblem::new(StatusCode::NOT_FOUND, "route-not-found", format!("the page has no file {file:?}")))
-        }
-        Err(error) => Err(HttpProblem::internal(format!("the page cannot be shown: {error}"))),
+        Ok(None) => Err(HttpProblem::new(
+            StatusCode::NOT_FOUND,
+            "route-not-found",
+            format!("file {file:?} not found in the API documentation"),
+        )),
+        Err(error) => Err(HttpProblem::internal(format!("failed to serve the API documentation: {error}"))),
     }
 }
 
@@ -194,8 +197,8 @@ fn shared_parameters(path: &str, conditional: bool, is_read: bool) -> Vec<Parame
         parameters.push(text_parameter("id", ParameterIn::Path, "The site's id", (1, 64, ids)));
     }
     if path.ends_with("/{pointer}") {
-        let what = "The rest of a JSON pointer (RFC 6901): keys separated by slashes, which may be percent-encoded; within a key `~1` is a \
-                    slash and `~0` a tilde";
+        let what = "The remainder of a JSON pointer (RFC 6901): keys separated by slashes, optionally percent-encoded. Within a key, \
+                    `~1` stands for a slash and `~0` for a tilde";
         let keys = r"^([^\u0000-\u001f\u007f-\u009f.$ ~]|~[01])*$";
         parameters.push(text_parameter("pointer", ParameterIn::Path, what, (0, POINTER_CHARACTERS_MAX, keys)));
     }
@@ -204,9 +207,17 @@ fn shared_parameters(path: &str, conditional: bool, is_read: bool) -> Vec<Parame
         let any_or_tags = r#"^(\*|(W/)?"[!#-~]*"(, *(W/)?"[!#-~]*")*|[!#-)+\--~]+)$"#;
         let (matching, none, none_pattern) = if is_read {
             // Whatever else it may be, it is no current etag.
-            ("Etags: 412 unless one is current", "Etags: 304 if one is current", "^[!-~]([ -~]*[!-~])?$")
+            (
+                "A list of etags. The response is 412 unless one of them is current",
+                "A list of etags. The response is 304 if one of them is current",
+                "^[!-~]([ -~]*[!-~])?$",
+            )
         } else {
-            ("Etags, or `*` for any: 412 unless one is current", "`*`: 412 if the twin exists", r"^\*$")
+            (
+                "A list of etags, or `*` for any. The response is 412 unless one of them is current",
+                "Only `*`. The response is 412 if the twin exists",
+                r"^\*$",
+            )
         };
         let bounds = |pattern| (1, UNBOUNDED, pattern);
         parameters.push(text_parameter("If-Match", ParameterIn::Header, matching, bounds(any_or_tags)));
@@ -252,35 +263,35 @@ impl Modify for AddProblemResponses {
                 let changes = at > 0 || !reads;
                 let mut befall = vec![
                     ("400", "Malformed path, query, header or body"),
-                    ("405", "The resource has no such method; Allow names those that it has"),
+                    ("405", "Method not allowed; the Allow header lists the supported methods"),
                 ];
                 if path.starts_with("/api/v1") {
                     befall.extend([
-                        ("401", "The token is missing or wrong, or has ended"),
+                        ("401", "The token is missing, invalid or expired"),
                         (
                             "403",
-                            "The token's scope is not enough, or it is a site's and this is not limited to that site",
+                            "The token's scope is insufficient, or the token is limited to a site and the request is not",
                         ),
-                        ("429", "A budget is used up; try again as Retry-After says"),
+                        ("429", "The node is busy; retry after the time in Retry-After"),
                         (
                             "503",
-                            "No node is active at the moment, or it cannot be reached; try again as Retry-After says",
+                            "There is no active node, or it is unreachable; retry after the time in Retry-After",
                         ),
                     ]);
                 }
                 if operation.request_body.is_some() {
                     befall.extend([
-                        ("408", "The body did not arrive in time"),
-                        ("413", "The body, or a section, is larger than its limit"),
-                        ("415", "The body has another content type"),
-                        ("422", "The body breaks a document rule"),
+                        ("408", "Timed out reading the request body"),
+                        ("413", "The body or a twin section exceeds its size limit"),
+                        ("415", "Unsupported content type"),
+                        ("422", "The body violates a document rule"),
                     ]);
                 }
                 if path.ends_with("/{pointer}") && operation.request_body.is_none() {
-                    befall.push(("422", "The pointer breaks a document rule"));
+                    befall.push(("422", "The pointer violates a document rule"));
                 }
                 if changes && path.starts_with("/api/v1") {
-                    befall.push(("504", "The active node was lost after this one had sent the request on: whether it took effect is unknown. A change with an Idempotency-Key and up to 64 KiB was sent again before"));
+                    befall.push(("504", "The connection to the active node was lost after the request was forwarded, so the outcome is unknown. A write of up to 64 KiB with an Idempotency-Key has already been retried"));
                 }
                 let responses = &mut operation.responses.responses;
                 for (status, description) in befall {

@@ -23,35 +23,35 @@ impl Modify for AddIdempotencyKeys {
     }
 }
 
-const OF_TWINS: &str = "The client's name for this change of this twin. Sent again with the same key it takes effect no second time and is \
-                answered as before, with `Idempotency-Replayed: true`; with another body or condition it is 422. A twin remembers \
-                eight keys of changes, each for at least five minutes; past that a change with a new key is 429. A key ends with \
-                the twin's life: DELETE takes the twin's keys with it, so a PUT that is sent again after one makes the twin anew. \
-                `If-Match` with an etag binds a change to one life";
+const OF_TWINS: &str = "A client-chosen key that makes this write safe to retry. A retry with the same key has no further effect and \
+                        gets the original response, with `Idempotency-Replayed: true`. Reusing the key with a different body or \
+                        precondition gets 422. A twin keeps eight keys for writes, each for at least five minutes; while all eight are \
+                        in use, a write with a new key gets 429. Deleting a twin deletes its keys, so a PUT that is retried after a \
+                        DELETE recreates the twin. Send an etag in `If-Match` to bind a write to one incarnation of the twin";
 
 /// The other routes that take an idempotency key, and its effect on each.
 const KEYED: [(&str, &str); 5] = [
     (
         "/api/v1/twins/{id}/methods/{name}",
-        "The client's name for this call: however often it is sent there is one call. A repeat waits for the call that is under way, \
-         or is told how it ended: the device's answer (its payload up to 1,024 bytes), or 504 `outcome-unknown`. A call that reached no \
-         device is not remembered. `timeoutSeconds` may differ. A twin remembers eight keys of calls, beside those of its changes, each \
-         for at least five minutes",
+        "A client-chosen key that makes this call safe to retry: the device is called at most once. A retry waits for the call in \
+         progress, or gets its outcome: the device's response (with a payload of up to 1,024 bytes), or 504 `outcome-unknown`. A call \
+         that never reached the device is not recorded. `timeoutSeconds` may differ between attempts. A twin keeps eight keys for calls \
+         in addition to those for writes, each for at least five minutes",
     ),
     (
         "/api/v1/sites/{id}",
-        "The client's name for this change of this site. Sent again it takes effect no second time, and the answer shows the site as it \
-         is now, with `Idempotency-Replayed: true`. A site remembers eight keys, each for at least five minutes, until it is deleted",
+        "A client-chosen key that makes this write safe to retry. A retry has no further effect and returns the site's current state, \
+         with `Idempotency-Replayed: true`. A site keeps eight keys, each for at least five minutes or until the site is deleted",
     ),
     ("/api/v1/sites/{id}/gateways", SPENT),
     ("/api/v1/sites/{id}/gateways/{name}/keys", SPENT),
     ("/api/v1/tokens", SPENT),
 ];
 
-const SPENT: &str = "The client's name for this request: sent again it makes nothing, and is 409 `idempotency-key-spent`, because secrets \
-                     are stored nowhere and cannot be shown again; the answer says what to do. With another body it is 422 \
-                     `idempotency-key-reused`. Eight keys are remembered of a gateway, 64 of tokens, each for at least five minutes; \
-                     past that a new key is 429";
+const SPENT: &str = "A client-chosen key that prevents duplicates. A retry creates nothing and gets 409 `idempotency-key-spent`, because \
+                     secrets are not stored and cannot be shown again; the response explains how to proceed. Reusing the key with a \
+                     different body gets 422 `idempotency-key-reused`. Eight keys are kept per gateway and 64 for tokens, each for at \
+                     least five minutes; while all are in use, a new key gets 429";
 
 fn describe(operation: &mut Operation, what: &str) {
     let pattern = r#"^(?!\.{1,2}$)([!#-\[\]-~]{1,64}|"[!#-\[\]-~]{1,64}")$"#;
@@ -61,13 +61,17 @@ fn describe(operation: &mut Operation, what: &str) {
     for status in ["200", "201", "202"] {
         if let Some(RefOr::T(response)) = responses.get_mut(status) {
             let header = |text: &str| RefOr::T(HeaderBuilder::new().description(Some(text)).build());
-            let outcome = "On a change with a key: the versions and the etag that it made, as a dictionary of RFC 9651";
+            let outcome =
+                "For a write with an idempotency key: the resulting versions and etag, as an RFC 9651 dictionary";
             response.headers.insert("Idempotency-Outcome".to_owned(), header(outcome));
-            let replayed =
-                "`true` where the change was carried out before and not again; the body shows the twin as it is now";
+            let replayed = "`true` if the write had already been applied and was not repeated; the body shows the twin's current state";
             response.headers.insert("Idempotency-Replayed".to_owned(), header(replayed));
         }
     }
-    let reused = || RefOr::T(ResponseBuilder::new().description("The key was sent with another change").build());
+    let reused = || {
+        RefOr::T(
+            ResponseBuilder::new().description("The idempotency key was already used for a different request").build(),
+        )
+    };
     responses.entry("422".to_owned()).or_insert_with(reused);
 }

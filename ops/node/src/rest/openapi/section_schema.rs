@@ -31,7 +31,8 @@ impl PartialSchema for SectionInput {
             .max_properties(Some(NODES_MAX))
             .additional_properties(Some(Ref::from_schema_name(VALUE_INPUT)))
             .description(Some(
-                "An object without null values in the end: null removes. At most 11 levels and 1,024 nodes.",
+                "A JSON object. Null is never stored: it removes the property. At most 11 levels of nesting, and 1,024 members and array \
+                 elements in total.",
             ));
         section.build().into()
     }
@@ -40,16 +41,15 @@ impl PartialSchema for SectionInput {
 impl PartialSchema for ValueInput {
     fn schema() -> RefOr<Schema> {
         let of = |kind: Type| ObjectBuilder::new().schema_type(kind);
-        let any =
-            AnyOfBuilder::new()
-                .item(of(Type::Null))
-                .item(of(Type::Boolean))
-                .item(of(Type::Number).description(Some(format!(
-                    "Written without fraction and exponent it is within {INTEGER_MAX} of 0."
-                ))))
-                .item(of(Type::String).max_length(Some(STRING_BYTES_MAX)))
-                .item(ArrayBuilder::new().items(Ref::from_schema_name(VALUE_INPUT)).max_items(Some(NODES_MAX)))
-                .item(Ref::from_schema_name(SECTION_INPUT));
+        let any = AnyOfBuilder::new()
+            .item(of(Type::Null))
+            .item(of(Type::Boolean))
+            .item(of(Type::Number).description(Some(format!(
+                "An integer (a number without a fraction or exponent) must be within ±{INTEGER_MAX}."
+            ))))
+            .item(of(Type::String).max_length(Some(STRING_BYTES_MAX)))
+            .item(ArrayBuilder::new().items(Ref::from_schema_name(VALUE_INPUT)).max_items(Some(NODES_MAX)))
+            .item(Ref::from_schema_name(SECTION_INPUT));
         RefOr::T(Schema::AnyOf(any.build()))
     }
 }

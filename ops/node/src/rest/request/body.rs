@@ -68,8 +68,9 @@ pub(crate) async fn read_text(
     check_content_type(request, accepts)?;
     let bytes = read_bytes(request, payload.into_inner()).await?;
     if let Some(mark) = byte_order_mark(&bytes) {
-        let detail =
-            format!("the body begins with a byte order mark ({mark}), which is no JSON: send it as UTF-8 without one");
+        let detail = format!(
+            "the body starts with a byte order mark ({mark}), which is not valid JSON: send UTF-8 without a byte order mark"
+        );
         return Err(HttpProblem::bad_request("malformed-json", detail));
     }
     Ok(bytes)
@@ -78,7 +79,7 @@ pub(crate) async fn read_text(
 /// The whole body of a request.
 pub(crate) async fn read_bytes(request: &impl HttpMessage, payload: dev::Payload) -> Result<Vec<u8>, HttpProblem> {
     tokio::time::timeout(BODY_TIMEOUT, read(request, payload)).await.map_err(|_| {
-        let detail = format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs());
+        let detail = format!("the request body was not received within {} s", BODY_TIMEOUT.as_secs());
         HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
     })?
 }
@@ -87,8 +88,8 @@ pub(crate) async fn read_bytes(request: &impl HttpMessage, payload: dev::Payload
 /// column 1" would not help.
 fn byte_order_mark(bytes: &[u8]) -> Option<&'static str> {
     match bytes {
-        [0xef, 0xbb, 0xbf, ..] => Some("EF BB BF, that of UTF-8"),
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("that of UTF-16"),
+        [0xef, 0xbb, 0xbf, ..] => Some("UTF-8, EF BB BF"),
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("UTF-16"),
         _ => None,
     }
 }
@@ -118,24 +119,24 @@ pub(crate) fn check_content_type(request: &HttpRequest, accepts: AcceptedContent
     let refused =
         |detail: String| Err(HttpProblem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", detail));
     let Some(value) = request.headers().get(header::CONTENT_TYPE) else {
-        return refused(format!("the body has no Content-Type; send {expected}"));
+        return refused(format!("the Content-Type header is missing; send {expected}"));
     };
     let text = String::from_utf8_lossy(value.as_bytes()).to_ascii_lowercase();
     let mut parts = text.split(';').map(str::trim);
     let essence = parts.next().unwrap_or_default();
     if !accepts.types().contains(&essence) {
-        return refused(format!("Content-Type {text:?} is not taken here; send {expected}"));
+        return refused(format!("Content-Type {text:?} is not supported for this route; send {expected}"));
     }
     for parameter in parts {
         if let Some(charset) = parameter.strip_prefix("charset=")
             && charset.trim_matches('"') != "utf-8"
         {
-            return refused(format!("charset {charset:?} is not taken; JSON is UTF-8"));
+            return refused(format!("charset {charset:?} is not supported; JSON must be UTF-8"));
         }
     }
     match request.headers().get(header::CONTENT_ENCODING) {
         Some(encoding) if encoding.as_bytes() != b"identity" => {
-            refused("Content-Encoding is not taken: send the body as it is".to_owned())
+            refused("Content-Encoding is not supported: send the body uncompressed".to_owned())
         }
         _ => Ok(()),
     }
@@ -147,7 +148,10 @@ pub(crate) async fn bodiless(payload: Payload, what: &str) -> Result<(), HttpPro
     while let Some(Ok(chunk)) = tokio::time::timeout(BODY_TIMEOUT, payload.next()).await.ok().flatten() {
         if !chunk.is_empty() {
             discard(&mut payload, BODY_DISCARDED_BYTES_MAX).await;
-            return Err(HttpProblem::bad_request("body-not-taken", format!("{what} takes no body; leave it out")));
+            return Err(HttpProblem::bad_request(
+                "body-not-taken",
+                format!("a request body is not allowed for {what}"),
+            ));
         }
     }
     Ok(())
@@ -155,7 +159,7 @@ pub(crate) async fn bodiless(payload: Payload, what: &str) -> Result<(), HttpPro
 
 async fn read(request: &impl HttpMessage, mut payload: dev::Payload) -> Result<Vec<u8>, HttpProblem> {
     let too_large = |found: String| {
-        let detail = format!("the body has {found} bytes, the limit is {BODY_BYTES_MAX}");
+        let detail = format!("the body has {found} bytes, which exceeds the limit of {BODY_BYTES_MAX}");
         HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail).with_limit(BODY_BYTES_MAX as u64)
     };
     let declared = request.get_header::<actix_web::http::header::ContentLength>().map(|length| *length);
@@ -169,8 +173,9 @@ async fn read(request: &impl HttpMessage, mut payload: dev::Payload) -> Result<V
     }
     let mut bytes = Vec::with_capacity(declared.unwrap_or(0));
     while let Some(chunk) = payload.next().await {
-        let chunk =
-            chunk.map_err(|error| HttpProblem::bad_request("broken-body", format!("the body broke off: {error}")))?;
+        let chunk = chunk.map_err(|error| {
+            HttpProblem::bad_request("broken-body", format!("failed to read the request body: {error}"))
+        })?;
         if bytes.len() + chunk.len() > BODY_BYTES_MAX {
             discard(&mut payload, BODY_DISCARDED_BYTES_MAX).await;
             return Err(too_large(format!("more than {BODY_BYTES_MAX}")));
@@ -219,11 +224,11 @@ pub(crate) fn members(value: Value, known: &[&str], what: &str) -> Result<Member
 /// Checks that the value at `path` in a body is an object with only `known` members, and returns them.
 pub(crate) fn members_at(path: &Path, value: Value, known: &[&str], what: &str) -> Result<Members, HttpProblem> {
     let Value::Object(members) = value else {
-        return Err(HttpProblem::rule("not-an-object", path.to_string(), format!("{what} is a JSON object")));
+        return Err(HttpProblem::rule("not-an-object", path.to_string(), format!("{what} must be a JSON object")));
     };
     if let Some(unknown) = members.keys().find(|key| !known.contains(&&***key)) {
         let pointer = path.child(unknown).to_string();
-        let detail = format!("{what} has no member {unknown:?}; it takes {}", known.join(", "));
+        let detail = format!("unknown member {unknown:?} in {what}; allowed members: {}", known.join(", "));
         return Err(HttpProblem::rule("unknown-member", pointer, detail));
     }
     Ok(members)

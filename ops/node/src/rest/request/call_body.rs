@@ -31,7 +31,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for RawMembers<'a> {
                 let mut members = Vec::<(String, &RawValue)>::new();
                 while let Some((name, value)) = map.next_entry::<String, _>()? {
                     if members.iter().any(|(other, _)| *other == name) {
-                        return Err(A::Error::custom(format_args!("the member {name:?} comes twice")));
+                        return Err(A::Error::custom(format_args!("duplicate member {name:?}")));
                     }
                     members.push((name, value));
                 }
@@ -46,7 +46,11 @@ impl<'de: 'a, 'a> Deserialize<'de> for RawMembers<'a> {
 pub(crate) fn split(body: &[u8]) -> Result<(Members, Payload), HttpProblem> {
     let text = JsonText::parse(body, "the body").map_err(|error| malformed(&error))?;
     let unfit = |error: serde_json::Error| {
-        HttpProblem::rule("not-an-object", "", format!("a method call is a JSON object of different members: {error}"))
+        HttpProblem::rule(
+            "not-an-object",
+            "",
+            format!("a method call must be a JSON object without duplicate members: {error}"),
+        )
     };
     let RawMembers(written) = serde_json::from_str(text.as_str()).map_err(unfit)?;
     let (mut members, mut payload) = (Members::new(), Payload::Empty);

@@ -41,7 +41,8 @@ enum EtagCondition {
 
 fn condition(headers: &HeaderMap, name: &HeaderName) -> Result<Option<EtagCondition>, HttpProblem> {
     let malformed = |why: &str| {
-        let detail = format!("header {name}: {why}; it is `*` or a list of entity tags such as \"abc\", \"def\"");
+        let detail =
+            format!("invalid header {name}: {why}; expected `*` or a list of entity tags such as \"abc\", \"def\"");
         HttpProblem::bad_request("bad-condition", detail)
     };
     let mut any = false;
@@ -49,7 +50,7 @@ fn condition(headers: &HeaderMap, name: &HeaderName) -> Result<Option<EtagCondit
     let mut given = false;
     for value in headers.get_all(name) {
         given = true;
-        let text = value.to_str().map_err(|_| malformed("it has characters that are not visible ASCII"))?;
+        let text = value.to_str().map_err(|_| malformed("only visible ASCII characters are allowed"))?;
         if text.trim() == "*" {
             any = true;
         } else {
@@ -60,8 +61,8 @@ fn condition(headers: &HeaderMap, name: &HeaderName) -> Result<Option<EtagCondit
         (false, ..) => Ok(None),
         (true, true, true) => Ok(Some(EtagCondition::Any)),
         (true, false, false) => Ok(Some(EtagCondition::Tags(tags))),
-        (true, true, false) => Err(malformed("`*` stands alone")),
-        (true, false, true) => Err(malformed("it is empty")),
+        (true, true, false) => Err(malformed("`*` cannot be combined with entity tags")),
+        (true, false, true) => Err(malformed("the value is empty")),
     }
 }
 
@@ -74,21 +75,21 @@ fn parse_tags(text: &str, tags: &mut Vec<EntityTag>) -> Result<(), &'static str>
         }
         let (weak, tag) = rest.strip_prefix("W/").map_or((false, rest), |tag| (true, tag));
         let (opaque, after) = if let Some(quoted) = tag.strip_prefix('"') {
-            quoted.split_once('"').ok_or("a quote is not closed")?
+            quoted.split_once('"').ok_or("missing closing quote")?
         } else if weak {
-            return Err("W/ stands before a quoted tag");
+            return Err("W/ must be followed by a quoted tag");
         } else {
             // Not of the RFC, but what the body shows as `etag` is often sent back as it is.
             let end = tag.find([',', ' ', '\t']).unwrap_or(tag.len());
             tag.split_at(end)
         };
         if opaque == "*" || opaque.contains('"') || opaque.chars().any(|c| !c.is_ascii_graphic()) {
-            return Err("a tag has characters that are not allowed in it");
+            return Err("a tag contains invalid characters");
         }
         tags.push(EntityTag { weak, opaque: opaque.to_owned() });
         rest = after.trim_start();
         if !rest.is_empty() && !rest.starts_with(',') {
-            return Err("tags are separated by commas");
+            return Err("tags must be separated by commas");
         }
     }
     Ok(())
@@ -108,12 +109,12 @@ pub(crate) fn precondition_of_text(text: &str) -> Result<Precondition, HttpProbl
         return Ok(Precondition::Exists);
     }
     let malformed = |why: &str| {
-        let detail = format!("ifMatch: {why}; it is `*` or a list of entity tags such as \"abc\", \"def\"");
+        let detail = format!("invalid ifMatch: {why}; expected `*` or a list of entity tags such as \"abc\", \"def\"");
         HttpProblem::bad_request("bad-condition", detail)
     };
     let mut tags = Vec::new();
     parse_tags(text, &mut tags).map_err(malformed)?;
-    if tags.is_empty() { Err(malformed("it is empty")) } else { Ok(any_of(&tags)) }
+    if tags.is_empty() { Err(malformed("the value is empty")) } else { Ok(any_of(&tags)) }
 }
 
 /// Comparison is strong: a weak tag matches nothing (RFC 9110 section 13.1.1).
@@ -135,7 +136,7 @@ pub(crate) fn precondition(request: &HttpRequest) -> Result<Precondition, HttpPr
         (Some(_), Some(EtagCondition::Any)) => Ok(Precondition::AnyOf(Vec::new())),
         (_, Some(EtagCondition::Tags(_))) => Err(HttpProblem::bad_request(
             "bad-condition",
-            "a write takes If-None-Match only as `*` (the twin must not exist); for a known state use If-Match",
+            "on a write, If-None-Match must be `*` (the twin must not exist); use If-Match to require a specific etag",
         )),
     }
 }
@@ -144,8 +145,7 @@ pub(crate) fn precondition(request: &HttpRequest) -> Result<Precondition, HttpPr
 pub(crate) fn unconditional(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
     for name in [header::IF_MATCH, header::IF_NONE_MATCH] {
         if request.headers().contains_key(&name) {
-            let detail =
-                format!("header {name}: {what} has no etag, so a write to it takes no condition; leave it out");
+            let detail = format!("header {name} is not supported for {what}, which has no etag; remove the header");
             return Err(HttpProblem::bad_request("bad-condition", detail));
         }
     }
@@ -167,7 +167,7 @@ pub(crate) fn read_condition(request: &HttpRequest, etag: &str) -> Result<Condit
     if let Some(EtagCondition::Tags(tags)) = condition(request.headers(), &header::IF_MATCH)?
         && !tags.iter().any(|tag| !tag.weak && steering_part(&tag.opaque) == steering_part(current))
     {
-        let detail = format!("If-Match names none of the current etag {etag}");
+        let detail = format!("If-Match does not match the current etag {etag}");
         return Err(HttpProblem::new(StatusCode::PRECONDITION_FAILED, "precondition-failed", detail));
     }
     // Comparison is weak here (RFC 9110 section 13.1.2).

@@ -28,35 +28,35 @@ const JSON_BYTES_PER_BYTE: usize = 4;
 pub(crate) struct TwinBody<'a> {
     /// The twin's id.
     device_id: &'a str,
-    /// Covers tags and desired: what `If-Match` compares.
+    /// The etag of `tags` and `desired`, which `If-Match` is compared with.
     etag: &'a str,
-    /// Rises with every effective change of any section.
+    /// Increases with every effective change to any section.
     version: u64,
-    /// Counts the lives of the id.
+    /// Increases each time a twin is created with this id.
     incarnation: u64,
     /// The site that the device belongs to.
     site: &'a str,
     connection_state: ConnectionState,
-    /// When the device was last heard; null: never.
+    /// Time of the device's last activity; null if there has been none.
     #[schema(format = DateTime)]
     last_activity_time: Option<String>,
     /// Written by the back office, never sent to the device.
     #[schema(value_type = Object)]
     tags: &'a Value,
     properties: Properties<'a>,
-    /// By JSON pointer into desired: how far each property has come.
+    /// The convergence state of each desired property, keyed by JSON pointer.
     #[schema(value_type = std::collections::BTreeMap<String, ConvergenceBody>)]
     convergence: &'a Value,
 }
 
-/// Has the gateway that serves the device a session now?
+/// Whether the gateway that serves the device is connected.
 #[derive(Clone, Copy, Serialize, ToSchema)]
 pub(crate) enum ConnectionState {
-    /// Yes.
+    /// The gateway is connected.
     Connected,
-    /// No.
+    /// No connected gateway serves the device.
     Disconnected,
-    /// Only the active node knows; said by a standby's copy (`consistency=stale`).
+    /// The response came from a standby (`consistency=stale`), and only the active node knows the state.
     Unknown,
 }
 
@@ -87,16 +87,16 @@ pub(crate) struct Properties<'a> {
     reported: &'a Value,
 }
 
-/// How far a desired property has come.
+/// The convergence of one desired property.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Convergence)]
 #[allow(dead_code, reason = "documents the shape of what the twin renders itself")]
 pub(crate) struct ConvergenceBody {
     /// The property's convergence state.
     state: ConvergenceState,
-    /// The version of desired that set it.
+    /// The version of `desired` that set the property.
     version: u64,
-    /// Why the device rejected it.
+    /// The device's reason for rejecting the property.
     reason: Option<String>,
 }
 
@@ -105,15 +105,15 @@ pub(crate) struct ConvergenceBody {
 #[serde(rename_all = "lowercase")]
 #[allow(dead_code, reason = "documents the shape of what the twin renders itself")]
 pub(crate) enum ConvergenceState {
-    /// Not yet at the device's gateway.
+    /// Not yet delivered to the device's gateway.
     Pending,
-    /// At the device's gateway.
+    /// Delivered to the device's gateway.
     Delivered,
     /// The device reported the value or acknowledged the version.
     Applied,
-    /// The device refused it.
+    /// The device rejected the value.
     Rejected,
-    /// A newer value replaced it.
+    /// A newer value replaced this one.
     Superseded,
 }
 
@@ -148,7 +148,7 @@ impl<'a> TwinBody<'a> {
 
 pub(crate) fn render<T: Serialize>(body: &T) -> Result<Vec<u8>, HttpProblem> {
     serde_json::to_vec(body)
-        .map_err(|error| HttpProblem::internal(format!("the answer cannot be written as JSON: {error}")))
+        .map_err(|error| HttpProblem::internal(format!("failed to serialize the response: {error}")))
 }
 
 impl From<ViewError> for HttpProblem {
@@ -165,7 +165,8 @@ pub(crate) fn render_view<C: Into<ConnectionState>>(
     last_activity: WallTime,
     connection: impl FnOnce(&GatewayId) -> C,
 ) -> Result<Vec<u8>, ViewError> {
-    let office = view.office()?.ok_or_else(|| ViewError::Record("it is not for the back office".to_owned()))?;
+    let office =
+        view.office()?.ok_or_else(|| ViewError::Record("the twin view lacks the back-office fields".to_owned()))?;
     let connection =
         office.gateway.as_ref().map_or(ConnectionState::Disconnected, |gateway| connection(gateway).into());
     let mut out = Vec::with_capacity(HEAD_BYTES + JSON_BYTES_PER_BYTE * view.size_bytes());

@@ -33,12 +33,12 @@ pub(crate) fn key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, HttpPro
     let mut given = headers.get_all(KEY);
     let Some(value) = given.next() else { return Ok(None) };
     if given.next().is_some() {
-        return Err(HttpProblem::bad_request(BAD_KEY, "header Idempotency-Key is given twice; a change has one key"));
+        return Err(HttpProblem::bad_request(BAD_KEY, "header Idempotency-Key must be given only once"));
     }
     let Ok(text) = value.to_str() else {
         return Err(HttpProblem::bad_request(
             BAD_KEY,
-            "header Idempotency-Key has characters that are not visible ASCII",
+            "header Idempotency-Key must contain only visible ASCII characters",
         ));
     };
     let bare = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
@@ -50,7 +50,7 @@ pub(crate) fn keyless(request: &HttpRequest, what: &str) -> Result<(), HttpProbl
     if !request.headers().contains_key(KEY) {
         return Ok(());
     }
-    let detail = format!("header Idempotency-Key: {what} takes no key; leave it out");
+    let detail = format!("header Idempotency-Key is not supported for {what}; remove the header");
     Err(HttpProblem::bad_request("idempotency-key-not-taken", detail))
 }
 

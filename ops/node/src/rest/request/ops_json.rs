@@ -22,11 +22,11 @@ pub(crate) struct OpBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum OpKind {
-    /// Sets a scalar or an array, or makes sure that an object stands there (value `{}`).
+    /// Sets a scalar or an array, or ensures that an object exists at the path (value `{}`).
     Set,
-    /// Removes the property and all below it.
+    /// Removes the property and everything nested in it.
     Remove,
-    /// Puts an object in place of whatever was there; at the root, replaces the section.
+    /// Replaces the value at the path with an object; at the root, replaces the whole section.
     Replace,
 }
 

@@ -40,62 +40,62 @@ struct HttpProblemFields {
 #[serde(rename_all = "camelCase")]
 #[schema(as = Problem)]
 pub(crate) struct ProblemBody<'a> {
-    /// URN of the kind of problem; ends with `code`.
+    /// URN of the problem type; ends with `code`.
     #[schema(example = "urn:twinmesh:problem:twin-not-found")]
     r#type: String,
-    /// The kind of problem, for people.
+    /// Human-readable summary of the problem type.
     title: String,
-    /// The HTTP status again.
+    /// The HTTP status code.
     status: u16,
     /// The exact cause, and what to do about it.
     detail: &'a str,
-    /// Stable name of the kind of problem, for programs.
+    /// Stable, machine-readable error code.
     #[schema(example = "twin-not-found")]
     code: &'a str,
-    /// The document rule that was broken, if `code` is `document-rule`.
+    /// The document rule that was violated, if `code` is `document-rule`.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<&'a str>,
     /// The filter that refused the write, if `code` is `filter`.
     #[serde(skip_serializing_if = "Option::is_none")]
     filter: Option<&'a str>,
-    /// JSON pointer to what is wrong.
+    /// JSON pointer to the invalid value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pointer: Option<&'a str>,
-    /// The limit that was broken.
+    /// The limit that was exceeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     limit: Option<u64>,
-    /// When trying again makes sense, in milliseconds. The `Retry-After` header says the same in seconds, rounded up.
+    /// How long to wait before retrying, in milliseconds. The `Retry-After` header has the same value in seconds, rounded up.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_after_ms: Option<u64>,
-    /// The scope that is needed, where `code` is `insufficient-scope`.
+    /// The required scope, if `code` is `insufficient-scope`.
     #[serde(skip_serializing_if = "Option::is_none")]
     scope: Option<&'a str>,
 }
 
-/// The error of one item of a stream: [`ProblemBody`] without the fields that its `code` implies.
+/// The error for one item of a stream: [`ProblemBody`] without the fields that its `code` implies.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ItemProblem<'a> {
-    /// The HTTP status that the item would have had as a request of its own.
+    /// The HTTP status that the item would have received as a separate request.
     status: u16,
-    /// Stable name of the kind of problem, for programs.
+    /// Stable, machine-readable error code.
     #[schema(example = "twin-not-found")]
     code: &'a str,
     /// The exact cause, and what to do about it.
     detail: &'a str,
-    /// The document rule that was broken, if `code` is `document-rule`.
+    /// The document rule that was violated, if `code` is `document-rule`.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<&'a str>,
     /// The filter that refused the write, if `code` is `filter`.
     #[serde(skip_serializing_if = "Option::is_none")]
     filter: Option<&'a str>,
-    /// JSON pointer to what is wrong in the item.
+    /// JSON pointer to the invalid value in the item.
     #[serde(skip_serializing_if = "Option::is_none")]
     pointer: Option<&'a str>,
-    /// The limit that was broken.
+    /// The limit that was exceeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     limit: Option<u64>,
-    /// When trying again makes sense, in milliseconds.
+    /// How long to wait before retrying, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_after_ms: Option<u64>,
 }
@@ -166,7 +166,8 @@ impl HttpProblem {
     /// The token holds, but may not do this.
     pub(crate) fn scope(admin: &AuthenticatedAdmin, needed: TokenScope) -> Self {
         let (has, needed) = (admin.scope.as_str(), needed.as_str());
-        let detail = format!("this needs a token of scope {needed}, and {} has scope {has}", admin.name);
+        let detail =
+            format!("this request requires a token with scope {needed}, but token {} has scope {has}", admin.name);
         let mut problem = Self::new(StatusCode::FORBIDDEN, "insufficient-scope", detail);
         problem.0.scope = Some(needed);
         problem

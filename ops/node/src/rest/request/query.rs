@@ -26,17 +26,17 @@ impl QueryParameters {
             let (name, value) = parameter?;
             if !known.contains(&name.as_str()) {
                 let allowed = if known.is_empty() {
-                    "it takes none".to_owned()
+                    "this route takes no query parameters".to_owned()
                 } else {
-                    format!("it takes {}", known.join(", "))
+                    format!("allowed parameters: {}", known.join(", "))
                 };
-                let detail = format!("this resource has no query parameter {name:?}; {allowed}");
+                let detail = format!("unknown query parameter {name:?}; {allowed}");
                 return Err(HttpProblem::bad_request("unknown-parameter", detail));
             }
             if name != repeatable && parameters.iter().any(|(before, _)| *before == name) {
                 return Err(HttpProblem::bad_request(
                     "repeated-parameter",
-                    format!("query parameter {name:?} is given twice"),
+                    format!("query parameter {name:?} must be given only once"),
                 ));
             }
             // `?site=&limit=10`, as forms send it: not given.
@@ -64,7 +64,7 @@ impl QueryParameters {
             Some("true") => Ok(Some(true)),
             Some("false") => Ok(Some(false)),
             Some(text) => {
-                let detail = format!("query parameter {name:?} is true or false, not {text:?}");
+                let detail = format!("query parameter {name:?} must be true or false, not {text:?}");
                 Err(HttpProblem::bad_request("bad-flag", detail))
             }
         }
@@ -78,7 +78,8 @@ impl QueryParameters {
             Ok(number) if digits && range.contains(&number) => Ok(Some(number)),
             _ => {
                 let (first, last) = (range.start(), range.end());
-                let detail = format!("query parameter {name:?} is a whole number from {first} to {last}, not {text:?}");
+                let detail =
+                    format!("query parameter {name:?} must be an integer from {first} to {last}, not {text:?}");
                 Err(HttpProblem::bad_request("bad-number", detail).with_limit(*last))
             }
         }

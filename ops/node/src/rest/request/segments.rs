@@ -26,7 +26,8 @@ pub(crate) fn percent_decode(text: &str) -> Result<String, HttpProblem> {
         HttpProblem::bad_request(
             "bad-percent-encoding",
             format!(
-                "at byte {at} of {text:?}: '%' stands only before two hexadecimal digits; a percent sign itself is %25"
+                "invalid percent-encoding at byte {at} of {text:?}: '%' must be followed by two hexadecimal digits; write a literal \
+                 percent sign as %25"
             ),
         )
     };
@@ -46,7 +47,10 @@ pub(crate) fn percent_decode(text: &str) -> Result<String, HttpProblem> {
     }
     String::from_utf8(bytes).map_err(|error| {
         let at = error.utf8_error().valid_up_to();
-        HttpProblem::bad_request("bad-percent-encoding", format!("{text:?} is not UTF-8 once decoded (byte {at})"))
+        HttpProblem::bad_request(
+            "bad-percent-encoding",
+            format!("{text:?} is not valid UTF-8 after percent-decoding (byte {at})"),
+        )
     })
 }
 
@@ -103,7 +107,10 @@ pub(crate) fn certificate_sha256(request: &HttpRequest) -> Result<[u8; 32], Http
     let bytes: Option<Vec<u8>> = pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?)).collect();
     match bytes.map(<[u8; 32]>::try_from) {
         Some(Ok(sha256)) if rest.is_empty() => Ok(sha256),
-        _ => Err(HttpProblem::bad_request("bad-id", format!("{text:?} is no SHA-256: it has 64 hexadecimal digits"))),
+        _ => Err(HttpProblem::bad_request(
+            "bad-id",
+            format!("{text:?} is not a SHA-256 hash: expected 64 hexadecimal digits"),
+        )),
     }
 }
 
@@ -166,7 +173,7 @@ pub(crate) fn method_name(request: &HttpRequest) -> Result<String, HttpProblem> 
 pub(crate) fn parse_method(name: String) -> Result<String, HttpProblem> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
         let detail = format!(
-            "a method name has 1 to {NAME_BYTES_MAX} bytes and no control characters, this one has {} bytes",
+            "a method name must have 1 to {NAME_BYTES_MAX} bytes and no control characters; this name has {} bytes",
             name.len()
         );
         return Err(HttpProblem::bad_request("bad-id", detail).with_limit(NAME_BYTES_MAX as u64));

@@ -48,7 +48,7 @@ impl<'a> StaleReadSource<'a> {
             None => Ok(None),
             Some("stale") => Ok(Some(Self { rest, age: rest.nodes.staleness() })),
             Some(other) => {
-                let detail = format!("query parameter \"consistency\" is stale or left out, not {other:?}");
+                let detail = format!("query parameter \"consistency\" must be `stale` or omitted, not {other:?}");
                 Err(HttpProblem::bad_request("bad-parameter", detail))
             }
         }
@@ -62,7 +62,9 @@ impl<'a> StaleReadSource<'a> {
     pub(crate) async fn twin(&self, twin: &TwinId) -> Result<Box<TwinDocument>, HttpProblem> {
         match self.read(twin, TwinCommand::Read).await? {
             CommandAnswer::Document { document, .. } => Ok(document),
-            other => Err(HttpProblem::internal(format!("the twin answered {other:?} where a document was due"))),
+            other => Err(HttpProblem::internal(format!(
+                "unexpected reply from the twin: expected a document, got {other:?}"
+            ))),
         }
     }
 
@@ -96,6 +98,7 @@ impl<'a> StaleReadSource<'a> {
 
 /// 503: the copy may lack anything.
 pub(crate) fn unknown() -> HttpProblem {
-    let detail = "this node cannot know how old its copy is: it has heard of no active node since it started";
+    let detail =
+        "the staleness of this node's replica is unknown: the node has not seen an active node since it started";
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "staleness-unknown", detail).retry_after(FORWARD_RETRY_AFTER)
 }

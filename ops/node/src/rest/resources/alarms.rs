@@ -22,8 +22,8 @@ use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 #[derive(Serialize, ToSchema)]
 #[schema(as = Alarms)]
 pub(crate) struct AlarmsBody<'a> {
-    /// Oldest first, at most 16, and fewer where their names and payloads have more than 16 KiB. They are no part of the twin's
-    /// document: neither its version nor its ETag changes with them.
+    /// The latest 16 alarms, oldest first; fewer if their names and payloads exceed 16 KiB. Alarms are not part of the twin document, so
+    /// they change neither its version nor its etag.
     #[schema(max_items = 16)]
     alarms: Vec<AlarmBody<'a>>,
 }
@@ -33,19 +33,19 @@ pub(crate) struct AlarmsBody<'a> {
 #[schema(as = Alarm)]
 #[serde(rename_all = "camelCase")]
 struct AlarmBody<'a> {
-    /// Rises by one with each alarm of the twin: a hole before the first is alarms that had to go.
+    /// Increases by one with each alarm of the twin. Alarms before the first listed number have been evicted.
     number: u64,
-    /// The alarm's name, which says what it is about.
+    /// The alarm's name.
     name: &'a str,
     /// `info`, `warning`, `major` or `critical`.
     severity: &'static str,
-    /// Name of the gateway that raised it. It need not be the one that serves the device now.
+    /// Name of the gateway that raised the alarm, which may no longer serve the device.
     gateway: &'a str,
-    /// When it was raised, by the gateway's clock.
+    /// When the alarm was raised, by the gateway's clock.
     raised_at: String,
-    /// When the twin took it, by the node's clock.
+    /// When the node received the alarm, by the node's clock.
     at: String,
-    /// Details.
+    /// The alarm's payload.
     #[schema(value_type = serde_json::Value)]
     payload: &'a Value,
 }
@@ -66,9 +66,9 @@ impl<'a> From<&'a RecordedAlarm> for AlarmBody<'a> {
 
 #[utoipa::path(
     get, path = "/api/v1/twins/{id}/alarms", tag = "twins", operation_id = "getAlarms",
-    summary = "The twin's latest alarms, oldest first",
-    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
-    responses((status = 200, description = "The alarms", body = AlarmsBody<'_>), (status = 404, description = "There is no such twin")),
+    summary = "Lists a twin's latest alarms, oldest first",
+    params(("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age", pattern = "^(stale)?$")),
+    responses((status = 200, description = "The alarms", body = AlarmsBody<'_>), (status = 404, description = "Twin not found")),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
@@ -79,7 +79,11 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     };
     let alarms = match answer {
         CommandAnswer::Alarms(alarms) => alarms,
-        other => return Err(HttpProblem::internal(format!("the twin answered {other:?} where its alarms were due"))),
+        other => {
+            return Err(HttpProblem::internal(format!(
+                "unexpected reply from the twin: expected alarms, got {other:?}"
+            )));
+        }
     };
     let answer = json(StatusCode::OK, &AlarmsBody { alarms: alarms.iter().map(AlarmBody::from).collect() })?;
     Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })

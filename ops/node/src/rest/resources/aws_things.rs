@@ -32,19 +32,19 @@ pub(crate) struct PostBody {
     /// The thing's name, which is its twin's id.
     #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._%#*?!(),:;=@$'+-]+$")]
     id: String,
-    /// PEM text of the client's certificate. What is kept is the SHA-256 of its public key, so it may be renewed for the same key.
+    /// The client's certificate as PEM. Only the SHA-256 of its public key is stored, so the certificate can be renewed with the same key.
     #[schema(max_length = 65536)]
     certificate: String,
-    /// Whether the certificate may access all things of the site, including those made later; false by default.
+    /// Whether the certificate may access all things of the site, including those created later; false by default.
     all_things: Option<bool>,
 }
 
-/// A certificate that may touch a thing.
+/// A thing, and a certificate that may access its shadow.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = AwsThing)]
 pub(crate) struct ThingBody {
-    /// The thing.
+    /// The thing's name.
     id: String,
     /// The thing's site.
     site: String,
@@ -54,13 +54,13 @@ pub(crate) struct ThingBody {
 
 #[utoipa::path(
     post, path = "/api/v1/sites/{id}/aws-things", tag = "sites", operation_id = "addAwsThing",
-    summary = "Registers a thing, and lets the holder of a certificate read and change its shadow over AWS IoT's MQTT; may be made again",
-    description = "A certificate has one site, and stands for 256 things at most that are named one by one. A thing that is registered already \
-                   stays as it is. A certificate that has ended is refused with 422 (rule `certificate-expired`).",
+    summary = "Registers a thing and authorizes a certificate to read and update its shadow over AWS IoT's MQTT protocol; safe to retry",
+    description = "A certificate belongs to one site, and can be authorized for at most 256 individually named things. An already \
+                   registered thing is left unchanged. An expired certificate is refused with 422 (rule `certificate-expired`).",
     request_body(content = PostBody, content_type = "application/json"),
     responses(
-        (status = 200, description = "The certificate may touch it", body = ThingBody),
-        (status = 404, description = "There is no such site"),
+        (status = 200, description = "The certificate is authorized for the thing", body = ThingBody),
+        (status = 404, description = "Site not found"),
         (status = 409, description = "The thing belongs to another site, or the site is being deleted"),
     ),
 )]
@@ -70,7 +70,7 @@ pub(crate) async fn post(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "registering a thing (which may be made again)")?;
+    keyless(&request, "registering a thing (the request is safe to retry)")?;
     let site = site_id(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["id", "certificate", "allThings"], "a new thing")?;
@@ -78,14 +78,14 @@ pub(crate) async fn post(
     let all_things = match given.get("allThings") {
         None | Some(Value::Null) => false,
         Some(Value::Bool(all)) => *all,
-        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/allThings", "allThings is true or false")),
+        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/allThings", "allThings must be true or false")),
     };
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
     let CredentialKind::Certificate(sha256) = key else {
-        let detail = "certificate is missing: AWS's clients sign in with nothing else";
+        let detail = "certificate is required: AWS clients can authenticate only with a certificate";
         return Err(HttpProblem::rule("missing-member", "/certificate", detail));
     };
-    let what = if all_things { "and all things of its site" } else { "of AWS's shadows" };
+    let what = if all_things { "and all things of its site" } else { "for AWS shadows" };
     audit_detail(&request, format!("thing {thing} {what}{}", said(key)));
     rest.cluster.mqtt_devices()?.check_touch(&site, &sha256, &thing).await?;
     register(&rest, &site, &thing).await?;
@@ -108,23 +108,23 @@ async fn register(rest: &RestState, site: &twin_core::ids::SiteId, thing: &TwinI
 
 #[utoipa::path(
     delete, path = "/api/v1/sites/{id}/aws-certificates/{sha256}", tag = "sites", operation_id = "revokeAwsCertificate",
-    summary = "Lets the holder of a certificate touch no shadow any more",
+    summary = "Revokes a certificate's access to all shadows",
     params(
-        ("sha256" = String, Path, description = "SHA-256 of its public key, in hexadecimal", min_length = 64, max_length = 64,
+        ("sha256" = String, Path, description = "SHA-256 of the certificate's public key, in hexadecimal", min_length = 64, max_length = 64,
          pattern = "^[0-9a-f]{64}$"),
     ),
     responses(
-        (status = 204, description = "Revoked, also for connections that are open"),
-        (status = 404, description = "No such certificate stands for things of this site"),
+        (status = 204, description = "Revoked, including for open connections"),
+        (status = 404, description = "The certificate is not registered for any thing of this site"),
     ),
 )]
 pub(crate) async fn revoke(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "revoking a certificate (a repeat is 404)")?;
+    keyless(&request, "revoking a certificate (a retry gets 404)")?;
     let (site, sha256) = (site_id(&request)?, certificate_sha256(&request)?);
     if rest.cluster.mqtt_devices()?.revoke_aws_certificate(&site, &sha256).await? {
         return Ok(HttpResponse::NoContent().finish());
     }
-    let detail = format!("no certificate with this SHA-256 stands for things of site {site}");
+    let detail = format!("no certificate with this SHA-256 is registered for things of site {site}");
     Err(HttpProblem::new(StatusCode::NOT_FOUND, "certificate-not-found", detail))
 }

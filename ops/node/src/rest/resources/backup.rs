@@ -41,17 +41,17 @@ pub(crate) struct BackupContext {
 }
 
 #[utoipa::path(
-    post, path = "/api/v1/backup", tag = "nodes", operation_id = "backup", summary = "A backup of the node, while it works",
-    description = "Everything that was acknowledged before the request is in it; each Raft group is as it was at one point in its order. \
-                   Writes go on. The stream has a checksum and an end mark: without them it is no backup, and `twind restore` refuses it. \
-                   It holds the CA's private key, by which others can pass for the node, the keys of MQTT devices and of Azure policies, and the URLs and secrets of sinks, \
-                   unless `keys` is `false`. Of a node with a state key the CA's key is sealed under it, and of one with `--encrypt-state` all \
-                   of the backup.",
-    params(("keys" = Option<bool>, Query, description = "With the CA's certificate and key, without which gateways do not trust a restored node, and with the keys of MQTT devices and policies, without which these need new ones; true unless given")),
+    post, path = "/api/v1/backup", tag = "nodes", operation_id = "backup", summary = "Streams an online backup",
+    description = "The backup contains everything acknowledged before the request, with a consistent snapshot of each Raft group. Writes \
+                   continue meanwhile. The stream ends with a checksum and an end marker; `twind restore` refuses a backup without them. \
+                   Unless `keys` is `false`, the backup contains the CA's private key (which allows impersonating the node), the keys of \
+                   MQTT devices and Azure policies, and the URLs and secrets of sinks. If the node has a state key, the CA's key is \
+                   sealed with it; with `--encrypt-state`, the whole backup is.",
+    params(("keys" = Option<bool>, Query, description = "Whether to include the CA's certificate and key, and the keys of MQTT devices and policies (default: true). Without them, gateways do not trust a restored node, and devices and policies need new keys")),
     responses(
         (status = 200, description = "The backup", body = Vec<u8>, content_type = "application/vnd.twinmesh.backup"),
-        (status = 409, description = "The CA's files are missing, damaged or not those of the CA in use: with them nothing could be restored"),
-        (status = 429, description = "Another backup is under way"),
+        (status = 409, description = "The CA's files are missing, corrupt or do not match the CA in use, so the backup could not be restored"),
+        (status = 429, description = "Another backup is in progress"),
     ),
 )]
 pub(crate) async fn post(
@@ -60,12 +60,12 @@ pub(crate) async fn post(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["keys"])?;
-    keyless(&request, "a backup (each is a new one)")?;
+    keyless(&request, "a backup (each request takes a new backup)")?;
     let keys = match query.get("keys") {
         None | Some("true") => true,
         Some("false") => false,
         Some(other) => {
-            let detail = format!("query parameter \"keys\" is true or false, not {other:?}");
+            let detail = format!("query parameter \"keys\" must be true or false, not {other:?}");
             return Err(HttpProblem::bad_request("bad-parameter", detail));
         }
     };
@@ -92,7 +92,7 @@ pub(crate) async fn post(
         data.runtime.spawn_blocking(move || run(backup, writer, recovery, head, &to_client, &closing));
         Ok::<_, HttpProblem>(())
     });
-    begun.await.map_err(|error| HttpProblem::internal(format!("the backup did not begin: {error}")))??;
+    begun.await.map_err(|error| HttpProblem::internal(format!("failed to start the backup: {error}")))??;
     Ok(streamed(&request, chunks))
 }
 
@@ -151,7 +151,7 @@ pub(crate) fn begin(
     if files {
         let files = rest.certificates.ca_files(sealed.is_some());
         let files = files.map_err(|error| {
-            let detail = format!("the CA cannot be backed up: {error}; a backup without keys needs neither file");
+            let detail = format!("cannot back up the CA: {error}; a backup without keys does not need the CA's files");
             HttpProblem::new(StatusCode::CONFLICT, "bad-certificate", detail)
         })?;
         for (name, content) in files {
@@ -175,7 +175,7 @@ fn run(
     let why = loop {
         sent_bytes += next.len() as u64;
         if to_client.blocking_send(next).is_err() {
-            tracing::warn!(sent_bytes, "a backup was given up: its client has left");
+            tracing::warn!(sent_bytes, "backup aborted: the client disconnected");
             return;
         }
         if closing.is_cancelled() {
@@ -192,14 +192,14 @@ fn run(
                 let end = writer.end();
                 sent_bytes += end.len() as u64;
                 if to_client.blocking_send(end.into()).is_ok() {
-                    tracing::info!(sent_bytes, "a backup was taken");
+                    tracing::info!(sent_bytes, "backup completed");
                 }
                 return;
             }
             Err(error) => break error.to_string(),
         };
     };
-    tracing::error!(sent_bytes, %why, "a backup was given up");
+    tracing::error!(sent_bytes, %why, "backup failed");
     // If nobody reads it, nobody needs it.
     let _ = to_client.blocking_send(writer.failed(&why).into());
 }
@@ -231,7 +231,7 @@ impl BackupRowFilter {
         for row in read_rows(bytes.clone()).map_err(|error| error.to_string())? {
             let unfit = |error: RecoveryError| {
                 let key = row.key.escape_ascii();
-                format!("with row {key} of {} it could not be restored: {error}", row.family)
+                format!("row {key} of {} would make the backup impossible to restore: {error}", row.family)
             };
             let mut value = row.value.clone();
             if let Some(whole) = value.take_if(|_| !self.keys) {

@@ -29,21 +29,21 @@ pub(crate) struct CellsBody {
 #[serde(rename_all = "camelCase")]
 #[schema(as = Cell)]
 pub(crate) struct CellBody {
-    /// The one that every cluster has is `first`.
+    /// The cell's name. Every cluster has the cell `first`.
     name: String,
-    /// The node that leads it; null: none is known to.
+    /// The node that leads the cell; null if no leader is known.
     leader: Option<String>,
-    /// The nodes that have a copy of it.
+    /// The nodes that have a replica of the cell.
     nodes: Vec<String>,
-    /// The nodes of the cell that do not answer.
+    /// The cell's nodes that are unreachable.
     away: Vec<String>,
-    /// The node from whose copy it is being recovered; null: it is not.
+    /// The node whose replica the cell is being recovered from; null if no recovery is in progress.
     #[schema(required)]
     recovering_from: Option<String>,
-    /// The zone that it is led from whenever a node there can; null: any.
+    /// The preferred zone for the cell's leader; null if there is no preference.
     #[schema(required)]
     zone: Option<String>,
-    /// How many sites it has.
+    /// Number of sites in the cell.
     sites: usize,
 }
 
@@ -61,12 +61,12 @@ pub(crate) struct AddBody {
     /// Letters, digits, dots, dashes and underscores.
     #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")]
     name: String,
-    /// The node that leads it at first, and whose zone it gets; one that leads no other cell unless given.
+    /// The cell's initial leader, whose zone becomes the cell's zone. Defaults to a node that leads no other cell.
     near: Option<String>,
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/cells", tag = "nodes", operation_id = "listCells", summary = "The cells, and which node leads each",
+    get, path = "/api/v1/cells", tag = "nodes", operation_id = "listCells", summary = "Lists the cells and their leaders",
     responses((status = 200, description = "The cells", body = CellsBody)),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -77,12 +77,12 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 
 #[utoipa::path(
     post, path = "/api/v1/cells", tag = "nodes", operation_id = "addCell", summary = "Adds a cell on three nodes",
-    description = "From then on no earlier release opens the files of any node, also after the cell is removed.",
+    description = "After a cell is added, earlier releases can no longer open any node's data files, even if the cell is removed.",
     request_body(content = AddBody, content_type = "application/json"),
     responses(
         (status = 201, description = "Added", body = CellBody),
-        (status = 404, description = "There is no such node"),
-        (status = 409, description = "There are not three nodes, or one does not answer or has an earlier release"),
+        (status = 404, description = "Node not found"),
+        (status = 409, description = "The cluster has fewer than three nodes, or a node is unreachable or runs an earlier release"),
     ),
 )]
 pub(crate) async fn post(
@@ -91,16 +91,17 @@ pub(crate) async fn post(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "adding a cell (a repeat is refused, as its name is taken)")?;
+    keyless(&request, "adding a cell (a retry is refused because the name is taken)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["name", "near"], "a cell")?;
     let text = |member: &str| match given.get(member) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.to_string())),
-        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} is a name"))),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} must be a string"))),
     };
     let (name, near) = (text("name")?, text("near")?);
-    let name = name.ok_or_else(|| HttpProblem::rule("not-a-string", "/name", "a cell has a name"))?;
+    let name =
+        name.ok_or_else(|| HttpProblem::rule("not-a-string", "/name", "name is required: the name of the new cell"))?;
     audit_detail(&request, format!("cell {name}"));
     let added = rest.cluster.registry()?.add_cell(&name, near.as_deref()).await?;
     json(StatusCode::CREATED, &CellBody::from(added))
@@ -121,12 +122,12 @@ impl From<CellChangeError> for HttpProblem {
 
 #[utoipa::path(
     delete, path = "/api/v1/cells/{name}", tag = "nodes", operation_id = "removeCell", summary = "Removes a cell that has no sites",
-    description = "Each node deletes its files of the cell, one that is away when it is back.",
-    params(("name" = String, Path, description = "Its name")),
+    description = "Each node deletes its files for the cell; an offline node does so when it returns.",
+    params(("name" = String, Path, description = "The cell's name")),
     responses(
-        (status = 204, description = "It is gone"),
-        (status = 404, description = "There is none of that name"),
-        (status = 409, description = "It has sites, or one is on its way to it or from it (`cell-not-empty`)"),
+        (status = 204, description = "Removed"),
+        (status = 404, description = "Cell not found"),
+        (status = 409, description = "The cell has sites, or a site is moving to or from it (`cell-not-empty`)"),
     ),
 )]
 pub(crate) async fn remove(
@@ -135,32 +136,32 @@ pub(crate) async fn remove(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "removing a cell (a repeat is 404 once it is gone)")?;
-    bodiless(payload, "the removal of a cell").await?;
+    keyless(&request, "removing a cell (a retry gets 404 once the cell is removed)")?;
+    bodiless(payload, "removing a cell").await?;
     rest.cluster.registry()?.remove_cell(&cell_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// The recovery of a cell.
+/// The request body for recovering a cell.
 #[derive(ToSchema)]
 #[schema(as = CellRecovery)]
 #[allow(dead_code, reason = "describes a body that is read member by member")]
 pub(crate) struct RecoverBody {
-    /// The node whose copy of the cell counts.
+    /// The node whose replica the cell is recovered from.
     from: String,
 }
 
 #[utoipa::path(
     post, path = "/api/v1/cells/{name}/recover", tag = "nodes", operation_id = "recoverCell",
-    summary = "Recovers a cell that has lost its majority from one node's copy",
-    description = "Nothing takes it back: what the other nodes have of the cell is deleted, and writes that only they had are lost. It is over once \
-                   the cell is listed with a `leader` and without `recoveringFrom`.",
-    params(("name" = String, Path, description = "Its name")),
+    summary = "Recovers a cell that has lost its majority, from one node's replica",
+    description = "This cannot be undone: the other nodes' replicas of the cell are deleted, and writes that only those replicas had are \
+                   lost. The recovery is complete once the cell is listed with a `leader` and without `recoveringFrom`.",
+    params(("name" = String, Path, description = "The cell's name")),
     request_body(content = RecoverBody, content_type = "application/json"),
     responses(
-        (status = 202, description = "The recovery has begun", body = CellBody),
-        (status = 404, description = "There is no cell of that name"),
-        (status = 409, description = "It has a majority (`cell-not-lost`), or that node does not answer with a copy of it (`no-copy`)"),
+        (status = 202, description = "The recovery has started", body = CellBody),
+        (status = 404, description = "Cell not found"),
+        (status = 409, description = "The cell still has a majority (`cell-not-lost`), or the node is unreachable or has no replica of the cell (`no-copy`)"),
     ),
 )]
 pub(crate) async fn recover(
@@ -169,11 +170,11 @@ pub(crate) async fn recover(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "recovering a cell (a repeat changes nothing)")?;
+    keyless(&request, "recovering a cell (the request is safe to retry)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["from"], "a recovery")?;
+    let given = members(body.value, &["from"], "a cell recovery")?;
     let from = given.get("from").and_then(Value::as_str);
-    let from = from.ok_or_else(|| HttpProblem::rule("not-a-string", "/from", "from is the name of a node"))?;
+    let from = from.ok_or_else(|| HttpProblem::rule("not-a-string", "/from", "from must be a string (a node name)"))?;
     audit_detail(&request, format!("from node {from}"));
     let cell = rest.cluster.registry()?.recover_cell(&cell_name(&request)?, from).await?;
     json(StatusCode::ACCEPTED, &CellBody::from(cell))

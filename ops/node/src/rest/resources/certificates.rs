@@ -14,27 +14,28 @@ use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::guard::audit_detail;
 
-/// The certificates that new connections are shown.
+/// The certificates that the node presents to new connections.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = Certificates)]
 pub(crate) struct CertificatesBody {
-    /// The CA is another one than before: gateways need credentials that carry it.
+    /// Whether the CA has changed. If so, gateways need credentials that contain the new CA.
     ca_changed: bool,
-    /// SHA-256 of the certificate that gateways see, in hexadecimal.
+    /// SHA-256 of the certificate presented to gateways, in hexadecimal.
     quic_sha256: String,
-    /// SHA-256 of the certificate that REST clients see where the REST is TLS.
+    /// SHA-256 of the certificate presented to REST clients over TLS.
     rest_sha256: String,
 }
 
 #[utoipa::path(
     post, path = "/api/v1/certificates:reload", tag = "nodes", operation_id = "reloadCertificates",
-    summary = "Reads the certificate files of this node again",
-    description = "New connections are shown the new certificates, open ones go on. All of it or nothing: where a file is missing or a \
-                   pair does not fit, the certificates in use stay. Where nothing changed they stay as well.",
+    summary = "Reloads this node's certificate files",
+    description = "New connections get the new certificates; open connections are unaffected. The reload is atomic: if a file is missing \
+                   or a certificate does not match its key, the current certificates stay in use. They also stay in use if no file has \
+                   changed.",
     responses(
         (status = 200, description = "Reloaded", body = CertificatesBody),
-        (status = 409, description = "A file is missing, or is not what it should be; nothing was changed"),
+        (status = 409, description = "A file is missing or invalid; nothing was changed"),
     ),
 )]
 pub(crate) async fn reload(
@@ -43,7 +44,7 @@ pub(crate) async fn reload(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "reloading certificates (which may be asked for again)")?;
+    keyless(&request, "reloading certificates (the request is safe to retry)")?;
     bodiless(payload, "reloading certificates").await?;
     let certificates = rest.certificates.clone();
     let reloaded = rest.runtime.spawn_blocking(move || certificates.reload()).await;
@@ -52,7 +53,10 @@ pub(crate) async fn reload(
         audit_detail(&request, error.to_string());
         HttpProblem::new(StatusCode::CONFLICT, "bad-certificate", error.to_string())
     })?;
-    audit_detail(&request, format!("gateways see {}, REST clients {}", reloaded.quic_sha256, reloaded.rest_sha256));
+    audit_detail(
+        &request,
+        format!("certificate for gateways {}, for REST clients {}", reloaded.quic_sha256, reloaded.rest_sha256),
+    );
     let (quic_sha256, rest_sha256) = (reloaded.quic_sha256, reloaded.rest_sha256);
     json(StatusCode::OK, &CertificatesBody { ca_changed: reloaded.ca_changed, quic_sha256, rest_sha256 })
 }

@@ -79,7 +79,7 @@ fn file(request: &HttpRequest, name: &str) -> Result<HttpResponse, HttpProblem> 
         return Err(HttpProblem::new(
             StatusCode::NOT_FOUND,
             "route-not-found",
-            format!("the console has no file {name:?}"),
+            format!("console file {name:?} not found"),
         ));
     };
     let is_known = request.headers().get(header::IF_NONE_MATCH).is_some_and(|known| known == ETAG.as_str());

@@ -80,21 +80,21 @@ impl ConsoleCodes {
     }
 }
 
-/// A code that signs a browser in.
+/// A one-time code for signing in to the console.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = ConsoleCode)]
 pub(crate) struct ConsoleCodeBody {
-    /// Stands behind `/#code=` in the console's address. Good once.
+    /// The code to append to the console's URL after `/#code=`. Valid once.
     code: String,
-    /// Seconds for which the code is good.
+    /// Seconds until the code expires.
     expires_in_seconds: u64,
 }
 
 #[utoipa::path(
     post, path = "/api/v1/console:invite", tag = "access", operation_id = "inviteToConsole",
-    summary = "Makes a code that signs a browser in to the console, once and within a minute, with the scope of this token",
-    responses((status = 201, description = "The code", body = ConsoleCodeBody), (status = 409, description = "It is itself a token of the console")),
+    summary = "Creates a one-time console sign-in code, valid for one minute, with the scope of the request's token",
+    responses((status = 201, description = "The code", body = ConsoleCodeBody), (status = 409, description = "The request used a console token")),
 )]
 pub(crate) async fn invite(
     request: HttpRequest,
@@ -102,15 +102,15 @@ pub(crate) async fn invite(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "a code for the console (each is a new one)")?;
-    bodiless(payload, "a code for the console").await?;
+    keyless(&request, "creating a console sign-in code (each request creates a new code)")?;
+    bodiless(payload, "creating a console sign-in code").await?;
     let admin = admitted(&rest, &request)?;
     if rest.cluster.is_of_console(&admin)? {
-        let detail = "a token of the console ends within a day, and so makes no other one: ask with an admin token";
+        let detail = "a console token expires within a day and cannot create sign-in codes: use an admin token";
         return Err(HttpProblem::new(StatusCode::CONFLICT, "token-of-console", detail));
     }
     let code = rest.codes.give(admin, rest.clock.monotonic());
-    let code = code.ok_or_else(|| HttpProblem::internal("the system gave no random numbers"))?;
+    let code = code.ok_or_else(|| HttpProblem::internal("failed to get random bytes from the operating system"))?;
     let body = ConsoleCodeBody { code, expires_in_seconds: CONSOLE_CODE_LIFE.as_secs() };
     Ok(secret(&render(&body)?))
 }
@@ -123,7 +123,7 @@ pub(crate) async fn exchange(
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["code"], "a sign-in")?;
+    let given = members(body.value, &["code"], "a sign-in request")?;
     let code = given.get("code").and_then(Value::as_str).unwrap_or_default();
     let from = request.peer_addr();
     let Some(admin) = rest.codes.take(code, rest.clock.monotonic()) else {
@@ -132,8 +132,7 @@ pub(crate) async fn exchange(
             record.from = Some(from);
             record.target = Some("POST /console/token".to_owned());
         });
-        let detail =
-            "the link was used before, is older than a minute, or another node has taken over since: ask for a new one";
+        let detail = "the sign-in link was already used, is older than a minute, or was issued before a failover: request a new link";
         return Err(HttpProblem::new(StatusCode::UNAUTHORIZED, "code-over", detail));
     };
     let mut record = Record::new(Kind::Changes, "POST /console/token".to_owned());

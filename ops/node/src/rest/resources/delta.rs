@@ -17,7 +17,7 @@ use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::twin_id;
 use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 
-/// How desired differs from what a client at version `from` knows.
+/// The changes to `desired` since version `from`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Delta)]
 pub(crate) struct DeltaBody<'a> {
@@ -25,26 +25,26 @@ pub(crate) struct DeltaBody<'a> {
     from: u64,
     /// The version after applying `ops`.
     to: u64,
-    /// `ops` replaces everything: what was known is of no use.
+    /// Whether `ops` is a full snapshot, which replaces everything that the caller has.
     snapshot: bool,
     ops: Vec<OpBody<'a>>,
 }
 
 #[utoipa::path(
     get, path = "/api/v1/twins/{id}/delta", tag = "twins", operation_id = "getDelta",
-    summary = "The changes of desired since a version, merged; or a snapshot",
+    summary = "Reads the merged changes to `desired` since a version, or a full snapshot",
     params(
-        ("since" = u64, Query, description = "`$version` of desired that the caller knows; 0: nothing", minimum = 0),
-        ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
+        ("since" = u64, Query, description = "The `$version` of `desired` that the caller has, or 0 for none", minimum = 0),
+        ("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age", pattern = "^(stale)?$"),
     ),
-    responses((status = 200, description = "The delta", body = DeltaBody<'_>), (status = 404, description = "There is no such twin")),
+    responses((status = 200, description = "The delta", body = DeltaBody<'_>), (status = 404, description = "Twin not found")),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["since", CONSISTENCY])?;
     let copy = StaleReadSource::asked(&query, &rest)?;
     let twin = twin_id(&request)?;
     let Some(since) = query.number("since", 0..=i64::MAX as u64)? else {
-        let detail = "query parameter \"since\" is missing: the `$version` of desired that you know, or 0";
+        let detail = "query parameter \"since\" is required: the `$version` of desired that you have, or 0";
         return Err(HttpProblem::bad_request("missing-parameter", detail));
     };
     let read = TwinCommand::ReadDelta { since: Version::new(since) };
@@ -54,7 +54,11 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     };
     let delta = match answer {
         CommandAnswer::Delta(delta) => delta,
-        other => return Err(HttpProblem::internal(format!("the twin answered {other:?} where a delta was due"))),
+        other => {
+            return Err(HttpProblem::internal(format!(
+                "unexpected reply from the twin: expected a delta, got {other:?}"
+            )));
+        }
     };
     let (from, to, ops) = (delta.from.get(), delta.to.get(), bodies(&delta.ops));
     let answer = json(StatusCode::OK, &DeltaBody { from, to, snapshot: delta.snapshot, ops })?;

@@ -16,33 +16,34 @@ use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::guard::audit_detail;
 
-/// Body of the POST.
+/// The request body for rotating device keys.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = DeviceKeysRotation)]
 pub(crate) struct RotateBody {
-    /// How long the devices' old keys still work; a day unless given, 0 for not at all.
+    /// How long the devices' old keys remain valid, in seconds; one day by default, 0 to revoke them immediately.
     #[schema(minimum = 0, maximum = 31_622_400)]
     overlap_seconds: Option<u64>,
 }
 
-/// Until when old keys work.
+/// The result of rotating device keys.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = DeviceKeysRotated)]
 pub(crate) struct RotatedBody {
-    /// End of the old keys by the nodes' clocks, as RFC 3339 text.
+    /// When the old keys expire, by the nodes' clocks, as an RFC 3339 timestamp.
     old_keys_end_at: String,
 }
 
 #[utoipa::path(
     post, path = "/api/v1/device-keys:rotate", tag = "sites", operation_id = "rotateDeviceKeys",
-    summary = "Gives all MQTT devices new keys that sign in with a derived one; the old keys work a while longer",
-    description = "Devices with keys of their own or a certificate are not concerned. A device's new key is shown where it is registered again, \
-                   and in Azure's registry. Two generations of keys work at most: those of an earlier call end now.",
+    summary = "Rotates the keys of all MQTT devices that use a derived key; the old keys remain valid for an overlap period",
+    description = "Devices with their own keys or a certificate are unaffected. To get a device's new key, register the device again or \
+                   read it from the Azure registry API. At most two generations of keys are valid: old keys left from an earlier \
+                   rotation expire immediately.",
     request_body(content = RotateBody, content_type = "application/json"),
-    responses((status = 200, description = "Devices have new keys", body = RotatedBody)),
+    responses((status = 200, description = "The keys were rotated", body = RotatedBody)),
 )]
 pub(crate) async fn rotate(
     request: HttpRequest,
@@ -50,11 +51,11 @@ pub(crate) async fn rotate(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "rotating devices' keys (a repeat rotates them again)")?;
+    keyless(&request, "rotating device keys (a retry rotates them again)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["overlapSeconds"], "new keys for devices")?;
+    let given = members(body.value, &["overlapSeconds"], "a device key rotation")?;
     let overlap = overlap(given.get("overlapSeconds"))?;
-    audit_detail(&request, format!("the old keys work for {} s", overlap.as_secs()));
+    audit_detail(&request, format!("the old keys remain valid for {} s", overlap.as_secs()));
     let ends_at = rest.cluster.registry()?.rotate_device_master_key(overlap).await?;
     json(StatusCode::OK, &RotatedBody { old_keys_end_at: rfc3339(ends_at) })
 }

@@ -20,12 +20,13 @@ pub(crate) async fn read(payload: Payload, refusal: Option<HttpProblem>) -> Resu
     let mut change = refusal.map_or_else(|| Ok(DeviceListChange::default()), Err);
     let (mut payload, mut lines, mut bytes) = (payload.into_inner(), LineSplitter::new(BODY_BYTES_MAX), 0);
     while let Some(chunk) = timeout(BODY_TIMEOUT, payload.next()).await.map_err(|_| stalled())? {
-        let chunk =
-            chunk.map_err(|error| HttpProblem::bad_request("broken-body", format!("the body broke off: {error}")))?;
+        let chunk = chunk.map_err(|error| {
+            HttpProblem::bad_request("broken-body", format!("failed to read the request body: {error}"))
+        })?;
         bytes += chunk.len();
         if bytes > DEVICES_BODY_BYTES_MAX {
             return Err(too_large(
-                format!("the body has more than {DEVICES_BODY_BYTES_MAX} bytes"),
+                format!("the body exceeds the limit of {DEVICES_BODY_BYTES_MAX} bytes"),
                 DEVICES_BODY_BYTES_MAX,
             ));
         }
@@ -42,7 +43,7 @@ fn with_line(mut change: DeviceListChange, (number, line): (u64, BodyLine)) -> R
         BodyLine::Whole(bytes) if is_blank(&bytes) => return Ok(change),
         BodyLine::Whole(bytes) => bytes,
         BodyLine::TooLong(length) => {
-            let detail = format!("line {number} has {length} bytes, the limit is {BODY_BYTES_MAX}");
+            let detail = format!("line {number} has {length} bytes, which exceeds the limit of {BODY_BYTES_MAX}");
             return Err(too_large(detail, BODY_BYTES_MAX));
         }
     };
@@ -52,7 +53,9 @@ fn with_line(mut change: DeviceListChange, (number, line): (u64, BodyLine)) -> R
     change.add.extend(part.add);
     change.remove.extend(part.remove);
     if change.add.len().max(change.remove.len()) > SITE_DEVICES_MAX {
-        let detail = format!("a change adds at most {SITE_DEVICES_MAX} ids, and removes as many; nothing was changed");
+        let detail = format!(
+            "one request can add at most {SITE_DEVICES_MAX} ids and remove at most as many; nothing was changed"
+        );
         return Err(too_large(detail, SITE_DEVICES_MAX));
     }
     Ok(change)
@@ -63,6 +66,6 @@ fn too_large(detail: String, limit: usize) -> HttpProblem {
 }
 
 fn stalled() -> HttpProblem {
-    let detail = format!("nothing more of the body came for {} s; nothing was changed", BODY_TIMEOUT.as_secs());
+    let detail = format!("no body data was received for {} s; nothing was changed", BODY_TIMEOUT.as_secs());
     HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
 }

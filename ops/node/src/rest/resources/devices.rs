@@ -20,16 +20,16 @@ use crate::rest::request::segments::site_id;
 use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::rest::routing::guard::audit_detail;
 
-/// A change of the list.
+/// An update of a site's device list.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]
 #[schema(as = DevicesPost)]
 pub(crate) struct PostBody {
-    /// Ids to add; those that are on the list already stay.
+    /// Ids to add; ids already on the list are ignored.
     #[schema(value_type = Option<Vec<String>>)]
     add: (),
-    /// Ids to remove; twins that are registered stay as they are.
+    /// Ids to remove; twins that are already registered are unaffected.
     #[schema(value_type = Option<Vec<String>>)]
     remove: (),
 }
@@ -38,33 +38,33 @@ pub(crate) struct PostBody {
 #[derive(Serialize, ToSchema)]
 #[schema(as = DevicesChanged)]
 pub(crate) struct ChangedBody {
-    /// Ids that were not on the list before.
+    /// Number of ids added.
     added: usize,
-    /// Ids that were on it before.
+    /// Number of ids removed.
     removed: usize,
-    /// Ids that are on it now.
+    /// Number of ids now on the list.
     total: usize,
 }
 
-/// A page of the list.
+/// A page of a site's device list.
 #[derive(Serialize, ToSchema)]
 #[schema(as = DevicesPage)]
 pub(crate) struct PageBody {
-    /// In order.
+    /// The device ids, sorted.
     devices: Vec<String>,
-    /// `after` of the next page; null: this was the last.
+    /// The `after` value for the next page; null on the last page.
     next: Option<String>,
 }
 
 #[utoipa::path(
     get, path = "/api/v1/sites/{id}/devices", tag = "sites", operation_id = "listSiteDevices",
-    summary = "The ids that may be attached at the site where its enrolment is `list`, in pages",
+    summary = "Lists the device ids that may attach to a site whose enrolment is `list`",
     params(
-        ("limit" = Option<u64>, Query, description = "Most ids of the page; 1,000 unless given", minimum = 1, maximum = 4096),
-        ("after" = Option<String>, Query, description = "`next` of the page before", max_length = 128),
-        ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
+        ("limit" = Option<u64>, Query, description = "Maximum number of ids per page (default: 1,000)", minimum = 1, maximum = 4096),
+        ("after" = Option<String>, Query, description = "`next` from the previous page", max_length = 128),
+        ("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age", pattern = "^(stale)?$"),
     ),
-    responses((status = 200, description = "A page", body = PageBody), (status = 404, description = "There is no such site")),
+    responses((status = 200, description = "One page of results", body = PageBody), (status = 404, description = "Site not found")),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["limit", "after", CONSISTENCY])?;
@@ -83,12 +83,12 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 
 #[utoipa::path(
     post, path = "/api/v1/sites/{id}/devices", tag = "sites", operation_id = "changeSiteDevices",
-    summary = "Adds ids to the site's list and removes others; may be made again",
-    description = "A list has up to a million ids. A change that does not fit into 1 MiB comes as NDJSON, each line a part of it; pointers of \
-                   problems then begin with the line's index. Either way the change is checked whole, and one that is refused changes nothing. \
-                   After a 504 a part of it may be carried out: send it again.",
+    summary = "Adds and removes ids on a site's device list; safe to retry",
+    description = "A list holds up to a million ids. Send an update larger than 1 MiB as NDJSON, with a part of the update on each line; \
+                   error pointers then start with the line's index. Either way the whole update is validated first, and a refused update \
+                   changes nothing. After a 504 the update may be partly applied: retry it.",
     request_body(content((PostBody = "application/json"), (PostBody = "application/x-ndjson"))),
-    responses((status = 200, description = "Changed", body = ChangedBody), (status = 404, description = "There is no such site")),
+    responses((status = 200, description = "Changed", body = ChangedBody), (status = 404, description = "Site not found")),
 )]
 pub(crate) async fn post(
     request: HttpRequest,
@@ -96,7 +96,7 @@ pub(crate) async fn post(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "a change of a site's list (which may be made again: ids that are as asked already stay so)")?;
+    keyless(&request, "updating a site's device list (the request is safe to retry)")?;
     let site = site_id(&request)?;
     let permit =
         check_content_type(&request, AcceptedContentType::Ndjson).is_ok().then(|| rest.long_lists.try_acquire());
@@ -105,7 +105,10 @@ pub(crate) async fn post(
         None => DeviceListChange::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?,
     };
     let changed = rest.cluster.sites()?.change_devices(&site, &add, &remove).await?;
-    audit_detail(&request, format!("{} added, {} removed, {} on it", changed.added, changed.removed, changed.total));
+    audit_detail(
+        &request,
+        format!("{} added, {} removed, {} on the list", changed.added, changed.removed, changed.total),
+    );
     json(StatusCode::OK, &ChangedBody { added: changed.added, removed: changed.removed, total: changed.total })
 }
 
@@ -119,13 +122,13 @@ pub(crate) struct DeviceListChange {
 impl DeviceListChange {
     /// Reads a body, or a line of one.
     pub(crate) fn read(value: Value) -> Result<Self, HttpProblem> {
-        let mut given = members(value, &["add", "remove"], "a change of a list")?;
+        let mut given = members(value, &["add", "remove"], "a device list update")?;
         Ok(Self { add: ids("add", given.remove("add"))?, remove: ids("remove", given.remove("remove"))? })
     }
 }
 
 fn busy() -> HttpProblem {
-    let detail = "another change of a list is coming in lines; nothing was changed, try again later";
+    let detail = "another NDJSON update of a device list is in progress; nothing was changed, try again later";
     HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BATCH_RETRY_AFTER)
 }
 
@@ -138,12 +141,16 @@ fn ids(name: &str, given: Option<Value>) -> Result<Vec<TwinId>, HttpProblem> {
         None | Some(Value::Null) => return Ok(Vec::new()),
         Some(Value::Array(items)) => items,
         Some(_) => {
-            return Err(HttpProblem::rule("not-an-array", format!("/{name}"), format!("{name} is an array of ids")));
+            return Err(HttpProblem::rule(
+                "not-an-array",
+                format!("/{name}"),
+                format!("{name} must be an array of ids"),
+            ));
         }
     };
     let id = |(at, item): (usize, &Value)| match item {
         Value::String(text) => parse(text).map_err(|problem| problem.at(format!("/{name}/{at}"))),
-        _ => Err(HttpProblem::rule("not-a-string", format!("/{name}/{at}"), "an id is a string")),
+        _ => Err(HttpProblem::rule("not-a-string", format!("/{name}/{at}"), "an id must be a string")),
     };
     items.iter().enumerate().map(id).collect()
 }

@@ -34,47 +34,47 @@ use crate::rest::routing::forward::wanted_part;
 /// Beginning of the mark of a site's arrival in a cell's part. The old cell's number and the id of its last event follow.
 pub(crate) const ARRIVAL: &str = "event: arrival\ndata: ";
 
-/// An event of a stream, as a client of server-sent events reads it.
+/// One server-sent event of an event stream.
 #[derive(ToSchema)]
 #[schema(as = StreamedEvent)]
 #[expect(dead_code, reason = "says what `write_event` and its like write")]
 pub(crate) struct StreamedEvent<'a> {
     /// The kind of event.
     event: &'a str,
-    /// The value to send as Last-Event-ID. `lagged` has none of its own.
+    /// The value to send as Last-Event-ID when reconnecting. A `lagged` event has no id.
     id: Option<&'a str>,
-    /// An `Event`; of a `gateway` a `GatewayChange`; of a `reset` an object with `reason` and `eventsFollow`, of `lagged` one
-    /// with `missed`.
+    /// The data as JSON: a `GatewayChange` for `gateway`, an object with `reason` and `eventsFollow` for `reset`, an object with `missed`
+    /// for `lagged`, and an `Event` otherwise.
     #[schema(content_media_type = "application/json")]
     data: &'a str,
 }
 
-/// The `data` of an event; its kind stands in `event`.
+/// The `data` of a twin event. The kind of event is in the `event` field.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = Event)]
 pub(crate) struct EventBody<'a> {
     device_id: &'a str,
     site: &'a str,
-    /// The twin's incarnation, which rises each time the id is created anew.
+    /// The twin's incarnation, which increases each time a twin is created with this id.
     incarnation: u64,
-    /// When, by the node's clock.
+    /// Time of the event, by the node's clock.
     #[schema(format = DateTime)]
     at: String,
     #[serde(flatten)]
     what: What<'a>,
 }
 
-/// The `data` of a `gateway`.
+/// The `data` of a `gateway` event.
 #[derive(Serialize, ToSchema)]
 #[schema(as = GatewayChange)]
 pub(crate) struct GatewayBody<'a> {
     gateway: &'a str,
     site: &'a str,
-    /// When, by the node's clock.
+    /// Time of the event, by the node's clock.
     #[schema(format = DateTime)]
     at: String,
-    /// `direct`, `tcp`, `via` another gateway, or null: it is gone.
+    /// How the gateway is connected: `direct`, `tcp` or `via NAME` (through another gateway); null if it disconnected.
     link: Option<String>,
 }
 
@@ -100,17 +100,17 @@ impl<'a> From<&'a Payload> for PayloadBody<'a> {
 
 #[derive(Default, Serialize, ToSchema)]
 struct What<'a> {
-    /// `reported`, `desired`, `tags`: the section's new version. `delivered`, `applied`: up to which version of desired.
+    /// `reported`, `desired`, `tags`: the section's new version. `delivered`, `applied`: the version of `desired` that was reached.
     /// `rejected`: the version that set the property.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
     /// `reported`, `desired`, `tags`: the changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     ops: Option<Vec<OpBody<'a>>>,
-    /// `rejected`: which property of desired, as a JSON pointer.
+    /// `rejected`: the desired property, as a JSON pointer.
     #[serde(skip_serializing_if = "Option::is_none")]
     path: Option<String>,
-    /// `rejected`: why.
+    /// `rejected`: the device's reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
     /// `attached`, `detached`, `alarm`: the gateway's name.
@@ -119,48 +119,48 @@ struct What<'a> {
     /// `attached`: the number of the attachment.
     #[serde(skip_serializing_if = "Option::is_none")]
     attachment: Option<u64>,
-    /// `event`, `alarm`: the name that the device gave it.
+    /// `event`, `alarm`: the name given by the device.
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<&'a str>,
-    /// `event`, `alarm`: its payload.
+    /// `event`, `alarm`: the payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     payload: Option<PayloadBody<'a>>,
-    /// `alarm`: its number, rising by one with each alarm of the twin.
+    /// `alarm`: the alarm's number, which increases by one with each alarm of the twin.
     #[serde(skip_serializing_if = "Option::is_none")]
     number: Option<u64>,
     /// `alarm`: `info`, `warning`, `major` or `critical`.
     #[serde(skip_serializing_if = "Option::is_none")]
     severity: Option<&'static str>,
-    /// `alarm`: when it was raised, by the gateway's clock.
+    /// `alarm`: when the alarm was raised, by the gateway's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     raised_at: Option<String>,
 }
 
 #[utoipa::path(
     get, path = "/api/v1/events", tag = "events", operation_id = "observe",
-    summary = "Everything that happens to twins, after its commit, as server-sent events",
-    description = "Kinds: created, deleted, reported, desired, tags, delivered, applied, rejected, attached, detached, event, alarm; \
-                   gateway, where one comes, goes or changes its way (not with `prefix`, `path` or `where`); \
-                   lagged, with `missed`, where the observer was too slow and should read again what it follows; and reset, with \
-                   `reason` (`restarted`, `too-old`, `unknown`), where not all that came after Last-Event-ID can be told and the \
-                   observer must read anew. Each event has an id. An observer that comes back with the last one in Last-Event-ID hears \
-                   everything after it, if it comes within half a minute and the same node is active. Otherwise it gets a reset, and \
-                   behind it each `event` and `alarm` that it missed: all of them where `eventsFollow` is true, and those that are \
-                   still kept where it is false. One may come twice. With `path` \
-                   only created, deleted and what concerns that place is told, each event whole. With several cells the stream has the events \
-                   of all: in order for each cell and for each site, under ids that name a position in each cell.",
+    summary = "Streams committed events of all twins as server-sent events",
+    description = "Twin events are `created`, `deleted`, `reported`, `desired`, `tags`, `delivered`, `applied`, `rejected`, `attached`, \
+                   `detached`, `event` and `alarm`. `gateway` is sent when a gateway connects, disconnects or changes its route (not \
+                   with `prefix`, `path` or `where`). `lagged`, with `missed`, means that the client was too slow and should reread the \
+                   twins it follows. `reset`, with `reason` (`restarted`, `too-old`, `unknown`), means that the stream cannot resume \
+                   from Last-Event-ID and the client must reread them. Each event has an id. A client that reconnects with its last id \
+                   in Last-Event-ID misses nothing, if it does so within 30 s and the same node is active. Otherwise it gets a `reset`, \
+                   followed by each `event` and `alarm` that it missed: all of them if `eventsFollow` is true, or those still retained \
+                   if it is false. These may be delivered twice. With `path`, only `created`, `deleted` and events that affect that path \
+                   are sent, each in full. With several cells, the stream merges the events of all cells, in order within each cell and \
+                   each site, and an id encodes a position in each cell.",
     params(
         ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("prefix" = Option<String>, Query, description = "Only twins whose id begins so", max_length = 128),
-        ("where" = Option<String>, Query, description = "Only twins for which this condition holds when the event is sent, as behind `WHERE` of `POST /api/v1/query`; of `deviceId`, `site`, `gateway` and `tags` alone", max_length = 8192),
-        ("path" = Option<String>, Query, description = "Only what concerns this place of the twin, as a JSON pointer: `/desired/price`, `/reported`", max_length = 4096, pattern = r"^(/(tags|desired|reported)(/[^~]*)?)?$"),
-        ("reports" = Option<bool>, Query, description = "`false`: without the events `reported`"),
-        ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the observer heard"),
+        ("prefix" = Option<String>, Query, description = "Only twins whose id starts with this prefix", max_length = 128),
+        ("where" = Option<String>, Query, description = "Only twins that match this condition when the event is sent. The syntax is that of `WHERE` in `POST /api/v1/query`, limited to `deviceId`, `site`, `gateway` and `tags`", max_length = 8192),
+        ("path" = Option<String>, Query, description = "Only events that affect this path of the twin, as a JSON pointer such as `/desired/price` or `/reported`", max_length = 4096, pattern = r"^(/(tags|desired|reported)(/[^~]*)?)?$"),
+        ("reports" = Option<bool>, Query, description = "`false`: omit `reported` events"),
+        ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the client received"),
     ),
     responses(
-        (status = 200, description = "A stream that does not end, of such events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
-        (status = 404, description = "There is no such site"),
+        (status = 200, description = "An endless stream of events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
+        (status = 404, description = "Site not found"),
     ),
 )]
 pub(crate) async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -183,14 +183,14 @@ pub(crate) async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<H
 
 #[utoipa::path(
     get, path = "/api/v1/twins/{id}/events", tag = "events", operation_id = "observeTwin",
-    summary = "What happens to one twin, after its commit, as server-sent events",
+    summary = "Streams committed events of one twin as server-sent events",
     params(
-        ("path" = Option<String>, Query, description = "Only what concerns this place of the twin, as a JSON pointer", max_length = 4096, pattern = r"^(/(tags|desired|reported)(/[^~]*)?)?$"),
-        ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the observer heard"),
+        ("path" = Option<String>, Query, description = "Only events that affect this path of the twin, as a JSON pointer", max_length = 4096, pattern = r"^(/(tags|desired|reported)(/[^~]*)?)?$"),
+        ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the client received"),
     ),
     responses(
-        (status = 200, description = "A stream that does not end, of such events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
-        (status = 404, description = "There is no such twin"),
+        (status = 200, description = "An endless stream of events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
+        (status = 404, description = "Twin not found"),
     ),
 )]
 pub(crate) async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -243,7 +243,7 @@ fn take_place(request: &HttpRequest, rest: &RestState) -> Result<Option<OwnedSem
 pub(crate) fn place_among(places: &Arc<Semaphore>, observers_max: usize) -> Result<OwnedSemaphorePermit, HttpProblem> {
     let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
         let detail =
-            format!("{observers_max} observers are connected, which is the limit; close one, or try again later");
+            format!("the limit of {observers_max} open event streams is reached; close a stream, or try again later");
         let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(observers_max as u64);
         return Err(problem.retry_after(EVENTS_GONE_AFTER));
     };
@@ -270,7 +270,7 @@ pub(crate) fn write_event(chunk: &mut String, EventWithId { id, event }: &EventW
     // Compact JSON has no line breaks, which would end the data.
     match data {
         Ok(data) => _ = write!(chunk, "id: {id}\nevent: {kind}\ndata: {data}\n\n"),
-        Err(error) => tracing::error!(%error, kind, "an event cannot be written as JSON"),
+        Err(error) => tracing::error!(%error, kind, "failed to serialize an event"),
     }
 }
 

@@ -61,9 +61,7 @@ impl EventFilter {
     pub(crate) fn of_all(query: &QueryParameters) -> Result<Self, HttpProblem> {
         let prefix = query.get("prefix").map(str::to_owned);
         if prefix.as_ref().is_some_and(|prefix| prefix.len() > TWIN_ID_BYTES_MAX) {
-            let detail = format!(
-                "a twin id has at most {TWIN_ID_BYTES_MAX} characters, so that no twin begins with this prefix"
-            );
+            let detail = format!("the prefix exceeds the maximum twin id length of {TWIN_ID_BYTES_MAX} characters");
             return Err(HttpProblem::bad_request("bad-id", detail).with_limit(TWIN_ID_BYTES_MAX as u64));
         }
         let (site, skips_reports) =
@@ -82,8 +80,7 @@ impl EventFilter {
             )
         };
         if question.as_ref().is_some_and(|question| !question.fields().iter().all(is_told)) {
-            let detail =
-                "events are asked for by deviceId, site, gateway and tags; with `path` you hear of one property";
+            let detail = "an event stream's `where` can use only deviceId, site, gateway and tags; use `path` to follow a property";
             return Err(HttpProblem::bad_request("bad-question", detail));
         }
         let condition = question.map(|question| TwinCondition { question, cluster: cluster.clone() });
@@ -155,19 +152,20 @@ impl EventFilter {
 impl DocumentPath {
     fn read(pointer: &str) -> Result<Self, HttpProblem> {
         let wrong = |why: String| {
-            let detail =
-                format!("query parameter \"path\": {why}; it is a JSON pointer such as /desired/price or /reported");
+            let detail = format!(
+                "invalid query parameter \"path\": {why}; expected a JSON pointer such as /desired/price or /reported"
+            );
             HttpProblem::bad_request("bad-pointer", detail)
         };
         let whole = Path::from_pointer(pointer).map_err(|error| wrong(error.to_string()))?;
         let Some((section, keys)) = whole.keys().split_first() else {
-            return Err(wrong("it points at the whole twin".to_owned()));
+            return Err(wrong("the pointer refers to the whole twin".to_owned()));
         };
         let section = match &**section {
             "tags" => FilterSection::Tags,
             "desired" => FilterSection::Desired,
             "reported" => FilterSection::Reported,
-            other => return Err(wrong(format!("a twin has no {other:?} that changes"))),
+            other => return Err(wrong(format!("{other:?} is not tags, desired or reported"))),
         };
         Ok(Self { section, path: Path::from_keys(keys.iter().cloned()) })
     }

@@ -51,35 +51,35 @@ pub(crate) struct ExportedTwin {
     version: u64,
     /// The twin's etag, as its document shows it.
     etag: String,
-    /// Plain.
+    /// The tags.
     #[schema(value_type = Object)]
     tags: (),
-    /// Plain.
+    /// The desired properties, without metadata.
     #[schema(value_type = Object)]
     desired: (),
-    /// Plain.
+    /// The reported properties, without metadata.
     #[schema(value_type = Object)]
     reported: (),
-    /// With `history=true`: its history up to this version, oldest first.
+    /// With `history=true`: the twin's history up to this version, oldest first.
     #[schema(value_type = Option<Vec<EntryBody<'_>>>)]
     history: (),
 }
 
-/// The last line of an export that is whole.
+/// The last line of a complete export.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ExportEnd {
     /// Always true.
     pub(crate) end: bool,
-    /// Twins in this answer.
+    /// Number of twins in this response.
     pub(crate) twins: u64,
-    /// Present and true where there is no site as `cursor` names: it never was, or was deleted since. What comes behind it is here.
+    /// Present and true if the site in `cursor` does not exist or was deleted. The response contains the twins that sort after that site.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     pub(crate) cursor_site_missing: bool,
 }
 
-/// The last line of an export that the node could not go on with.
+/// The last line of an export that failed.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct ExportBroken<'a> {
     /// Always false.
@@ -106,23 +106,23 @@ pub(crate) enum ExportLine<'a> {
 
 #[utoipa::path(
     get, path = "/api/v1/exports", tag = "bulk", operation_id = "export",
-    summary = "All twins, or those of a site or with a prefix, one a line",
-    description = "The answer is NDJSON: one twin a line, in the order of sites and ids, and then a last line `{\"end\": true, \"twins\"}`. \
-                   An answer without that line is not whole: it was cut off, or ends with `{\"end\": false}` and the problem. To go on, \
-                   ask again with `cursor` = `<site>/<id>` of the last whole line that came. Each line is a linearizable reading of its \
-                   own: it shows what was committed when the request came, or later. Twins made or deleted meanwhile may or may not be \
-                   there. Where lines are not read for 30 s the connection is closed.",
+    summary = "Exports all twins, or those of a site or with a prefix, one per line",
+    description = "The response is NDJSON with one twin per line, ordered by site and id, followed by the line `{\"end\": true, \
+                   \"twins\"}`. A response without that line is incomplete: it was truncated, or it ends with `{\"end\": false}` and the \
+                   error. To resume, repeat the request with `cursor` set to `<site>/<id>` of the last complete line. Each line is a \
+                   separate linearizable read, which reflects at least everything committed when the request arrived. Twins created or \
+                   deleted during the export may or may not be included. If the client reads nothing for 30 s, the connection is closed.",
     params(
         ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("prefix" = Option<String>, Query, description = "Only twins whose ids begin so", max_length = 127, pattern = r"^[A-Za-z0-9\-._%#*?!(),:;=@$'+]*$"),
-        ("where" = Option<String>, Query, description = "Only twins for which this condition holds, as behind `WHERE` of `POST /api/v1/query`", max_length = 8192),
-        ("history" = Option<bool>, Query, description = "`true`: each line has the twin's history as well"),
-        ("cursor" = Option<String>, Query, description = "Only what comes after this twin: `<site>/<id>`", max_length = 512),
-        ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
+        ("prefix" = Option<String>, Query, description = "Only twins whose id starts with this prefix", max_length = 127, pattern = r"^[A-Za-z0-9\-._%#*?!(),:;=@$'+]*$"),
+        ("where" = Option<String>, Query, description = "Only twins that match this condition, in the syntax of `WHERE` in `POST /api/v1/query`", max_length = 8192),
+        ("history" = Option<bool>, Query, description = "`true`: include each twin's history"),
+        ("cursor" = Option<String>, Query, description = "Resume after this twin: `<site>/<id>`", max_length = 512),
+        ("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age", pattern = "^(stale)?$"),
     ),
     responses(
-        (status = 200, description = "One such object a line", body = ExportLine<'_>, content_type = "application/x-ndjson"),
-        (status = 404, description = "There is no such site"),
+        (status = 200, description = "One object per line", body = ExportLine<'_>, content_type = "application/x-ndjson"),
+        (status = 404, description = "Site not found"),
     ),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -152,7 +152,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
         return Ok(if let Some(copy) = copy { copy.tell(response) } else { response });
     }
     let Ok(permit) = Arc::clone(&rest.exports).try_acquire_owned() else {
-        let detail = format!("{EXPORTS_MAX} exports are under way, which is the limit; try again later");
+        let detail = format!("the limit of {EXPORTS_MAX} concurrent exports is reached; try again later");
         let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(EXPORTS_MAX as u64);
         return Err(problem.retry_after(BATCH_RETRY_AFTER));
     };
@@ -194,7 +194,7 @@ fn parse_prefix(text: &str) -> Result<String, HttpProblem> {
     match TwinId::new(&format!("{text}-")) {
         Ok(_) => Ok(text.to_owned()),
         Err(error) => {
-            let problem = HttpProblem::bad_request("bad-prefix", format!("no id can begin with {text:?}: {error}"));
+            let problem = HttpProblem::bad_request("bad-prefix", format!("invalid twin id prefix {text:?}: {error}"));
             Err(problem.with_limit(PREFIX_BYTES_MAX as u64))
         }
     }
@@ -210,8 +210,7 @@ fn parse_cursor(text: &str, site: Option<&SiteId>) -> Result<(SiteId, ExportCurs
             (site, place)
         })
         .ok_or_else(|| {
-            let detail =
-                "a cursor is `<site>/<id>` of the last whole line that came, from an export with the same `site`";
+            let detail = "cursor must be `<site>/<id>` of the last complete line of an export with the same `site`";
             HttpProblem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64)
         })
 }
@@ -248,7 +247,7 @@ fn unreadable(refusal: &Refusal) -> HttpProblem {
 impl RunningExport {
     async fn run(mut self, first: ExportPage) {
         if let Err(ClientGone) = self.send_all(first).await {
-            tracing::info!("an export ends, as it is not read");
+            tracing::info!("export aborted: the client stopped reading");
         }
         self.metrics.exports_open.dec();
     }
@@ -260,7 +259,7 @@ impl RunningExport {
                 let from = self.out.len();
                 if let Err(error) = write_twin(twin, view, page.histories.get(at), &mut self.out) {
                     self.out.truncate(from);
-                    let problem = HttpProblem::internal(format!("twin {twin} cannot be read: {error}"));
+                    let problem = HttpProblem::internal(format!("failed to read twin {twin}: {error}"));
                     return self.end(&ExportBroken::new(&problem)).await;
                 }
                 twins += 1;
@@ -313,7 +312,7 @@ impl RunningExport {
     async fn end(&mut self, line: &impl Serialize) -> Result<(), ClientGone> {
         if let Err(error) = serde_json::to_writer(&mut self.out, line) {
             // Without its last line the answer is not whole, which is so.
-            tracing::error!(%error, "an export's last line cannot be written as JSON");
+            tracing::error!(%error, "failed to serialize the last line of an export");
         }
         self.out.push(b'\n');
         self.send().await
@@ -330,7 +329,8 @@ impl RunningExport {
 
 fn write_twin(twin: &TwinId, view: &TwinView, history: Option<&History>, out: &mut Vec<u8>) -> Result<(), ViewError> {
     let view = view.open()?;
-    let office = view.office()?.ok_or_else(|| ViewError::Record("it is not for the back office".to_owned()))?;
+    let office =
+        view.office()?.ok_or_else(|| ViewError::Record("the twin view lacks the back-office fields".to_owned()))?;
     let (site, version, etag) = (office.site, view.version(), view.steering_etag());
     // Ids hold nothing that JSON escapes.
     let _ = write!(out, r#"{{"id":"{twin}","site":"{site}","version":{version},"etag":"{etag}","tags":"#);

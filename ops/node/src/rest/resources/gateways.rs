@@ -36,18 +36,18 @@ pub(crate) struct PostBody {
     /// The gateway's name in its site.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     name: String,
-    /// Title for people.
+    /// Display name.
     #[schema(max_length = 100, example = "above aisle 6")]
     title: Option<String>,
-    /// PEM text of a certificate of the gateway's own; with it no secret is made. What is kept is the SHA-256 of its public key: who
-    /// signed it and what names it has is not looked at, and one that is renewed for the same key needs no word here. Its key is ECDSA
-    /// P-256 or P-384, Ed25519, or RSA of 2048 to 8192 bits. Of several the first counts. Never send a private key.
+    /// The gateway's own certificate as PEM; if given, no secret is generated. Only the SHA-256 of its public key is stored: the issuer and
+    /// names are not checked, and a certificate renewed with the same key need not be registered again. The key must be ECDSA P-256 or
+    /// P-384, Ed25519, or RSA of 2048 to 8192 bits. If there are several certificates, the first is used. Never send a private key.
     #[schema(max_length = 65536)]
     certificate: Option<String>,
 }
 
-/// The credentials file. A secret is shown this once and stored nowhere; a gateway with a certificate has none, and names the files of its
-/// certificate and key instead.
+/// A gateway's credentials file. The secret is shown only once and is not stored. A gateway with a certificate has no secret; its file
+/// names the certificate and key files instead.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of what twin-transports writes")]
 #[serde(rename_all = "camelCase")]
@@ -59,7 +59,7 @@ pub(crate) struct CredentialsBody {
     /// The gateway's name.
     name: String,
     product_key: String,
-    /// Base64 of the seed of its Ed25519 key pair; absent with a certificate.
+    /// The seed of the gateway's Ed25519 key pair, in base64; absent with a certificate.
     secret: Option<String>,
     /// The file with the gateway's certificate, relative to this file unless the name is absolute; absent with a secret.
     certificate_file: Option<String>,
@@ -73,15 +73,15 @@ pub(crate) struct CredentialsBody {
 
 #[utoipa::path(
     post, path = "/api/v1/sites/{id}/gateways", tag = "sites", operation_id = "addGateway",
-    summary = "Makes a gateway's credentials, or registers its certificate",
-    description = "A certificate is taken until it ends by the node's clock, and its session ends with it; one that has ended is refused here \
-                   with 422 (rule `certificate-expired`). Its beginning is not looked at, neither here nor later: the clocks of stores are \
-                   wrong, so one that is issued for next week may be registered today.",
+    summary = "Adds a gateway: creates its credentials, or registers its certificate",
+    description = "A certificate is accepted until it expires by the node's clock, and the gateway's session is closed at that time. An \
+                   expired certificate is refused with 422 (rule `certificate-expired`). The start of the validity period is never \
+                   checked, because store clocks are often wrong, so a certificate issued for next week can be registered today.",
     request_body(content = PostBody, content_type = "application/json"),
     responses(
         (status = 201, description = "The credentials, shown once", body = CredentialsBody),
-        (status = 404, description = "There is no such site"),
-        (status = 409, description = "The site has a gateway of that name, or is being deleted"),
+        (status = 404, description = "Site not found"),
+        (status = 409, description = "The site already has a gateway with that name, or is being deleted"),
     ),
 )]
 pub(crate) async fn post(
@@ -95,13 +95,9 @@ pub(crate) async fn post(
     let given = members(body.value, &["name", "title", "certificate"], "a new gateway")?;
     let name = match given.get("name") {
         Some(Value::String(text)) => parse_gateway(text).map_err(|problem| problem.at("/name"))?,
-        Some(_) => return Err(HttpProblem::rule("not-a-string", "/name", "name is a string")),
+        Some(_) => return Err(HttpProblem::rule("not-a-string", "/name", "name must be a string")),
         None => {
-            return Err(HttpProblem::rule(
-                "missing-member",
-                "/name",
-                "name is missing: what the gateway shall be called",
-            ));
+            return Err(HttpProblem::rule("missing-member", "/name", "name is required: the name of the new gateway"));
         }
     };
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
@@ -115,25 +111,25 @@ pub(crate) async fn post(
     shown_once(&rest, made)
 }
 
-/// Body of a gateway's PATCH.
+/// The request body for updating a gateway.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]
 #[schema(as = GatewayPatch)]
 pub(crate) struct PatchBody {
-    /// Title for people; null or empty: they call the gateway by its name.
+    /// Display name; if null or empty, the gateway's name is shown.
     #[schema(required, max_length = 100, example = "above aisle 6")]
     title: Option<String>,
 }
 
 #[utoipa::path(
     patch, path = "/api/v1/sites/{id}/gateways/{name}", tag = "sites", operation_id = "patchGateway",
-    summary = "Gives a gateway a title for people",
+    summary = "Sets a gateway's display name (title)",
     params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
     request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
     responses(
         (status = 200, description = "The gateway", body = GatewayBody),
-        (status = 404, description = "There is no such site, or no such gateway in it"),
+        (status = 404, description = "Site or gateway not found"),
     ),
 )]
 pub(crate) async fn patch(
@@ -142,11 +138,12 @@ pub(crate) async fn patch(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "a gateway's title (which may be set again)")?;
+    keyless(&request, "setting a gateway's title (the request is safe to retry)")?;
     let (site, name) = (site_id(&request)?, gateway_name(&request)?);
     let given =
         members(read_json(&request, payload, AcceptedContentType::MergePatch).await?.value, &["title"], "a gateway")?;
-    let missing = || HttpProblem::rule("missing-member", "/title", "title is missing: a text, or null for none");
+    let missing =
+        || HttpProblem::rule("missing-member", "/title", "title is required: a string, or null to remove the title");
     let title = title(given.get("title").ok_or_else(missing)?)?;
     audit_detail(&request, format!("title {title:?}"));
     json(StatusCode::OK, &GatewayBody::from(rest.cluster.sites()?.set_gateway_title(&site, &name, title).await?))
@@ -159,21 +156,21 @@ pub(crate) fn new_key(given: Option<&Value>, now: WallTime) -> Result<Credential
     match given {
         None | Some(Value::Null) => Ok(CredentialKind::Secret),
         Some(Value::String(pem)) if pem.len() as u64 > PEM_BYTES_MAX => {
-            let detail = format!("certificate has {} bytes, the limit is {PEM_BYTES_MAX}", pem.len());
+            let detail = format!("certificate has {} bytes, which exceeds the limit of {PEM_BYTES_MAX}", pem.len());
             Err(HttpProblem::rule("too-long", "/certificate", detail).with_limit(PEM_BYTES_MAX))
         }
         Some(Value::String(pem)) => match read_certificate_pem(pem) {
             Ok(CertificateKey { ends_at: Some(ends_at), .. }) if ends_at <= now => {
                 let (ended, now) = (rfc3339(ends_at), rfc3339(now));
                 let detail = format!(
-                    "the certificate ended at {ended}, and this node's clock says {now}: issue a new one; it may be for the same key"
+                    "the certificate expired at {ended}, and this node's time is {now}: issue a new certificate, which may use the same key"
                 );
                 Err(HttpProblem::rule("certificate-expired", "/certificate", detail))
             }
             Ok(key) => Ok(CredentialKind::Certificate(key.sha256)),
             Err(error) => Err(HttpProblem::rule("not-a-certificate", "/certificate", error.to_string())),
         },
-        Some(_) => Err(HttpProblem::rule("not-a-string", "/certificate", "certificate is a string: PEM text")),
+        Some(_) => Err(HttpProblem::rule("not-a-string", "/certificate", "certificate must be a string in PEM format")),
     }
 }
 
@@ -208,23 +205,23 @@ fn shown_once(rest: &RestState, made: NewGateway) -> Result<HttpResponse, HttpPr
 
 #[utoipa::path(
     delete, path = "/api/v1/sites/{id}/gateways/{name}", tag = "sites", operation_id = "removeGateway",
-    summary = "Revokes a gateway's credentials; its session ends at once. With `cascade`, its twins go as well",
-    description = "With `cascade=true` the twins that it was the last gateway to serve are deleted, too; a device that another gateway serves, or \
-                   served since, keeps its twin. That goes on whether anybody waits or not, also across restarts and with another active node; where it \
-                   takes longer than 20 s the answer is 202, and asking again goes on waiting.",
+    summary = "Revokes a gateway's credentials and closes its session. With `cascade`, also deletes its twins",
+    description = "With `cascade=true`, the twins that this gateway was the last to serve are deleted too; a device that another gateway \
+                   has served since keeps its twin. The deletion continues in the background, even across restarts and failovers. If it \
+                   takes longer than 20 s, the response is 202; repeat the request to keep waiting.",
     params(
         ("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
-        ("cascade" = Option<bool>, Query, description = "Also delete the twins that it served last"),
+        ("cascade" = Option<bool>, Query, description = "Also delete the twins that this gateway was the last to serve"),
     ),
     responses(
-        (status = 202, description = "It is revoked, and its twins are being deleted; ask again to wait for the end", body = RemovalBody<'_>),
-        (status = 204, description = "Revoked; with `cascade`, its twins are gone"),
-        (status = 404, description = "There is no such site, or no such gateway in it"),
+        (status = 202, description = "The gateway is revoked, and its twins are being deleted; repeat the request to wait for completion", body = RemovalBody<'_>),
+        (status = 204, description = "Revoked; with `cascade`, the gateway's twins are deleted"),
+        (status = 404, description = "Site or gateway not found"),
     ),
 )]
 pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["cascade"])?;
-    keyless(&request, "revoking credentials (a repeat is 404 once they are gone)")?;
+    keyless(&request, "revoking credentials (a retry gets 404 once they are revoked)")?;
     let (site, name) = (site_id(&request)?, gateway_name(&request)?);
     if !query.flag("cascade")?.unwrap_or(false) {
         rest.cluster.sites()?.remove_gateway(&site, &name).await?;
@@ -240,26 +237,27 @@ pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Resul
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = GatewayRotation)]
 pub(crate) struct RotateBody {
-    /// How long the old credentials still work; a day unless given, 0 for not at all.
+    /// How long the old credentials remain valid, in seconds; one day by default, 0 to revoke them immediately.
     #[schema(minimum = 0, maximum = 31_622_400)]
     overlap_seconds: Option<u64>,
-    /// PEM text of the gateway's new certificate, as in the POST that makes a gateway; without it a secret is made, whatever there was before.
+    /// The gateway's new certificate as PEM, as when adding a gateway. If omitted, a secret is generated, even if the gateway had a
+    /// certificate.
     #[schema(max_length = 65536)]
     certificate: Option<String>,
 }
 
 #[utoipa::path(
     post, path = "/api/v1/sites/{id}/gateways/{name}/keys", tag = "sites", operation_id = "rotateGateway",
-    summary = "Makes new credentials for a gateway, or registers its new certificate; the old ones work a while longer",
-    description = "A gateway has at most two keys: where old credentials still work from an earlier call, those end now. A session that \
-                   was opened with credentials that have ended is closed. A certificate for the key that is registered changes nothing; \
-                   one that has ended is refused with 422 (rule `certificate-expired`).",
+    summary = "Rotates a gateway's credentials or certificate; the old credentials remain valid for an overlap period",
+    description = "A gateway has at most two keys: old credentials left from an earlier rotation expire immediately. A session is closed \
+                   when its credentials expire. A certificate for the already registered key changes nothing; an expired certificate is \
+                   refused with 422 (rule `certificate-expired`).",
     params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
     request_body(content = RotateBody, content_type = "application/json"),
     responses(
         (status = 201, description = "The new credentials, shown once", body = CredentialsBody),
-        (status = 404, description = "There is no such site, or no such gateway in it"),
-        (status = 409, description = "The idempotency key made credentials before"),
+        (status = 404, description = "Site or gateway not found"),
+        (status = 409, description = "The idempotency key was already used to create credentials"),
     ),
 )]
 pub(crate) async fn rotate(
@@ -270,28 +268,28 @@ pub(crate) async fn rotate(
     QueryParameters::read(&request, &[])?;
     let (site, name) = (site_id(&request)?, gateway_name(&request)?);
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["overlapSeconds", "certificate"], "a new key")?;
+    let given = members(body.value, &["overlapSeconds", "certificate"], "a key rotation")?;
     let overlap = overlap(given.get("overlapSeconds"))?;
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
     let said = said(key);
     let once = keyed(&request, "rotate 1", &[&overlap.as_secs().to_string(), &said])?;
-    audit_detail(&request, format!("the old key works for {} s{said}", overlap.as_secs()));
+    audit_detail(&request, format!("the old key remains valid for {} s{said}", overlap.as_secs()));
     let (made, _) = rest.cluster.sites()?.rotate_gateway(&site, &name, key, overlap, once).await?;
     shown_once(&rest, made)
 }
 
 #[utoipa::path(
     delete, path = "/api/v1/sites/{id}/gateways/{name}/keys/old", tag = "sites", operation_id = "endOldGatewayKey",
-    summary = "Ends a gateway's old credentials before their time; a session that was opened with them is closed",
+    summary = "Revokes a gateway's old credentials before the overlap period ends, and closes any session that uses them",
     params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
     responses(
-        (status = 204, description = "They do not work, whether they did before or not"),
-        (status = 404, description = "There is no such site, or no such gateway in it"),
+        (status = 204, description = "The old credentials are revoked, or there were none"),
+        (status = 404, description = "Site or gateway not found"),
     ),
 )]
 pub(crate) async fn end_old_key(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "ending old credentials (which may be asked for again)")?;
+    keyless(&request, "revoking old credentials (the request is safe to retry)")?;
     rest.cluster.sites()?.end_old_key(&site_id(&request)?, &gateway_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -304,7 +302,7 @@ pub(crate) fn overlap(given: Option<&Value>) -> Result<Duration, HttpProblem> {
             Ok(Duration::from_secs(seconds.cast_unsigned()))
         }
         Some(_) => {
-            let detail = format!("overlapSeconds is a whole number from 0 to {longest}");
+            let detail = format!("overlapSeconds must be an integer from 0 to {longest}");
             Err(HttpProblem::rule("out-of-range", "/overlapSeconds", detail).with_limit(longest))
         }
     }

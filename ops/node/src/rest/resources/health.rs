@@ -21,30 +21,30 @@ use crate::rest::request::query::QueryParameters;
 /// When to ask again whether the node is ready.
 const READY_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// How the node is.
+/// The node's health.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = Health)]
 pub(crate) struct HealthBody {
     /// `alive` or `ready`.
     status: &'static str,
-    /// Two clusters take one address for their own; missing: nothing shows that.
+    /// Present if two clusters claim the same node address.
     #[serde(skip_serializing_if = "Option::is_none")]
     address_conflict: Option<ConflictBody>,
-    /// Names the further cells that this node leads and that commit nothing; missing: there are none.
+    /// Names the cells other than `first` that this node leads and that are not committing; absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     stalled_cells: Option<String>,
 }
 
-/// Two clusters that take one address for their own.
+/// A conflict in which two clusters claim the same node address.
 #[derive(Serialize, ToSchema)]
 #[schema(as = AddressConflict)]
 pub(crate) struct ConflictBody {
-    /// Members whose address another cluster's node has. Empty: this node is the one that another cluster takes for its own.
+    /// Members whose address is used by a node of another cluster. If empty, another cluster lists this node as a member.
     nodes: Vec<String>,
-    /// Observation.
+    /// A description of the conflict.
     detail: String,
-    /// Advice.
+    /// How to resolve the conflict.
     remedy: String,
 }
 
@@ -60,8 +60,8 @@ impl From<AddressConflict> for ConflictBody {
 }
 
 #[utoipa::path(
-    get, path = "/healthz", tag = "health", operation_id = "health", summary = "Does the process answer?",
-    responses((status = 200, description = "Yes", body = HealthBody)), security(()),
+    get, path = "/healthz", tag = "health", operation_id = "health", summary = "Liveness check: whether the process responds",
+    responses((status = 200, description = "The process is alive", body = HealthBody)), security(()),
 )]
 pub(crate) async fn healthz(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
@@ -73,8 +73,8 @@ pub(crate) fn alive() -> Result<HttpResponse, HttpProblem> {
 }
 
 #[utoipa::path(
-    get, path = "/readyz", tag = "health", operation_id = "ready", summary = "Would a request be answered now, here or by the active node?",
-    responses((status = 200, description = "Yes", body = HealthBody), (status = 503, description = "No; `disk-full`: the disk has no room, and reads go on; `storage-failed`: it stops; `address-conflict`: nodes of another cluster take it, which is empty, for a member")), security(()),
+    get, path = "/readyz", tag = "health", operation_id = "ready", summary = "Readiness check: whether this node can serve requests, itself or through the active node",
+    responses((status = 200, description = "The node is ready", body = HealthBody), (status = 503, description = "The node is not ready. `disk-full`: the disk is full, and only reads are served; `storage-failed`: the node is stopping after a storage failure; `address-conflict`: this node is empty, and another cluster lists it as a member")), security(()),
 )]
 pub(crate) async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
@@ -84,7 +84,7 @@ pub(crate) async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Resul
     let first = rest.cluster.cell()?;
     if let Some(time) = first.node().standstill().filter(|_| first.is_ready()) {
         let why = format!(
-            "this node is active and has committed nothing for {} s, and no other one has taken over",
+            "this node is active but has committed nothing for {} s, and no other node has taken over",
             time.as_secs()
         );
         return Err(not_ready(&rest.budgets, &why));
@@ -116,7 +116,8 @@ fn describe_stalls(cells: &[(String, Duration)]) -> Option<String> {
         .iter()
         .map(|(name, time)| format!("cell {name} has committed nothing for {} s", time.as_secs()))
         .collect();
-    (!stalls.is_empty()).then(|| format!("{}: this node leads, and no other one has taken over", stalls.join(", ")))
+    (!stalls.is_empty())
+        .then(|| format!("{}: this node is the leader, and no other node has taken over", stalls.join(", ")))
 }
 
 /// The problem that describes a permanent storage failure, if there was one.

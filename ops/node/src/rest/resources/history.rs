@@ -24,7 +24,7 @@ use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 #[derive(Serialize, ToSchema)]
 #[schema(as = History)]
 pub(crate) struct HistoryBody<'a> {
-    /// Oldest first, at most 32, and fewer where they take more than 4 KiB as stored.
+    /// The latest 32 changes, oldest first; fewer if they exceed 4 KiB in storage.
     #[schema(max_items = 32)]
     history: Vec<EntryBody<'a>>,
 }
@@ -33,7 +33,7 @@ pub(crate) struct HistoryBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = HistoryEntry)]
 pub(crate) struct EntryBody<'a> {
-    /// Version of the whole twin after the change. Reports raise it as well.
+    /// Version of the whole twin after the change. Reports also increase this version.
     version: u64,
     /// Time of the change, by the active node's clock.
     at: String,
@@ -53,19 +53,19 @@ struct AuthorBody<'a> {
     /// Name of the admin token.
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<&'a str>,
-    /// For a token of the console, name of the admin token that it was derived from.
+    /// For a console token, the name of the admin token that it was derived from.
     #[serde(skip_serializing_if = "Option::is_none")]
     parent: Option<&'a str>,
-    /// Name of the policy that signed a request of Azure's service REST.
+    /// Name of the policy that signed a request to the Azure service API.
     #[serde(skip_serializing_if = "Option::is_none")]
     policy: Option<&'a str>,
-    /// Id of the change of many twins that the token or policy began.
+    /// Id of the change of many twins that the token or policy started.
     #[serde(skip_serializing_if = "Option::is_none")]
     change: Option<&'a str>,
     /// Name of the rule that made the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<&'a str>,
-    /// MQTT client id of a client of AWS's device shadows, as the client chose it.
+    /// MQTT client id of the AWS shadow client, as chosen by the client.
     #[serde(skip_serializing_if = "Option::is_none")]
     client: Option<&'a str>,
     /// SHA-256 of the public key of that client's certificate, in hex.
@@ -77,19 +77,19 @@ struct AuthorBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = HistoryDiff)]
 pub(crate) struct DiffBody<'a> {
-    /// Version of the section after the change; each change raises it by one.
+    /// Version of the section after the change; each change increases it by one.
     version: u64,
-    /// RFC 7396 merge patch that leads from the old section to the new one.
+    /// RFC 7396 merge patch from the old section to the new one.
     #[schema(value_type = Object)]
     patch: &'a Value,
-    /// Merge patch that leads back: the old values, with null where there was none.
+    /// The reverse merge patch: the old values, with null for properties that did not exist.
     #[schema(value_type = Object)]
     before: &'a Value,
-    /// Present and true where the change was too large to be kept whole: both patches lack some top-level properties.
+    /// Present and true if the change was too large to store in full: both patches omit some top-level properties.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     shortened: bool,
-    /// Names of those properties, as many as fit in 256 bytes.
+    /// Names of the omitted properties, as many as fit in 256 bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>)]
     omitted: Option<&'a [Box<str>]>,
@@ -136,9 +136,9 @@ pub(crate) fn author(request: &HttpRequest, rest: &RestState) -> Arc<Author> {
 
 #[utoipa::path(
     get, path = "/api/v1/twins/{id}/history", tag = "twins", operation_id = "getHistory",
-    summary = "The latest changes of the twin's tags and desired, and who made them, oldest first",
-    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
-    responses((status = 200, description = "The history", body = HistoryBody<'_>), (status = 404, description = "There is no such twin")),
+    summary = "Lists the latest changes to a twin's tags and desired properties with their authors, oldest first",
+    params(("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age", pattern = "^(stale)?$")),
+    responses((status = 200, description = "The history", body = HistoryBody<'_>), (status = 404, description = "Twin not found")),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;

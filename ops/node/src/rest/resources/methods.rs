@@ -32,25 +32,25 @@ use crate::rest::request::segments::{method_name, twin_id};
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = MethodCall)]
 pub(crate) struct CallBody {
-    /// Given to the device's handler as it is written; if absent null, and an empty message over MQTT.
+    /// Passed verbatim to the device's handler. If absent, the payload is null, or an empty message over MQTT.
     #[schema(value_type = Option<serde_json::Value>)]
     payload: (),
-    /// How long to wait for the device's answer; 30 unless given.
+    /// How long to wait for the device's response, in seconds; 30 by default.
     #[schema(minimum = 1, maximum = 300)]
     timeout_seconds: Option<f64>,
 }
 
-/// A device's answer.
+/// A device's response to a method call.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = MethodAnswer)]
 pub(crate) struct AnswerBody<'a> {
-    /// The device's own status, mostly HTTP-like.
+    /// The status returned by the device, usually an HTTP-style code.
     status: i32,
-    /// Answer of the device, as it wrote it.
+    /// The payload returned by the device, verbatim.
     #[schema(value_type = Option<serde_json::Value>)]
     payload: &'a RawValue,
-    /// True where a repeat is told that the device answered, but its payload was larger than what is kept for repeats.
+    /// True in the response to a retry if the device's payload was too large to be stored for retries.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     payload_cut: bool,
@@ -58,14 +58,14 @@ pub(crate) struct AnswerBody<'a> {
 
 #[utoipa::path(
     post, path = "/api/v1/twins/{id}/methods/{name}", tag = "twins", operation_id = "callMethod",
-    summary = "Calls a method of the device and waits for its answer",
+    summary = "Calls a method on the device and waits for the response",
     params(("name" = String, Path, description = "The method's name", min_length = 1, max_length = 128, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")),
     request_body(content = CallBody, content_type = "application/json"),
     responses(
-        (status = 200, description = "The device answered", body = AnswerBody<'_>),
-        (status = 404, description = "There is no such twin, or its gateway has no such method"),
+        (status = 200, description = "The device responded", body = AnswerBody<'_>),
+        (status = 404, description = "Twin not found, or the device's gateway has no such method"),
         (status = 409, description = "The device is not connected; nothing was sent"),
-        (status = 504, description = "The device did not answer in time, or the link was lost: whether it acted is unknown"),
+        (status = 504, description = "The call timed out or the connection was lost; whether the device executed the method is unknown"),
     ),
 )]
 pub(crate) async fn call(
@@ -130,13 +130,13 @@ pub(crate) fn seconds(
         Some(Value::Number(Number::Integer(seconds))) => seconds as f64,
         Some(Value::Number(Number::Float(seconds))) => seconds,
         Some(_) => {
-            let detail = format!("{name} is a number of seconds");
+            let detail = format!("{name} must be a number of seconds");
             return Err(HttpProblem::rule("not-a-number", format!("/{name}"), detail));
         }
     };
     let (min, max) = (range.start().as_secs_f64(), range.end().as_secs_f64());
     if !(min..=max).contains(&seconds) {
-        let detail = format!("{name} is from {min} to {max}, not {seconds}");
+        let detail = format!("{name} must be from {min} to {max}, not {seconds}");
         return Err(HttpProblem::rule("out-of-range", format!("/{name}"), detail).with_limit(range.end().as_secs()));
     }
     Ok(Some(Duration::from_secs_f64(seconds)))

@@ -14,8 +14,8 @@ const OPEN_METRICS: &str = "application/openmetrics-text";
 const PLAIN: &str = "text/plain";
 
 #[utoipa::path(
-    get, path = "/metrics", tag = "health", operation_id = "metrics", summary = "Metrics of this node, as docs/metrics.md lists them",
-    description = "OpenMetrics text if `Accept` prefers it, the text format 0.0.4 otherwise",
+    get, path = "/metrics", tag = "health", operation_id = "metrics", summary = "Returns this node's Prometheus metrics, which docs/metrics.md describes",
+    description = "The format is OpenMetrics if `Accept` prefers it, and Prometheus text format 0.0.4 otherwise",
     responses((status = 200, description = "The metrics", content((String = "text/plain"), (String = "application/openmetrics-text")))),
     security(()),
 )]
@@ -23,7 +23,7 @@ pub(crate) async fn metrics(request: HttpRequest, rest: Data<RestState>) -> Resu
     QueryParameters::read(&request, &[])?;
     let accepts = request.headers().get_all(ACCEPT).filter_map(|value| value.to_str().ok());
     let format = preferred(&accepts.collect::<Vec<_>>().join(","));
-    let text = rest.metrics.text(format).map_err(|_| HttpProblem::internal("the metrics cannot be written"))?;
+    let text = rest.metrics.text(format).map_err(|_| HttpProblem::internal("failed to encode the metrics"))?;
     let content_type = match format {
         MetricsFormat::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
         MetricsFormat::Plain => "text/plain; version=0.0.4; charset=utf-8",

@@ -32,19 +32,20 @@ pub(crate) struct PostBody {
     /// The device's id.
     #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._%#*?!(),:;=@$'+-]+$")]
     id: String,
-    /// PEM text of a certificate. With it the device signs in with that and no password, and no longer with an older one; what is kept is the
-    /// SHA-256 of its public key, so it may be renewed for the same key.
+    /// A certificate as PEM. The device then authenticates with this certificate instead of a password or an earlier certificate. Only the
+    /// SHA-256 of its public key is stored, so the certificate can be renewed with the same key.
     #[schema(max_length = 65536)]
     certificate: Option<String>,
-    /// The device signs in with the key that is made here, in place of the certificate or the keys that it had.
+    /// If true, the device authenticates with the key that the cluster derives for it, instead of its previous certificate or keys.
     #[serde(rename = "derivedKey")]
     derived_key: Option<bool>,
-    /// `disabled`: its connection ends, and it is not let in, whatever it signs in with, until it is `enabled` again. Absent: as it is.
+    /// `disabled` disconnects the device and refuses all of its connections until it is `enabled` again. If absent, the status is
+    /// unchanged.
     #[schema(pattern = "^(enabled|disabled)$")]
     status: Option<String>,
 }
 
-/// The credentials that a device signs in with.
+/// The credentials that a device authenticates with.
 #[derive(Serialize, ToSchema)]
 #[schema(as = MqttDevice)]
 pub(crate) struct DeviceBody {
@@ -52,11 +53,11 @@ pub(crate) struct DeviceBody {
     id: String,
     /// The device's site.
     site: String,
-    /// The device's key, in base64: the `SharedAccessKey` of an Azure device, the password of any other. Absent if the device signs in with
-    /// a certificate.
+    /// The device's key, in base64: the `SharedAccessKey` of an Azure device, or the password of any other. Absent if the device
+    /// authenticates with a certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
-    /// SHA-256 of the certificate's public key, in hexadecimal, where one was registered.
+    /// SHA-256 of the certificate's public key, in hexadecimal, if a certificate is registered.
     #[serde(rename = "certificateSha256", skip_serializing_if = "Option::is_none")]
     certificate_sha256: Option<String>,
     /// `enabled` or `disabled`.
@@ -65,14 +66,14 @@ pub(crate) struct DeviceBody {
 
 #[utoipa::path(
     post, path = "/api/v1/sites/{id}/mqtt-devices", tag = "sites", operation_id = "addMqttDevice",
-    summary = "Registers a device that speaks MQTT to the node, and shows its key; may be made again",
-    description = "A device that is registered already stays as it is, but for what the request gives it: a certificate takes the place of all \
-                   keys, and of an older certificate. The key that is made here is always the same, also where the device was deleted and is \
-                   registered again. A certificate that has ended is refused with 422 (rule `certificate-expired`).",
+    summary = "Registers an MQTT device and returns its key; safe to retry",
+    description = "For an already registered device, only the settings in the request change: a certificate replaces all keys and any \
+                   earlier certificate. The derived key is always the same, even if the device is deleted and registered again. An \
+                   expired certificate is refused with 422 (rule `certificate-expired`).",
     request_body(content = PostBody, content_type = "application/json"),
     responses(
-        (status = 200, description = "Its key, or that its certificate is registered", body = DeviceBody),
-        (status = 404, description = "There is no such site"),
+        (status = 200, description = "The device's key, or the SHA-256 of its registered certificate", body = DeviceBody),
+        (status = 404, description = "Site not found"),
         (status = 409, description = "The device belongs to another site, or the site is being deleted"),
     ),
 )]
@@ -82,7 +83,7 @@ pub(crate) async fn post(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "registering an MQTT device (which may be made again)")?;
+    keyless(&request, "registering an MQTT device (the request is safe to retry)")?;
     let site = site_id(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["id", "certificate", "derivedKey", "status"], "a new device")?;
@@ -99,7 +100,7 @@ pub(crate) async fn post(
         (CredentialKind::Secret, None | Some(Value::Null | Value::Bool(false))) => None,
         (CredentialKind::Secret, Some(Value::Bool(true))) => Some(AuthenticationMethod::DerivedKey),
         (_, Some(_)) => {
-            let detail = "derivedKey is true or false, and not true together with a certificate";
+            let detail = "derivedKey must be true or false, and cannot be true together with a certificate";
             return Err(HttpProblem::rule("bad-derived-key", "/derivedKey", detail));
         }
     };
@@ -138,7 +139,7 @@ pub(crate) fn device_id(given: &Members) -> Result<TwinId, HttpProblem> {
         Some(Value::String(id)) => {
             TwinId::new(id).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()).at("/id"))
         }
-        Some(_) => Err(HttpProblem::rule("not-a-string", "/id", "id is a string")),
-        None => Err(HttpProblem::rule("missing-member", "/id", "id is missing: the device's id")),
+        Some(_) => Err(HttpProblem::rule("not-a-string", "/id", "id must be a string")),
+        None => Err(HttpProblem::rule("missing-member", "/id", "id is required: the device's id")),
     }
 }

@@ -25,9 +25,9 @@ use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 #[schema(as = Nodes)]
 pub(crate) struct NodesBody {
     nodes: Vec<NodeBody>,
-    /// Name of the node that serves gateways and answers requests.
+    /// Name of the active node, which serves gateways and requests.
     active: Option<String>,
-    /// How many of the nodes that vote, answer and have caught up may be lost now before writes stop; null: only the active node knows.
+    /// How many voting nodes can fail now without stopping writes; null in a response from a standby.
     #[schema(required)]
     losses_survived: Option<usize>,
 }
@@ -40,7 +40,7 @@ pub(crate) struct NodeBody {
     name: String,
     /// `core` or `edge`.
     role: String,
-    /// The zone in which it stands; null: it was given none.
+    /// The node's zone; null if none is configured.
     #[schema(required)]
     zone: Option<String>,
     /// The address of the node's REST API.
@@ -51,52 +51,52 @@ pub(crate) struct NodeBody {
     started_at: Option<String>,
     /// The node's address for other nodes.
     peer: Option<String>,
-    /// `active`, `standby`, `learner` (it has a copy and no vote), `joining`, `draining` (it leaves the lead to the others) or `away`.
+    /// `active`, `standby`, `learner` (a replica without a vote), `joining`, `draining` (avoids leadership) or `away` (unreachable).
     state: &'static str,
-    /// Does a node of another cluster answer at its `peer`? It lost its disk, and was started without `--join`.
+    /// Whether a node of another cluster responds at the `peer` address, because this node lost its disk and was started without `--join`.
     address_taken: bool,
-    /// `ok`, `full` (it has no room for writes) or `hangs` (a write to it does not end). Null: the node has not said so lately.
+    /// `ok`, `full` (no space for writes) or `hangs` (a disk write does not complete); null if the node has not reported recently.
     #[schema(required)]
     disk: Option<&'static str>,
-    /// Does it vote?
+    /// Whether the node is a voter.
     voter: bool,
-    /// Would writes stop without it now? Null: only the active node knows.
+    /// Whether writes would stop if this node failed now; null in a response from a standby.
     #[schema(required)]
     needed: Option<bool>,
-    /// Does it leave the lead to the others? One that is `active` all the same leads because no other one can. Null: only the active node
-    /// knows.
+    /// Whether the node is drained, and so avoids leadership. A drained node stays `active` only if no other node can lead. Null in a response
+    /// from a standby.
     #[schema(required)]
     draining: Option<bool>,
-    /// Log entries that its copy lacks; null: only the active node knows.
+    /// Replication lag in log entries; null in a response from a standby.
     #[schema(required)]
     lag_entries: Option<u64>,
-    /// The node's copy has everything that was committed this many milliseconds ago; null if unknown.
+    /// Replication lag in milliseconds: the replica has everything that was committed this long ago; null if unknown.
     lag_ms: Option<u64>,
     /// The node's Raft groups.
     groups: Vec<GroupBody>,
-    /// The gateways with sessions on it; null: only the active node knows.
+    /// The gateways connected to this node; null in a response from a standby.
     #[schema(required)]
     gateways: Option<GatewaysBody>,
 }
 
-/// The gateways of a node in sum, by their last heartbeats.
+/// Totals for a node's gateways, as of their last heartbeats.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = NodeGateways)]
 pub(crate) struct GatewaysBody {
-    /// How many.
+    /// Number of connected gateways.
     connected: u64,
-    /// Of them, those that proved themselves by a certificate.
+    /// Number of connected gateways that authenticated with a certificate.
     by_certificate: u64,
-    /// Messages in their outboxes.
+    /// Messages in the gateways' outboxes.
     backlog_messages: u64,
-    /// Bytes in their outboxes.
+    /// Bytes in the gateways' outboxes.
     backlog_bytes: u64,
-    /// Age of the oldest message in any of them; 0: there is none.
+    /// Age of the oldest message in any outbox; 0 if all are empty.
     oldest_message_ms: u64,
     /// Number of gateways that run on battery.
     on_battery: u64,
-    /// Lowest charge of any battery; null: none tells of one.
+    /// Lowest battery charge; null if no gateway reports one.
     battery_percent_min: Option<u8>,
 }
 
@@ -122,7 +122,7 @@ pub(crate) struct GroupBody {
     /// The group's number.
     group: u32,
     name: String,
-    /// Does it lead here?
+    /// Whether this node leads the group.
     leader: bool,
     /// Raft term.
     term: u64,
@@ -176,10 +176,10 @@ impl From<ClusterView> for NodesBody {
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/nodes", tag = "nodes", operation_id = "listNodes", summary = "The nodes and their Raft groups",
-    description = "With `consistency=stale` the node that is asked answers by its own copy, also while no node is active. The states then say which nodes \
-                   answer it; what only the active node knows is null.",
-    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says; without that header nobody knows", pattern = "^(stale)?$")),
+    get, path = "/api/v1/nodes", tag = "nodes", operation_id = "listNodes", summary = "Lists the nodes and their Raft groups",
+    description = "With `consistency=stale`, the node responds from its own replica, even while there is no active node. The states then \
+                   reflect which nodes it can reach, and fields that only the active node knows are null.",
+    params(("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age, and is absent if the age is unknown", pattern = "^(stale)?$")),
     responses((status = 200, description = "The nodes", body = NodesBody)),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -190,12 +190,12 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     json(StatusCode::OK, &NodesBody::from(rest.cluster.registry()?.overview_of_all_cells().await?))
 }
 
-/// An invitation of a node.
+/// The request body for inviting a node.
 #[derive(ToSchema)]
 #[schema(as = NodeInvitation)]
 #[allow(dead_code, reason = "describes a body that is read member by member")]
 pub(crate) struct InviteBody {
-    /// Name of a node that is lost and does not answer: it goes once the new one has caught up.
+    /// Name of a lost, unreachable node to replace. That node is removed once the new one has caught up.
     replace: Option<String>,
 }
 
@@ -204,9 +204,9 @@ pub(crate) struct InviteBody {
 #[serde(rename_all = "camelCase")]
 #[schema(as = JoinToken)]
 pub(crate) struct InvitedBody {
-    /// For `twind serve --join-token-file`. Shown once, and good for one node.
+    /// The token for `twind serve --join-token-file`. Shown only once, and valid for one node.
     token: String,
-    /// From then on it is refused.
+    /// When the token expires.
     #[schema(format = DateTime)]
     expires_at: Option<String>,
 }
@@ -223,9 +223,9 @@ impl From<NodeChangeError> for HttpProblem {
 }
 
 #[utoipa::path(
-    post, path = "/api/v1/nodes:invite", tag = "nodes", operation_id = "inviteNode", summary = "Invites one node into the cluster",
+    post, path = "/api/v1/nodes:invite", tag = "nodes", operation_id = "inviteNode", summary = "Creates a join token for one new node",
     request_body(content = InviteBody, content_type = "application/json"),
-    responses((status = 201, description = "Its token, for an hour", body = InvitedBody), (status = 400, description = "There is no node that could be replaced"), (status = 409, description = "The node to be replaced answers")),
+    responses((status = 201, description = "The join token, valid for an hour", body = InvitedBody), (status = 400, description = "The node to replace does not exist"), (status = 409, description = "The node to replace is still reachable")),
 )]
 pub(crate) async fn invite(
     request: HttpRequest,
@@ -234,13 +234,13 @@ pub(crate) async fn invite(
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     // A standby would send it again where its answer was lost.
-    keyless(&request, "inviting a node (each invitation is a new one)")?;
+    keyless(&request, "inviting a node (each request creates a new join token)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["replace"], "an invitation")?;
     let replace = match given.get("replace") {
         None | Some(Value::Null) => None,
         Some(Value::String(name)) => Some(name.to_string()),
-        Some(_) => return Err(HttpProblem::rule("not-a-string", "/replace", "replace is the name of a node")),
+        Some(_) => return Err(HttpProblem::rule("not-a-string", "/replace", "replace must be a string (a node name)")),
     };
     let (token, until) = rest.cluster.registry()?.invite_node(rest.certificates.ca_pem(), replace).await?;
     let body = InvitedBody { token: token.to_text(), expires_at: time(until) };
@@ -252,8 +252,8 @@ pub(crate) async fn invite(
 
 #[utoipa::path(
     delete, path = "/api/v1/nodes/{name}", tag = "nodes", operation_id = "removeNode", summary = "Removes a node from the cluster",
-    params(("name" = String, Path, description = "Its name")),
-    responses((status = 204, description = "It is no member any more"), (status = 409, description = "The cluster needs it"), (status = 404, description = "There is none of that name")),
+    params(("name" = String, Path, description = "The node's name")),
+    responses((status = 204, description = "Removed"), (status = 409, description = "The node is the active node, or is needed for a majority"), (status = 404, description = "Node not found")),
 )]
 pub(crate) async fn remove(
     request: HttpRequest,
@@ -261,8 +261,8 @@ pub(crate) async fn remove(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "removing a node (a repeat is 404 once it is gone)")?;
-    bodiless(payload, "the removal of a node").await?;
+    keyless(&request, "removing a node (a retry gets 404 once the node is removed)")?;
+    bodiless(payload, "removing a node").await?;
     rest.cluster.registry()?.remove_node(&node_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -275,9 +275,9 @@ fn is_this_node(request: &HttpRequest, rest: &RestState) -> Result<(), HttpProbl
 
 #[utoipa::path(
     post, path = "/api/v1/nodes/{name}/drain", tag = "nodes", operation_id = "drainNode",
-    summary = "Has a node leave the lead to the others until its next start, or for an hour at most",
-    params(("name" = String, Path, description = "Its name")),
-    responses((status = 204, description = "It is not the active one any more"), (status = 404, description = "There is none of that name"), (status = 409, description = "It is the only node"), (status = 503, description = "No other node can take over, or it does not answer")),
+    summary = "Drains a node: it gives up leadership until its next start, for at most an hour",
+    params(("name" = String, Path, description = "The node's name")),
+    responses((status = 204, description = "The node is drained, and is not the active node"), (status = 404, description = "Node not found"), (status = 409, description = "The node is the only one in the cluster"), (status = 503, description = "No other node can take over, or the node is unreachable")),
 )]
 pub(crate) async fn drain(
     request: HttpRequest,
@@ -285,7 +285,7 @@ pub(crate) async fn drain(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "draining a node (which may be asked for again)")?;
+    keyless(&request, "draining a node (the request is safe to retry)")?;
     bodiless(payload, "draining a node").await?;
     is_this_node(&request, &rest)?;
     rest.cluster.node()?.drain().await?;
@@ -294,9 +294,9 @@ pub(crate) async fn drain(
 
 #[utoipa::path(
     post, path = "/api/v1/nodes/{name}/resume", tag = "nodes", operation_id = "resumeNode",
-    summary = "Ends the drain of a node: it may lead again",
-    params(("name" = String, Path, description = "Its name")),
-    responses((status = 204, description = "It is not drained"), (status = 404, description = "There is none of that name"), (status = 503, description = "It does not answer")),
+    summary = "Resumes a drained node, so that it may lead again",
+    params(("name" = String, Path, description = "The node's name")),
+    responses((status = 204, description = "The node is no longer drained"), (status = 404, description = "Node not found"), (status = 503, description = "The node is unreachable")),
 )]
 pub(crate) async fn resume(
     request: HttpRequest,
@@ -304,17 +304,17 @@ pub(crate) async fn resume(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "the end of a drain (which may be asked for again)")?;
-    bodiless(payload, "the end of a drain").await?;
+    keyless(&request, "resuming a node (the request is safe to retry)")?;
+    bodiless(payload, "resuming a node").await?;
     is_this_node(&request, &rest)?;
     rest.cluster.node()?.resume().await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
 #[utoipa::path(
-    post, path = "/api/v1/nodes/{name}/prefer", tag = "nodes", operation_id = "preferNode", summary = "Makes a node the active one, now",
-    params(("name" = String, Path, description = "Its name")),
-    responses((status = 204, description = "It is the active one"), (status = 404, description = "There is none of that name"), (status = 409, description = "It is drained, or is about to take the place of another node"), (status = 503, description = "It has not caught up")),
+    post, path = "/api/v1/nodes/{name}/prefer", tag = "nodes", operation_id = "preferNode", summary = "Makes a node the active node immediately",
+    params(("name" = String, Path, description = "The node's name")),
+    responses((status = 204, description = "The node is the active node"), (status = 404, description = "Node not found"), (status = 409, description = "The node is drained, or is about to replace another node"), (status = 503, description = "The node has not caught up")),
 )]
 pub(crate) async fn prefer(
     request: HttpRequest,
@@ -322,8 +322,8 @@ pub(crate) async fn prefer(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "preferring a node (which may be asked for again)")?;
-    bodiless(payload, "preferring a node").await?;
+    keyless(&request, "making a node active (the request is safe to retry)")?;
+    bodiless(payload, "making a node active").await?;
     rest.cluster.registry()?.prefer_node(&node_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }

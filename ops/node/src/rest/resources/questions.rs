@@ -32,50 +32,52 @@ use crate::rest::request::query::QueryParameters;
 use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::rest::routing::forward::wanted_part;
 
-/// A question.
+/// A query request.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]
 #[schema(as = QueryInput)]
 pub(crate) struct QueryBody {
-    /// `SELECT … FROM devices …`: docs/questions.md has the language.
+    /// The query, `SELECT … FROM devices …`; docs/questions.md describes the language.
     #[schema(
         min_length = 1,
         max_length = 8192,
         example = "SELECT site, COUNT() AS late FROM devices WHERE convergence./price != 'applied' GROUP BY site"
     )]
     query: String,
-    /// Most rows of the page; 1000 unless given. Groups, and what has an order, come whole.
+    /// Maximum number of rows per page; 1000 by default. Grouped and ordered results are not paginated.
     #[schema(minimum = 1, maximum = 1000)]
     limit: Option<u64>,
-    /// `next` of the page before.
+    /// `next` from the previous page.
     #[schema(max_length = 512)]
     cursor: Option<String>,
 }
 
-/// An answer, or a page of it.
+/// A query result, or one page of it.
 #[derive(Serialize, ToSchema)]
 #[schema(as = QueryAnswer)]
 #[allow(dead_code, reason = "documents what is written by hand")]
 pub(crate) struct AnswerBody {
-    /// Names of what was selected, in the order of the question; absent for `SELECT *`.
+    /// The column names, in query order; absent for `SELECT *`.
     #[schema(required = false)]
     columns: Vec<String>,
-    /// For `SELECT *` twins as `GET /api/v1/twins/{id}` shows them, and else what was selected, by name. What is missing is left out.
+    /// The rows: for `SELECT *`, twins as returned by `GET /api/v1/twins/{id}`; otherwise the selected values by name. Missing values are
+    /// omitted.
     #[schema(value_type = Vec<Object>)]
     items: (),
-    /// Cursor of the next page, which may be empty; null: this was the last.
+    /// Cursor for the next page, which may be an empty page; null on the last page.
     next: Option<String>,
 }
 
 #[utoipa::path(
     post, path = "/api/v1/query", tag = "twins", operation_id = "query",
-    summary = "Asks the fleet a question, and gives one answer",
-    description = "The language is a subset of Azure IoT Hub's. The answer shows what was committed when the request came, or later; each twin \
-                   is of one moment. It is never cut: past 10,000 groups or 16 MiB it is an error.",
-    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
+    summary = "Runs a query over all twins",
+    description = "The language is a subset of Azure IoT Hub's. The result reflects at least everything committed when the request \
+                   arrived, and each twin is read atomically. Results are never truncated: exceeding 10,000 groups or 16 MiB is an \
+                   error.",
+    params(("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age", pattern = "^(stale)?$")),
     request_body(content = QueryBody, content_type = "application/json"),
-    responses((status = 200, description = "The answer, or a page of it", body = AnswerBody)),
+    responses((status = 200, description = "The result, or one page of it", body = AnswerBody)),
 )]
 pub(crate) async fn query(
     request: HttpRequest,
@@ -86,10 +88,10 @@ pub(crate) async fn query(
     let mut given = members(
         read_json(&request, payload, AcceptedContentType::Json).await?.value,
         &["query", "limit", "cursor"],
-        "a question",
+        "a query request",
     )?;
     let Some(Value::String(text)) = given.remove("query") else {
-        let detail = "query is the question, as a string: SELECT … FROM devices …";
+        let detail = "query is required and must be a string: SELECT … FROM devices …";
         return Err(HttpProblem::rule("missing-member", "/query", detail));
     };
     let question = match wanted_part(&request) {
@@ -103,7 +105,7 @@ pub(crate) async fn query(
             limit.cast_unsigned()
         }
         Some(_) => {
-            let detail = format!("limit is a whole number from 1 to {PAGE_LIMIT_MAX}");
+            let detail = format!("limit must be an integer from 1 to {PAGE_LIMIT_MAX}");
             return Err(HttpProblem::rule("bad-number", "/limit", detail).with_limit(PAGE_LIMIT_MAX));
         }
     };
@@ -114,7 +116,7 @@ pub(crate) async fn query(
             return Err(HttpProblem::rule(
                 "not-a-string",
                 "/cursor",
-                "cursor is `next` of the page before, as a string",
+                "cursor must be a string (`next` from the previous page)",
             ));
         }
     };
@@ -211,7 +213,9 @@ async fn slot_unless_scan(
 
 pub(crate) fn check_cursor(ask: &QueryRequest) -> Result<(), HttpProblem> {
     if ask.after.as_ref().is_some_and(|cursor| cursor.len() > CURSOR_BYTES_MAX) {
-        let detail = format!("a cursor has at most {CURSOR_BYTES_MAX} bytes; send `next` of the page before as it was");
+        let detail = format!(
+            "cursor exceeds the limit of {CURSOR_BYTES_MAX} bytes; send `next` from the previous page unchanged"
+        );
         return Err(HttpProblem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64));
     }
     Ok(())

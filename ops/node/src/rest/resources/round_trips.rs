@@ -12,7 +12,7 @@ use crate::rest::request::document::json;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 
-/// The round trips between nodes.
+/// The round-trip times between nodes.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = RoundTrips)]
@@ -20,23 +20,23 @@ pub(crate) struct RoundTripsBody {
     round_trips: Vec<RoundTripBody>,
 }
 
-/// The round trip from one node to another.
+/// The round-trip time from one node to another.
 #[derive(Serialize, ToSchema)]
 #[schema(as = RoundTrip)]
 pub(crate) struct RoundTripBody {
-    /// Name of the node that measured it.
+    /// Name of the node that took the measurement.
     from: String,
     /// Name of the other node.
     to: String,
-    /// The usual time there and back, in milliseconds.
+    /// The typical round-trip time, in milliseconds.
     ms: f64,
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/nodes:roundTrips", tag = "nodes", operation_id = "listRoundTrips", summary = "The round trips between nodes",
-    description = "As QUIC measures them on the connections that carry Raft. A pair is missing where one node does not hear the other, or \
-                   where the first does not answer the active node.",
-    responses((status = 200, description = "One for each ordered pair of nodes", body = RoundTripsBody)),
+    get, path = "/api/v1/nodes:roundTrips", tag = "nodes", operation_id = "listRoundTrips", summary = "Lists the round-trip times between nodes",
+    description = "Measured by QUIC on the Raft connections. A pair is omitted if its nodes cannot reach each other, or if the first \
+                   node does not respond to the active node.",
+    responses((status = 200, description = "One entry for each ordered pair of nodes", body = RoundTripsBody)),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;

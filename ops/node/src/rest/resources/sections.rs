@@ -33,9 +33,7 @@ impl SectionName {
             "tags" => Ok(Self::Tags),
             "desired" => Ok(Self::Desired),
             "reported" => Ok(Self::Reported),
-            other => {
-                Err(HttpProblem::internal(format!("a route leads to the section {other:?}, which does not exist")))
-            }
+            other => Err(HttpProblem::internal(format!("the route refers to unknown section {other:?}"))),
         }
     }
 
@@ -72,13 +70,13 @@ fn find<'a>(section: &'a Value, path: &Path) -> Option<&'a Value> {
 
 #[utoipa::path(
     get, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "get",
-    summary = "The section, or the property in it",
-    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
+    summary = "Reads the section, or a property in it",
+    params(("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age", pattern = "^(stale)?$")),
     responses(
-        (status = 200, description = "The value, with `$version` and `$metadata` if it is the whole of desired or reported", body = serde_json::Value),
-        (status = 304, description = "As the caller has it (`If-None-Match`)"),
-        (status = 404, description = "There is no such twin, or nothing at the pointer"),
-        (status = 412, description = "`If-Match` does not hold"),
+        (status = 200, description = "The value; a whole `desired` or `reported` section includes `$version` and `$metadata`", body = serde_json::Value),
+        (status = 304, description = "Not modified (`If-None-Match`)"),
+        (status = 404, description = "Twin or property not found"),
+        (status = 412, description = "The `If-Match` precondition failed"),
     ),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -98,12 +96,12 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 
 #[utoipa::path(
     put, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "put",
-    summary = "Replaces the section, or the property in it",
+    summary = "Replaces the section, or a property in it",
     request_body(content = ValueInput, content_type = "application/json"),
     responses(
-        (status = 200, description = "The new twin", body = TwinBody<'_>),
-        (status = 404, description = "There is no such twin"),
-        (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
+        (status = 200, description = "The updated twin", body = TwinBody<'_>),
+        (status = 404, description = "Twin not found"),
+        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
     ),
 )]
 pub(crate) async fn put(
@@ -116,12 +114,12 @@ pub(crate) async fn put(
 
 #[utoipa::path(
     patch, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "patch",
-    summary = "Changes the section, or the property in it, by an RFC 7396 merge patch",
+    summary = "Updates the section, or a property in it, with an RFC 7396 merge patch",
     request_body(content((ValueInput = "application/json"), (ValueInput = "application/merge-patch+json"))),
     responses(
-        (status = 200, description = "The new twin", body = TwinBody<'_>),
-        (status = 404, description = "There is no such twin"),
-        (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
+        (status = 200, description = "The updated twin", body = TwinBody<'_>),
+        (status = 404, description = "Twin not found"),
+        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
     ),
 )]
 pub(crate) async fn patch(
@@ -134,11 +132,11 @@ pub(crate) async fn patch(
 
 #[utoipa::path(
     delete, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "delete",
-    summary = "Empties the section, or removes the property from it",
+    summary = "Clears the section, or removes a property from it",
     responses(
-        (status = 200, description = "The new twin", body = TwinBody<'_>),
-        (status = 404, description = "There is no such twin, or nothing at the pointer"),
-        (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
+        (status = 200, description = "The updated twin", body = TwinBody<'_>),
+        (status = 404, description = "Twin or property not found"),
+        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
     ),
 )]
 pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -167,7 +165,7 @@ async fn change(
         SectionName::Tags => (change, None),
         SectionName::Desired => (None, change),
         SectionName::Reported => {
-            return Err(HttpProblem::internal("a route writes to reported, which only devices may"));
+            return Err(HttpProblem::internal("the route writes to reported, which only devices may write"));
         }
     };
     let command = TwinCommand::Steer { tags, desired, precondition };

@@ -18,21 +18,21 @@ use crate::rest::request::document::time;
 pub(crate) enum EnrolmentBody {
     /// Only devices that were registered by PUT.
     Registered,
-    /// Any device: the first attach registers it.
+    /// Any device, which is registered when it first attaches.
     Open,
-    /// Devices that were registered by PUT, and those whose ids are on the site's list: their first attach registers them.
+    /// Devices that were registered by PUT, and devices on the site's list, which are registered when they first attach.
     List,
 }
 
-/// The policy for two gateways that connect with the same credentials but different outboxes. A gateway that comes back with its own outbox
-/// always takes the place of its older session at once. Both sides are told, and the audit log.
+/// The policy for two gateways that connect with the same credentials but different outboxes. Conflicts are reported to both gateways and
+/// in the audit log. A gateway that reconnects with its own outbox always replaces its older session immediately.
 #[derive(Clone, Copy, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CredentialConflict)]
 pub(crate) enum ConflictBody {
-    /// The newer one is let in, and the older session ends.
+    /// The newer connection is accepted, and the older session is closed.
     Replace,
-    /// The newer one is refused while the older has a session.
+    /// The newer connection is refused while the older session is open.
     DenyNew,
 }
 
@@ -51,17 +51,17 @@ impl From<ConflictPolicy> for ConflictBody {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 #[schema(as = SitePut)]
 pub(crate) struct PutBody {
-    /// Title for people; as it was unless given, and null or empty: they call the site by its id.
+    /// Display name; unchanged if absent. If null or empty, the site's id is shown.
     #[schema(max_length = 100, example = "Kassel Harbour")]
     title: Option<String>,
-    /// As it was unless given; of a new site `registered`.
+    /// Unchanged if absent; `registered` for a new site.
     enrolment: Option<EnrolmentBody>,
-    /// As it was unless given; of a new site `replace`.
+    /// Unchanged if absent; `replace` for a new site.
     credential_conflict: Option<ConflictBody>,
-    /// How the site's gateways reach the nodes; as it was unless given.
+    /// How the site's gateways reach the nodes; unchanged if absent.
     uplink: Option<UplinkPutBody>,
-    /// The requested placement of the site. A site that is elsewhere begins to move there. By default a new site goes to the further cell
-    /// with the fewest sites, or to `first` if there is no other.
+    /// The requested placement of the site. A site in another cell starts moving. By default a new site goes to the cell with the fewest
+    /// sites other than `first`, or to `first` if that is the only cell.
     place: Option<PlacePutBody>,
 }
 
@@ -71,31 +71,33 @@ pub(crate) struct PutBody {
 #[serde(deny_unknown_fields)]
 #[schema(as = PlacePut)]
 pub(crate) struct PlacePutBody {
-    /// The name of a cell. That of the present one cancels a move that can be cancelled.
+    /// The name of the target cell. Naming the site's current cell cancels a move, if that is still possible.
     cell: Option<String>,
-    /// Why the site is to be there, for people.
+    /// A human-readable reason for the placement.
     #[schema(max_length = 256)]
     reason: Option<String>,
-    /// Leaves the site to the rule of nearness, from `cell` or from where it is. Without it a site stays in the cell that was named.
+    /// Enables automatic placement in the nearest cell, starting from `cell` or the current cell. Otherwise the site is pinned to `cell`.
     auto: Option<bool>,
 }
 
-/// A site's placement: its cell, the node that serves it, and any move under way.
+/// A site's placement: its cell, the node that serves it, and any move in progress.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Place)]
 pub(crate) struct PlaceBody {
-    /// The name of its cell.
+    /// The name of the site's cell.
     cell: String,
-    /// The node that leads that cell now; null: none does.
+    /// The cell's current leader; null if there is none.
     node: Option<String>,
-    /// When the site moved there; null: it was made there.
+    /// When the site moved to the cell; null if it was created there.
     #[schema(format = DateTime)]
     since: Option<String>,
-    /// The cell to which the site is on its way; null: it stays. Meanwhile its gateways keep what devices report, and requests for it are refused with a `Retry-After`.
+    /// The cell that the site is moving to; null if it is not moving. During a move, its gateways buffer reports, and requests for the site
+    /// are refused with a `Retry-After`.
     moving: Option<String>,
-    /// Why it was moved there; or `stayed: ` and why its latest move was cancelled.
+    /// Why the site was moved; or `stayed: ` followed by why its latest move was cancelled.
     reason: Option<String>,
-    /// `default`: nobody has chosen its cell yet; `nearest`: the rule of nearness has; `pinned`: an operator has, and it stays there.
+    /// How the cell was chosen. `default`: not chosen yet; `nearest`: by automatic placement; `pinned`: by an operator, and the site stays
+    /// there.
     #[schema(example = "nearest")]
     why: &'static str,
 }
@@ -117,14 +119,15 @@ impl From<PlacementView> for PlaceBody {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 #[schema(as = UplinkPut)]
 pub(crate) struct UplinkPutBody {
-    /// As it was unless given; of a new site `each`.
+    /// Unchanged if absent; `each` for a new site.
     mode: Option<UplinkModeBody>,
-    /// The gateway that holds the uplink whenever it can; null: any.
+    /// The preferred gateway for holding the shared uplink; null for no preference.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     proxy: Option<String>,
 }
 
-/// `each`: each gateway has its own link. `one`: one of those that take part in their LAN holds the uplink, and the others go through it.
+/// `each`: every gateway has its own connection. `one`: one of the gateways with LAN settings holds a shared uplink, and the others connect
+/// through it.
 #[derive(Clone, Copy, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = UplinkMode)]
@@ -139,19 +142,19 @@ pub(crate) enum UplinkModeBody {
 #[schema(as = Uplink)]
 pub(crate) struct UplinkBody {
     mode: UplinkModeBody,
-    /// The gateway that holds the uplink whenever it can; null: any.
+    /// The preferred gateway for holding the shared uplink; null for no preference.
     proxy: Option<String>,
-    /// The one that holds it; null: none does, or each has its own.
+    /// The gateway that holds the shared uplink; null if none does, or if the mode is `each`.
     holder: Option<String>,
-    /// Rises with each change of the holder.
+    /// Increases each time the holder changes.
     epoch: u64,
-    /// When it changed last.
+    /// When the holder last changed.
     #[schema(format = DateTime)]
     since: Option<String>,
-    /// Why: `free`, `pinned`, `holder-silent`, `reached-by-more`, `holder-left`, `holder-removed` or `mode-changed`; more may come.
+    /// The reason for that change: `free`, `pinned`, `holder-silent`, `reached-by-more`, `holder-left`, `holder-removed` or `mode-changed`.
+    /// More values may be added.
     why: Option<String>,
-    /// Links that the site's gateways have to the node, those that go through others not counted; null: only the active node knows, and this
-    /// is a standby's copy (`consistency=stale`).
+    /// Number of direct connections from the site's gateways to the node; null in a response from a standby (`consistency=stale`).
     #[schema(required)]
     connections: Option<usize>,
     /// The reason why the gateway in `proxy` does not hold the uplink: it has no `session`, no `lan-address` (LAN settings, and an address
@@ -185,22 +188,22 @@ impl From<UplinkView> for UplinkBody {
 #[schema(as = Site)]
 pub(crate) struct SiteBody {
     id: String,
-    /// Title for people; null: they call the site by its id.
+    /// Display name; if null, the site's id is shown.
     title: Option<String>,
     enrolment: EnrolmentBody,
     credential_conflict: ConflictBody,
-    /// The Raft group that stores its twins.
+    /// The Raft group that stores the site's twins.
     cell: u32,
     /// The site's placement; present only if there are several cells.
     #[serde(skip_serializing_if = "Option::is_none")]
     place: Option<PlaceBody>,
-    /// Rises with each move of the site.
+    /// Increases with each move of the site.
     epoch: u64,
-    /// The site is being deleted, with all that belongs to it, and accepts nothing new.
+    /// Whether the site is being deleted with its twins and gateways, and so accepts no new ones.
     deleting: bool,
-    /// How its gateways reach the nodes.
+    /// How the site's gateways reach the nodes.
     uplink: UplinkBody,
-    /// By name.
+    /// The site's gateways, ordered by name.
     gateways: Vec<GatewayBody>,
 }
 
@@ -210,38 +213,39 @@ pub(crate) struct SiteBody {
 #[schema(as = Gateway)]
 pub(crate) struct GatewayBody {
     name: String,
-    /// Title for people; null: they call the gateway by its name.
+    /// Display name; if null, the gateway's name is shown.
     title: Option<String>,
-    /// When its credentials were made.
+    /// When the gateway's credentials were created.
     #[schema(format = DateTime)]
     created_at: Option<String>,
-    /// Has it a session now? Null: only the active node knows, and this is a standby's copy (`consistency=stale`).
+    /// Whether the gateway is connected; null in a response from a standby (`consistency=stale`).
     #[schema(required)]
     connected: Option<bool>,
-    /// Address that it connects from. Of one that goes through another gateway: the address that this other one connects from.
+    /// The gateway's source address, or that of its proxy if it connects through another gateway.
     peer: Option<String>,
-    /// The way that its session takes. `direct`: QUIC. `tcp`: QUIC does not get through where the gateway is. `via NAME`: on the link of
-    /// that gateway of the site. Null: it has none now.
+    /// How the gateway is connected. `direct`: over QUIC. `tcp`: over TCP, because QUIC is blocked. `via NAME`: through that gateway of the
+    /// site. Null if it is offline.
     #[schema(example = "direct")]
     link: Option<String>,
     /// The software that the gateway runs.
     agent: Option<String>,
-    /// When its session was opened.
+    /// When the current session was opened.
     #[schema(format = DateTime)]
     connected_at: Option<String>,
-    /// Until when its old credentials work, too; null: they do not.
+    /// When the gateway's old credentials expire; null if no old credentials are valid.
     #[schema(format = DateTime)]
     old_key_until: Option<String>,
-    /// When it was last heard, in this run of the node.
+    /// When the gateway was last seen since this node started.
     #[schema(format = DateTime)]
     last_seen: Option<String>,
     /// The gateway's last heartbeat.
     status: Option<StatusBody>,
-    /// Does it stay away because it has reported to a later lineage of this cluster, such as a backup that was tried out?
+    /// Whether the gateway refuses to connect because it has reported to a later lineage of this cluster, such as a test restore of a
+    /// backup.
     left_for_later_lineage: bool,
-    /// SHA-256 of its certificate's public key (SubjectPublicKeyInfo) in hexadecimal; null: it proves itself by a secret.
+    /// SHA-256 of the certificate's public key (`SubjectPublicKeyInfo`) in hexadecimal; null if the gateway authenticates with a secret.
     certificate_sha256: Option<String>,
-    /// When the certificate ends that it showed for its session; null: it has none now, or no end.
+    /// When the certificate of the current session expires; null if there is no such certificate, or it never expires.
     #[schema(format = DateTime)]
     certificate_ends_at: Option<String>,
 }
@@ -255,46 +259,46 @@ pub(crate) fn link(way: &LinkRoute) -> String {
     }
 }
 
-/// The status that a gateway reports of itself.
+/// The status that a gateway reports about itself.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = GatewayStatus)]
 pub(crate) struct StatusBody {
-    /// Since its boot.
+    /// Time since the gateway started.
     uptime_ms: u64,
-    /// Messages in its outbox.
+    /// Messages in the outbox.
     backlog_messages: u64,
-    /// Bytes in its outbox.
+    /// Bytes in the outbox.
     backlog_bytes: u64,
-    /// Cap of its outbox.
+    /// Capacity of the outbox in bytes.
     backlog_bytes_max: u64,
-    /// Messages that were refused for good.
+    /// Messages that the node refused permanently.
     dead_letters: u64,
-    /// Devices attached.
+    /// Number of attached devices.
     devices: u64,
-    /// For how long the oldest message has been in its outbox, in this run of it; null: there is none.
+    /// Age of the oldest message in the outbox, counted from the gateway's start at the earliest; null if the outbox is empty.
     oldest_message_ms: Option<u64>,
-    /// Load average of the last minute; null: its system does not tell.
+    /// One-minute load average; null if the operating system does not report it.
     load_average: Option<f64>,
-    /// CPUs that it may use.
+    /// Number of CPUs available to the gateway.
     cpus: Option<u16>,
-    /// Round trip to the node.
+    /// Round-trip time to the node.
     round_trip_ms: Option<f64>,
-    /// Packets that it sent on this session's connection; null: it goes by TCP...
+    /// Packets sent on this session's connection; null over TCP.
     packets_sent: Option<u64>,
-    /// ...and those of them that were lost.
+    /// Packets lost on this session's connection; null over TCP.
     packets_lost: Option<u64>,
-    /// Signal of its own uplink in dBm, as its software says.
+    /// Signal strength of the gateway's uplink in dBm, as reported by its software.
     #[schema(minimum = -200, maximum = 50)]
     rssi_dbm: Option<i16>,
-    /// Charge of its battery or UPS, likewise.
+    /// Charge of the gateway's battery or UPS, as reported by its software.
     #[schema(maximum = 100)]
     battery_percent: Option<u8>,
-    /// Does it run on it?
+    /// Whether the gateway is running on battery.
     on_battery: Option<bool>,
-    /// Devices that wait there though another gateway serves them; null: its release does not tell.
+    /// Devices waiting at this gateway although another gateway serves them; null if its release does not report this.
     devices_elsewhere: Option<u16>,
-    /// Devices that wait there to be registered, likewise.
+    /// Devices waiting at this gateway to be registered; null if its release does not report this.
     devices_unregistered: Option<u16>,
 }
 
@@ -303,7 +307,7 @@ pub(crate) struct StatusBody {
 #[schema(as = Sites)]
 pub(crate) struct SitesBody {
     pub(crate) sites: Vec<SiteBody>,
-    /// Cursor of the next page; null: no more sites come.
+    /// Cursor for the next page; null on the last page.
     pub(crate) next: Option<String>,
 }
 

@@ -22,13 +22,13 @@ use crate::rest::request::query::QueryParameters;
 use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 
 #[utoipa::path(
-    get, path = "/api/v1/sites", tag = "sites", operation_id = "listSites", summary = "Sites with their gateways, by id",
-    description = "All sites, or with `limit` or `cursor` a page of them. A page has fewer sites than `limit` where they have many gateways: \
-                   only `next` says whether more come.",
+    get, path = "/api/v1/sites", tag = "sites", operation_id = "listSites", summary = "Lists sites with their gateways, ordered by id",
+    description = "Returns all sites, or one page if `limit` or `cursor` is given. A page may have fewer than `limit` sites if they have \
+                   many gateways, so use `next` to detect the last page.",
     params(
-        ("limit" = Option<u64>, Query, description = "Most sites of the page; 100 if only `cursor` is given", minimum = 1, maximum = 1000),
-        ("cursor" = Option<String>, Query, description = "`next` of the page before", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
+        ("limit" = Option<u64>, Query, description = "Maximum number of sites per page (default: 100 if only `cursor` is given)", minimum = 1, maximum = 1000),
+        ("cursor" = Option<String>, Query, description = "`next` from the previous page", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+        ("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age", pattern = "^(stale)?$"),
     ),
     responses((status = 200, description = "The sites", body = SitesBody)),
 )]
@@ -58,7 +58,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 
 fn cursor(text: &str) -> Result<SiteId, HttpProblem> {
     SiteId::new(text).map_err(|_| {
-        let detail = format!("{text:?} is not a cursor of this listing: take it from `next` of the page before");
+        let detail = format!("invalid cursor {text:?}: use `next` from the previous page");
         HttpProblem::bad_request("bad-cursor", detail).shortened()
     })
 }

@@ -32,21 +32,25 @@ pub(crate) struct PlacementRequest {
 /// Reads the member `place`.
 pub(crate) fn place(given: Option<&Value>) -> Result<Option<PlacementRequest>, HttpProblem> {
     let Some(place) = given.filter(|place| **place != Value::Null) else { return Ok(None) };
-    let given = members_at(&Path::root().child("place"), place.clone(), &["cell", "reason", "auto"], "a place")?;
+    let given = members_at(&Path::root().child("place"), place.clone(), &["cell", "reason", "auto"], "`place`")?;
     let text = |member: &str, what: &str| match given.get(member) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.to_string())),
-        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/place/{member}"), format!("a place has {what}"))),
+        Some(_) => Err(HttpProblem::rule(
+            "not-a-string",
+            format!("/place/{member}"),
+            format!("`place` must give {what} as a string"),
+        )),
     };
-    let (cell, reason) = (text("cell", "the name of a cell")?, text("reason", "a reason in words")?);
+    let (cell, reason) = (text("cell", "the cell name")?, text("reason", "the reason")?);
     let by = match given.get("auto") {
         None | Some(Value::Null | Value::Bool(false)) => PlacedBy::Pinned,
         Some(Value::Bool(true)) => PlacedBy::Default,
-        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/place/auto", "auto is true or false")),
+        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/place/auto", "auto must be true or false")),
     };
     match (&cell, &reason, by) {
         (None, Some(_), PlacedBy::Pinned) => {
-            Err(HttpProblem::rule("no-cell", "/place/cell", "a reason goes with the cell that it is for"))
+            Err(HttpProblem::rule("no-cell", "/place/cell", "place.reason requires place.cell"))
         }
         (None, None, PlacedBy::Pinned) => Ok(None),
         _ => Ok(Some(PlacementRequest { cell, by, reason: reason.unwrap_or_default() })),
@@ -75,19 +79,20 @@ pub(crate) async fn put_in_place(
     Ok(())
 }
 
-/// The reasons for a site's place.
+/// An explanation of a site's placement.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = PlaceExplanation)]
 pub(crate) struct ExplanationBody {
-    /// Null: the cluster has one cell.
+    /// The site's placement; null if the cluster has only one cell.
     place: Option<PlaceBody>,
-    /// The part of the rule that decides now: `one-cell`, `pinned`, `unmeasured`, `nearest`, `waiting`, `held` or `moving`; more may come.
+    /// The placement rule that currently applies: `one-cell`, `pinned`, `unmeasured`, `nearest`, `waiting`, `held` or `moving`. More values
+    /// may be added.
     #[schema(example = "nearest")]
     rule: &'static str,
-    /// The decision in a sentence.
+    /// A human-readable explanation of the decision.
     detail: String,
-    /// The gateway that measured; null: none has, and only the way to the present leader is known.
+    /// The gateway that measured the round-trip times; null if none has, in which case only the time to the current leader is known.
     measured_by: Option<String>,
     /// Time of that measurement.
     #[schema(format = DateTime)]
@@ -96,20 +101,20 @@ pub(crate) struct ExplanationBody {
     cells: Vec<DistanceBody>,
 }
 
-/// Round trips between a site and a cell, in milliseconds. Null: not measured.
+/// Round-trip times between a site and a cell, in milliseconds; null if not measured.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = CellDistance)]
 pub(crate) struct DistanceBody {
     /// Name of the cell.
     name: String,
-    /// The node that led it.
+    /// The cell's leader at the time of the measurement.
     leader: Option<String>,
-    /// From the site to that node.
+    /// Round-trip time from the site to the leader.
     to_leader_ms: Option<f64>,
-    /// From that node to the nearest other voter.
+    /// Round-trip time from the leader to the nearest other voter.
     to_voter_ms: Option<f64>,
-    /// Both together: the network's part of an acknowledgement.
+    /// The sum of both: the network latency of an acknowledgement.
     total_ms: Option<f64>,
 }
 
@@ -123,8 +128,8 @@ impl From<CellDistance> for DistanceBody {
 
 #[utoipa::path(
     get, path = "/api/v1/sites/{id}/place", tag = "sites", operation_id = "getSitePlace",
-    summary = "Why the site is in its cell: its distance to each cell, and the rule that decides",
-    responses((status = 200, description = "The reasons", body = ExplanationBody), (status = 404, description = "There is no such site")),
+    summary = "Explains a site's placement: its distance to each cell, and the rule that applies",
+    responses((status = 200, description = "The explanation", body = ExplanationBody), (status = 404, description = "Site not found")),
 )]
 pub(crate) async fn explain(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;

@@ -19,45 +19,45 @@ use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::parse_site;
 use crate::rest::routing::access::summarize;
 
-/// Every site in a few numbers.
+/// Summary statistics for all sites.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = SitesSummary)]
 pub(crate) struct SummaryBody<'a> {
-    /// When the gateways were looked at.
+    /// When the gateway statistics were collected.
     #[schema(format = DateTime)]
     pub(crate) at: Option<String>,
-    /// When the twins had been counted; null: that is under way for the first time, and the sites' numbers of twins are null.
+    /// When the twins were last counted; null while the first count is in progress, in which case each site's `twins` is null too.
     #[schema(format = DateTime)]
     pub(crate) counted_at: Option<&'a str>,
-    /// By id.
+    /// The sites, ordered by id.
     pub(crate) sites: &'a [SiteSummaryBody],
 }
 
-/// A site in a few numbers.
+/// Summary statistics for one site.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = SiteSummary)]
 pub(crate) struct SiteSummaryBody {
     pub(crate) id: String,
-    /// Title for people; null: they call the site by its id.
+    /// Display name; if null, the site's id is shown.
     title: Option<String>,
-    /// Gateways that have credentials.
+    /// Number of registered gateways.
     gateways: usize,
-    /// Gateways that have a session.
+    /// Number of connected gateways.
     connected: usize,
-    /// When the first of those without a session was last heard, or of a site without any session the last one; null: none is away, or they
-    /// were not heard since this node leads.
+    /// The earliest last-seen time of the offline gateways, or the latest if all are offline. Null if none is offline, or none of them has
+    /// been seen since this node became the leader.
     #[schema(format = DateTime)]
     away_since: Option<String>,
-    /// Messages in the gateways' outboxes, as they said last.
+    /// Messages in the gateways' outboxes, as last reported.
     backlog_messages: u64,
-    /// Age of the oldest message in any of them; 0: there is none.
+    /// Age of the oldest message in any outbox; 0 if all are empty.
     oldest_message_ms: u64,
-    /// The site's numbers of twins; null: they are being counted.
+    /// The site's twin counts; null while they are being computed.
     #[schema(required)]
     twins: Option<TwinCountsBody>,
-    /// With `gatewayTitle`: the gateways that were found.
+    /// With `gatewayTitle`: the matching gateways.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     gateways_found: Vec<GatewayTitleBody>,
@@ -77,27 +77,27 @@ pub(crate) struct GatewayTitleBody {
     folded: String,
 }
 
-/// The twins of a site in a few numbers.
+/// Summary statistics for a site's twins.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = TwinCounts)]
 pub(crate) struct TwinCountsBody {
     /// Number of twins.
     total: u64,
-    /// Twins that lack a desired value which their device did not refuse.
+    /// Twins with a desired value that the device has neither applied nor rejected.
     unapplied: u64,
-    /// Twins that have lacked one for more than 15 minutes.
+    /// Twins with a desired value that has been unapplied for more than 15 minutes.
     late: u64,
-    /// When the oldest value was set that a late twin lacks; null: no twin is late.
+    /// When the oldest unapplied value of a late twin was set; null if no twin is late.
     #[schema(format = DateTime)]
     late_since: Option<String>,
-    /// The twin that lacks it.
+    /// The twin with that oldest unapplied value.
     late_device_id: Option<String>,
-    /// Twins whose device refuses a desired value.
+    /// Twins whose device rejected a desired value.
     rejected: u64,
-    /// A twin whose device refuses a value; null: there is none.
+    /// One twin whose device rejected a value; null if there is none.
     rejected_device_id: Option<String>,
-    /// Twins with an alarm of the last 24 hours that no later one of severity `info` and the same name has ended.
+    /// Twins with an alarm from the last 24 hours that has not been cleared by a later `info` alarm with the same name.
     alarms: u64,
     /// The newest of these alarms.
     latest_alarm: Option<SiteAlarmBody>,
@@ -113,7 +113,7 @@ pub(crate) struct SiteAlarmBody {
     name: String,
     /// `warning`, `major` or `critical`.
     severity: &'static str,
-    /// When the twin took it, by the node's clock.
+    /// When the node received the alarm, by the node's clock.
     #[schema(format = DateTime)]
     at: Option<String>,
 }
@@ -174,15 +174,16 @@ impl SiteSummaryBody {
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/sites:summary", tag = "sites", operation_id = "summarizeSites", summary = "Each site in a few numbers",
-    description = "For screens that show all sites. It is computed at most every 10 seconds, once for all who ask, and only while somebody does.",
+    get, path = "/api/v1/sites:summary", tag = "sites", operation_id = "summarizeSites", summary = "Returns summary statistics for each site",
+    description = "Intended for dashboards that show all sites. The summary is computed on demand, at most every 10 seconds, and shared \
+                   by all clients.",
     params(
-        ("site" = Option<String>, Query, description = "Only this one", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("gatewayTitle" = Option<String>, Query, description = "Only sites with a gateway whose title holds this text, in any case: the first 20 of each cell", max_length = 100),
+        ("site" = Option<String>, Query, description = "Only this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+        ("gatewayTitle" = Option<String>, Query, description = "Only sites with a gateway whose title contains this text (case-insensitive); at most 20 per cell", max_length = 100),
     ),
     responses(
-        (status = 200, description = "The summary, some seconds old", body = SummaryBody<'_>),
-        (status = 404, description = "There is no such site"),
+        (status = 200, description = "The summary, which may be a few seconds old", body = SummaryBody<'_>),
+        (status = 404, description = "Site not found"),
     ),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -190,8 +191,9 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     let only = query.get("site").map(parse_site).transpose()?;
     let sought = query.get("gatewayTitle");
     if sought.is_some_and(|text| text.chars().count() > TITLE_CHARS_MAX) {
-        let detail =
-            format!("query parameter \"gatewayTitle\" has at most {TITLE_CHARS_MAX} characters, as a title has");
+        let detail = format!(
+            "query parameter \"gatewayTitle\" exceeds the maximum title length of {TITLE_CHARS_MAX} characters"
+        );
         return Err(HttpProblem::bad_request("bad-parameter", detail).with_limit(TITLE_CHARS_MAX as u64));
     }
     if rest.is_for_all_cells {

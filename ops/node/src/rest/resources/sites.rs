@@ -29,9 +29,9 @@ use crate::rest::routing::of_cell::cell_named;
 
 #[utoipa::path(
     get, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "getSite",
-    summary = "The site: its gateways, their status, backlog and when they were last seen",
-    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
-    responses((status = 200, description = "The site", body = SiteBody), (status = 404, description = "There is no such site")),
+    summary = "Reads a site with its gateways and their status, backlog and last-seen time",
+    params(("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age", pattern = "^(stale)?$")),
+    responses((status = 200, description = "The site", body = SiteBody), (status = 404, description = "Site not found")),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = site_id(&request)?;
@@ -43,14 +43,14 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 
 #[utoipa::path(
     put, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "putSite",
-    summary = "Creates the site, or changes it",
+    summary = "Creates or updates a site",
     request_body(content = PutBody, content_type = "application/json"),
     responses(
         (status = 200, description = "Changed", body = SiteBody),
         (status = 201, description = "Created", body = SiteBody),
-        (status = 404, description = "The site has no gateway of the proxy's name"),
-        (status = 409, description = "It is being deleted"),
-        (status = 429, description = "It is on its way to another cell"),
+        (status = 404, description = "The gateway named in `uplink.proxy` does not exist in the site"),
+        (status = 409, description = "The site is being deleted"),
+        (status = 429, description = "The site is moving to another cell"),
     ),
 )]
 pub(crate) async fn put(
@@ -67,7 +67,7 @@ pub(crate) async fn put(
     let place = place(given.get("place"))?;
     let uplink = match given.get("uplink") {
         None | Some(Value::Null) => Members::new(),
-        Some(uplink) => members_at(&Path::root().child("uplink"), uplink.clone(), &["mode", "proxy"], "an uplink")?,
+        Some(uplink) => members_at(&Path::root().child("uplink"), uplink.clone(), &["mode", "proxy"], "`uplink`")?,
     };
     let enrolment = one_of(
         given.get("enrolment"),
@@ -132,8 +132,10 @@ async fn is_placed(rest: &RestState, site: &SiteId, asked: Option<CellId>) -> Re
     let mut looks = tokio::time::interval(COPY_LOOK_INTERVAL);
     while rest.cluster.registry()?.cell_of_site(site)? != Some(asked) {
         if rest.clock.monotonic().saturating_sub(begun) > COPY_PATIENCE {
-            let detail =
-                format!("node {} has not heard yet that the site may be made", rest.cluster.node()?.this_node().name);
+            let detail = format!(
+                "node {} has not yet replicated the new site's cell assignment; try again",
+                rest.cluster.node()?.this_node().name
+            );
             let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
             return Err(problem.retry_after(FORWARD_RETRY_AFTER));
         }
@@ -148,10 +150,10 @@ pub(crate) fn title(given: &Value) -> Result<String, HttpProblem> {
     let title = match given {
         Value::Null => return Ok(String::new()),
         Value::String(title) => title.trim(),
-        _ => return Err(refused("a title is a string, or null".to_owned())),
+        _ => return Err(refused("title must be a string or null".to_owned())),
     };
     if title.chars().count() > TITLE_CHARS_MAX || title.chars().any(char::is_control) {
-        let detail = format!("a title has at most {TITLE_CHARS_MAX} characters on one line");
+        let detail = format!("title must be a single line of at most {TITLE_CHARS_MAX} characters");
         return Err(refused(detail).with_limit(TITLE_CHARS_MAX as u64));
     }
     Ok(title.to_owned())
@@ -177,7 +179,7 @@ fn asked_in_words(given: &Members) -> String {
         .collect::<Vec<_>>();
     let is_auto =
         given.get("place").and_then(Value::as_object).and_then(|place| place.get("auto")) == Some(&Value::Bool(true));
-    asked.extend(is_auto.then(|| "left to the rule of nearness".to_owned()));
+    asked.extend(is_auto.then(|| "automatic placement".to_owned()));
     if asked.is_empty() { "no setting given".to_owned() } else { asked.join(", ") }
 }
 
@@ -193,17 +195,17 @@ pub(crate) struct RemovalBody<'a> {
 
 #[utoipa::path(
     delete, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "deleteSite",
-    summary = "Deletes the site; with `cascade`, all that hangs on it as well",
-    description = "With `cascade=true` the site is marked first, which nothing takes back: no new twin or gateway comes into it any more. \
-                   Then its gateways are revoked, its twins deleted, and the site goes last. That goes on whether anybody waits or \
-                   not, also across restarts and with another active node; where it takes longer than 20 s the answer is 202, and asking again goes on waiting. \
-                   While it lasts, twins that are not deleted yet can be read.",
-    params(("cascade" = Option<bool>, Query, description = "Also delete its twins and gateways; without it, a site that has any is refused")),
+    summary = "Deletes a site; with `cascade`, also its twins and gateways",
+    description = "With `cascade=true`, the site is first marked for deletion, which cannot be undone, and accepts no new twins or \
+                   gateways. Then its gateways are revoked, its twins are deleted, and finally the site is removed. The deletion \
+                   continues in the background, even across restarts and failovers. If it takes longer than 20 s, the response is 202; \
+                   repeat the request to keep waiting. Twins remain readable until they are deleted.",
+    params(("cascade" = Option<bool>, Query, description = "Also delete the site's twins and gateways; otherwise the request is refused if the site has any")),
     responses(
-        (status = 202, description = "It is being deleted; ask again to wait for the end", body = RemovalBody<'_>),
-        (status = 204, description = "It is gone, and all that hung on it"),
-        (status = 404, description = "There is no such site"),
-        (status = 409, description = "It has twins or gateways (`site-not-empty`), or always exists (`site-needed`)"),
+        (status = 202, description = "The site is being deleted; repeat the request to wait for completion", body = RemovalBody<'_>),
+        (status = 204, description = "The site is deleted, with its twins and gateways"),
+        (status = 404, description = "Site not found"),
+        (status = 409, description = "The site has twins or gateways (`site-not-empty`), or is the default site (`site-needed`)"),
     ),
 )]
 pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -211,7 +213,7 @@ pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Resul
     let id = site_id(&request)?;
     unconditional(&request, "a site")?;
     // It would have to be remembered by what it deletes, and its repeat could delete a later site of that name.
-    keyless(&request, "deleting a site (a repeat is 404 once it is gone)")?;
+    keyless(&request, "deleting a site (a retry gets 404 once the site is deleted)")?;
     let cascade = query.flag("cascade")?.unwrap_or(false);
     let removal = rest.cluster.sites()?.remove_site(&id, cascade).await?;
     removed(&rest, removal, id.as_str()).await
@@ -236,7 +238,7 @@ fn proxy(value: &Value) -> Result<Option<GatewayName>, HttpProblem> {
     match value {
         Value::Null => Ok(None),
         value => {
-            let name = value.as_str().ok_or_else(|| refused("the proxy is a gateway's name, or null".into()))?;
+            let name = value.as_str().ok_or_else(|| refused("proxy must be a gateway name or null".into()))?;
             GatewayName::new(name).map(Some).map_err(|error| refused(error.to_string()))
         }
     }
@@ -260,5 +262,5 @@ fn one_of<T: Copy>(
         found = format!("{}...", found.chars().take(40).collect::<String>());
     }
     let known: Vec<String> = words.iter().map(|(word, _)| format!("{word:?}")).collect();
-    Err(HttpProblem::rule(rule, format!("/{name}"), format!("{name} is {}, not {found}", known.join(" or "))))
+    Err(HttpProblem::rule(rule, format!("/{name}"), format!("{name} must be {}, not {found}", known.join(" or "))))
 }

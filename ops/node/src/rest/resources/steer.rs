@@ -77,9 +77,17 @@ pub(crate) async fn steer(
         CommandAnswer::Document { document, created } => (document, created, None),
         CommandAnswer::Once(mut answer) => match answer.document.take() {
             Some(document) => (document, answer.outcome.created, Some(answer)),
-            None => return Err(HttpProblem::internal("the twin answered a change with a key without its document")),
+            None => {
+                return Err(HttpProblem::internal(
+                    "the twin's reply to a write with an idempotency key has no document",
+                ));
+            }
         },
-        other => return Err(HttpProblem::internal(format!("the twin answered {other:?} where a document was due"))),
+        other => {
+            return Err(HttpProblem::internal(format!(
+                "unexpected reply from the twin: expected a document, got {other:?}"
+            )));
+        }
     };
     let done = if created { StatusCode::CREATED } else { StatusCode::OK };
     let mut response = match waiting {

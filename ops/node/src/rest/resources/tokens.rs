@@ -27,11 +27,11 @@ use crate::rest::routing::guard::audit_detail;
 #[serde(rename_all = "lowercase")]
 #[schema(as = Scope)]
 pub(crate) enum ScopeBody {
-    /// Look at twins and sites.
+    /// Read twins and sites.
     Read,
-    /// Also change twins and call their devices.
+    /// Also update twins and call device methods.
     Steer,
-    /// Also change sites, gateways and tokens, and look at nodes and the audit log.
+    /// Also manage sites, gateways and tokens, and read nodes and the audit log.
     Operate,
 }
 
@@ -51,7 +51,7 @@ impl From<TokenScope> for ScopeBody {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = TokenPost)]
 pub(crate) struct PostBody {
-    /// For people: in listings and in the audit log.
+    /// The token's name, shown in listings and in the audit log.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     name: String,
     /// The token's permissions.
@@ -59,16 +59,17 @@ pub(crate) struct PostBody {
     /// The token expires this many seconds from now, by the node's clock; never by default.
     #[schema(minimum = 1, maximum = 316_224_000)]
     expires_in_seconds: Option<u64>,
-    /// Makes the policy of an Azure back office, which signs its requests with the token and never sends it: the site of the devices that
-    /// it registers.
+    /// Creates a shared access policy for an Azure back office, which signs requests with the token instead of sending it. The value is the
+    /// site in which the policy registers devices.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     azure_site: Option<String>,
-    /// Limits the token to the twins of this site; it ends with the site. Not with scope `operate`, nor with `azureSite`.
+    /// Limits the token to the twins of this site; deleting the site revokes the token. Not allowed with scope `operate` or with
+    /// `azureSite`.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     site: Option<String>,
 }
 
-/// A token, without the token.
+/// A token's metadata, without its secret.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = Token)]
@@ -77,20 +78,20 @@ pub(crate) struct TokenBody {
     scope: ScopeBody,
     #[schema(format = DateTime)]
     created_at: Option<String>,
-    /// When it ends; null: never.
+    /// When the token expires; null if it never does.
     #[schema(format = DateTime)]
     expires_at: Option<String>,
     /// Whether the token has expired.
     expired: bool,
-    /// Of the policy of an Azure back office alone: the site of the devices that it registers.
+    /// Only for an Azure policy: the site in which it registers devices.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     azure_site: Option<String>,
-    /// The admin token with which this one ends; left out unless this is a token of the console.
+    /// Only for a console token: the admin token that it was derived from, and that it is revoked with.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     console_of: Option<String>,
-    /// The only site that the token reaches; left out where it reaches all.
+    /// The only site that the token can access; absent if it can access all sites.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     site: Option<String>,
@@ -103,7 +104,7 @@ pub(crate) struct TokenBody {
 pub(crate) struct NewTokenBody {
     #[serde(flatten)]
     about: TokenBody,
-    /// The token. It is shown this once and stored nowhere.
+    /// The token's secret. It is shown only once and is not stored.
     token: String,
 }
 
@@ -117,7 +118,7 @@ impl From<NewToken> for NewTokenBody {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Tokens)]
 pub(crate) struct TokensBody {
-    /// By name.
+    /// The tokens, ordered by name.
     tokens: Vec<TokenBody>,
 }
 
@@ -152,7 +153,7 @@ impl From<TokenError> for HttpProblem {
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/token", tag = "access", operation_id = "getOwnToken", summary = "The token that the request shows: what it may do",
+    get, path = "/api/v1/token", tag = "access", operation_id = "getOwnToken", summary = "Reads the name and permissions of the request's own token",
     responses((status = 200, description = "The token", body = TokenBody)),
 )]
 pub(crate) async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -163,7 +164,7 @@ pub(crate) async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/tokens", tag = "access", operation_id = "listTokens", summary = "All admin tokens, without the tokens",
+    get, path = "/api/v1/tokens", tag = "access", operation_id = "listTokens", summary = "Lists all admin tokens, without their secrets",
     responses((status = 200, description = "The tokens", body = TokensBody)),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -173,12 +174,12 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 }
 
 #[utoipa::path(
-    post, path = "/api/v1/tokens", tag = "access", operation_id = "addToken", summary = "Makes an admin token",
+    post, path = "/api/v1/tokens", tag = "access", operation_id = "addToken", summary = "Creates an admin token",
     request_body(content = PostBody, content_type = "application/json"),
     responses(
         (status = 201, description = "The token, shown once", body = NewTokenBody),
-        (status = 404, description = "There is no such site"),
-        (status = 409, description = "The name is taken, the site is being deleted, or there are as many tokens as there may be"),
+        (status = 404, description = "Site not found"),
+        (status = 409, description = "The name is taken, the site is being deleted, or the limit of tokens is reached"),
     ),
 )]
 pub(crate) async fn post(
@@ -189,15 +190,16 @@ pub(crate) async fn post(
     QueryParameters::read(&request, &[])?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["name", "scope", "expiresInSeconds", "azureSite", "site"], "a new token")?;
-    let name = parse_token(text(&given, "name", "what the token shall be called")?).map_err(|p| p.at("/name"))?;
-    let scope = text(&given, "scope", "what it may do: \"read\", \"steer\" or \"operate\"")?;
-    let scope = TokenScope::from_text(scope)
-        .ok_or_else(|| HttpProblem::rule("not-a-scope", "/scope", "scope is \"read\", \"steer\" or \"operate\""))?;
+    let name = parse_token(text(&given, "name", "the name of the new token")?).map_err(|p| p.at("/name"))?;
+    let scope = text(&given, "scope", "\"read\", \"steer\" or \"operate\"")?;
+    let scope = TokenScope::from_text(scope).ok_or_else(|| {
+        HttpProblem::rule("not-a-scope", "/scope", "scope must be \"read\", \"steer\" or \"operate\"")
+    })?;
     let lives_for = life(given.get("expiresInSeconds"))?;
     let ends = lives_for.map_or_else(|| "never ends".to_owned(), |life| format!("ends in {} s", life.as_secs()));
     let (policy_site, site) = (site_in(&given, "azureSite")?, site_in(&given, "site")?);
     if site.is_some() && (scope == TokenScope::Operate || policy_site.is_some()) {
-        let detail = "a token of a site has scope \"read\" or \"steer\", and no azureSite";
+        let detail = "a token limited to a site must have scope \"read\" or \"steer\", and no azureSite";
         return Err(HttpProblem::rule("token-of-site", "/site", detail));
     }
     let limited = site.as_ref().map(|site| format!(", site {site}"));
@@ -218,17 +220,17 @@ pub(crate) async fn post(
 
 #[utoipa::path(
     delete, path = "/api/v1/tokens/{name}", tag = "access", operation_id = "revokeToken",
-    summary = "Revokes an admin token; whoever shows it is refused from then on, and streams opened with it end",
+    summary = "Revokes an admin token, and closes the streams that were opened with it",
     params(("name" = String, Path, description = "The token's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
     responses(
         (status = 204, description = "Revoked"),
         (status = 404, description = "There is no such token"),
-        (status = 409, description = "Nobody could make tokens any more"),
+        (status = 409, description = "This is the last token that can create tokens"),
     ),
 )]
 pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "revoking a token (a repeat is 404 once it is gone)")?;
+    keyless(&request, "revoking a token (a retry gets 404 once the token is revoked)")?;
     rest.cluster.registry()?.revoke_token(&token_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -236,8 +238,8 @@ pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Resul
 fn text<'a>(given: &'a Members, name: &str, what: &str) -> Result<&'a str, HttpProblem> {
     match given.get(name) {
         Some(Value::String(text)) => Ok(text),
-        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{name}"), format!("{name} is a string"))),
-        None => Err(HttpProblem::rule("missing-member", format!("/{name}"), format!("{name} is missing: {what}"))),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{name}"), format!("{name} must be a string"))),
+        None => Err(HttpProblem::rule("missing-member", format!("/{name}"), format!("{name} is required: {what}"))),
     }
 }
 
@@ -246,7 +248,7 @@ fn site_in(given: &Members, name: &str) -> Result<Option<SiteId>, HttpProblem> {
     if matches!(given.get(name), None | Some(Value::Null)) {
         return Ok(None);
     }
-    parse_site(text(given, name, "the id of a site")?).map(Some).map_err(|problem| problem.at(format!("/{name}")))
+    parse_site(text(given, name, "a site id")?).map(Some).map_err(|problem| problem.at(format!("/{name}")))
 }
 
 fn life(given: Option<&Value>) -> Result<Option<Duration>, HttpProblem> {
@@ -257,7 +259,7 @@ fn life(given: Option<&Value>) -> Result<Option<Duration>, HttpProblem> {
             Ok(Some(Duration::from_secs(seconds.cast_unsigned())))
         }
         Some(_) => {
-            let detail = format!("expiresInSeconds is a whole number from 1 to {longest}");
+            let detail = format!("expiresInSeconds must be an integer from 1 to {longest}");
             Err(HttpProblem::rule("out-of-range", "/expiresInSeconds", detail).with_limit(longest))
         }
     }

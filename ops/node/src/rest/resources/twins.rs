@@ -41,18 +41,18 @@ use crate::rest::routing::site_tokens::{site_of_put, without_other_site};
 #[serde(deny_unknown_fields)]
 #[schema(as = TwinPut)]
 pub(crate) struct PutBody {
-    /// The site that the device belongs to; if a new twin names none, that of the token or `default`.
+    /// The site that the device belongs to. For a new twin, defaults to the token's site, or else `default`.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     site: Option<String>,
-    /// Absent: empty.
+    /// The tags; empty if absent.
     #[schema(value_type = Option<SectionInput>)]
     tags: (),
-    /// Absent: empty.
+    /// The desired properties; empty if absent.
     #[schema(value_type = Option<SectionInput>)]
     desired: (),
 }
 
-/// The request body of PATCH: an RFC 7396 merge patch of the steering part.
+/// The request body of PATCH: an RFC 7396 merge patch of `tags` and `desired`.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]
@@ -71,7 +71,7 @@ pub(crate) struct PatchBody {
 #[schema(as = TwinPage)]
 pub(crate) struct PageBody<'a> {
     twins: Vec<TwinBody<'a>>,
-    /// Cursor of the next page; null: this was the last.
+    /// Cursor for the next page; null on the last page.
     next: Option<String>,
 }
 
@@ -84,21 +84,23 @@ pub(crate) async fn document_of(
 ) -> Result<(Box<TwinDocument>, bool), HttpProblem> {
     match rest.cluster.call(twin, command, REQUEST_BYTES + body_bytes).await? {
         CommandAnswer::Document { document, created } => Ok((document, created)),
-        other => Err(HttpProblem::internal(format!("the twin answered {other:?} where a document was due"))),
+        other => {
+            Err(HttpProblem::internal(format!("unexpected reply from the twin: expected a document, got {other:?}")))
+        }
     }
 }
 
 #[utoipa::path(
     get, path = "/api/v1/twins", tag = "twins", operation_id = "listTwins",
-    summary = "Twins, by site and id, in pages",
+    summary = "Lists twins, ordered by site and id",
     params(
         ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("where" = Option<String>, Query, description = "Only twins for which this condition holds, in the order of their ids. As behind `WHERE` of `POST /api/v1/query`", max_length = 8192, example = "tags.kind = 'label' AND properties.reported.battery < 20"),
-        ("limit" = Option<u64>, Query, description = "Most twins of the page; 100 unless given", minimum = 1, maximum = 1000),
-        ("cursor" = Option<String>, Query, description = "`next` of the page before", max_length = 512),
-        ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
+        ("where" = Option<String>, Query, description = "Only twins that match this condition, ordered by id. The syntax is that of `WHERE` in `POST /api/v1/query`", max_length = 8192, example = "tags.kind = 'label' AND properties.reported.battery < 20"),
+        ("limit" = Option<u64>, Query, description = "Maximum number of twins per page (default: 100)", minimum = 1, maximum = 1000),
+        ("cursor" = Option<String>, Query, description = "`next` from the previous page", max_length = 512),
+        ("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age", pattern = "^(stale)?$"),
     ),
-    responses((status = 200, description = "A page", body = PageBody<'_>), (status = 404, description = "There is no such site")),
+    responses((status = 200, description = "One page of results", body = PageBody<'_>), (status = 404, description = "Site not found")),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["site", "where", "limit", "cursor", CONSISTENCY])?;
@@ -125,7 +127,9 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
         return Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer });
     }
     if after.as_ref().is_some_and(|cursor| cursor.len() > CURSOR_BYTES_MAX) {
-        let detail = format!("a cursor has at most {CURSOR_BYTES_MAX} bytes; send `next` of the page before as it was");
+        let detail = format!(
+            "cursor exceeds the limit of {CURSOR_BYTES_MAX} bytes; send `next` from the previous page unchanged"
+        );
         return Err(HttpProblem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64));
     }
     let _slot = answer_slot(&rest, (!rest.is_for_all_cells).then(|| rest.cluster.id()), copy.is_some()).await?;
@@ -154,13 +158,13 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 
 #[utoipa::path(
     get, path = "/api/v1/twins/{id}", tag = "twins", operation_id = "getTwin",
-    summary = "The whole twin, as committed",
-    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
+    summary = "Reads a twin",
+    params(("consistency" = Option<String>, Query, description = "`stale`: read from this node's replica; the `Twinmesh-Staleness-Ms` header bounds the data's age", pattern = "^(stale)?$")),
     responses(
         (status = 200, description = "The twin", body = TwinBody<'_>),
-        (status = 304, description = "As the caller has it (`If-None-Match`)"),
-        (status = 404, description = "There is no such twin"),
-        (status = 412, description = "`If-Match` does not hold"),
+        (status = 304, description = "Not modified (`If-None-Match`)"),
+        (status = 404, description = "Twin not found"),
+        (status = 412, description = "The `If-Match` precondition failed"),
     ),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -174,7 +178,11 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     let command = TwinCommand::View { audience: ViewAudience::BackOffice };
     let (view, last_activity) = match rest.cluster.call(&twin, command, REQUEST_BYTES).await? {
         CommandAnswer::View { view, last_activity } => (view, last_activity),
-        other => return Err(HttpProblem::internal(format!("the twin answered {other:?} where a view was due"))),
+        other => {
+            return Err(HttpProblem::internal(format!(
+                "unexpected reply from the twin: expected a view, got {other:?}"
+            )));
+        }
     };
     let view = view.open()?;
     let steering = view.steering_etag();
@@ -197,11 +205,11 @@ pub(crate) fn at_site(problem: HttpProblem) -> HttpProblem {
     summary = "Registers a twin, or replaces its tags and desired; absent sections become empty",
     request_body(content = PutBody, content_type = "application/json"),
     responses(
-        (status = 200, description = "Replaced", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Members of a document of another form that were not taken over"))),
-        (status = 201, description = "Registered", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Members of a document of another form that were not taken over"))),
-        (status = 404, description = "There is no such site"),
+        (status = 200, description = "Replaced", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Members that were ignored in a body of another format, such as an Azure twin or an AWS shadow"))),
+        (status = 201, description = "Registered", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Members that were ignored in a body of another format, such as an Azure twin or an AWS shadow"))),
+        (status = 404, description = "Site not found"),
         (status = 409, description = "The twin belongs to another site, or the site is being deleted"),
-        (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
+        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
     ),
 )]
 pub(crate) async fn put(
@@ -224,11 +232,11 @@ pub(crate) async fn put_with(
     let precondition = precondition(&request)?;
     let written = in_our_form(without_reserved(body.value));
     let TwinRequestBody { value, precondition, ignored } = of_twin(&twin, written, precondition)?;
-    let mut given = members(value, &["site", "tags", "desired"], "a twin that is PUT")?;
+    let mut given = members(value, &["site", "tags", "desired"], "the body of a twin PUT")?;
     let site = match given.remove("site") {
         None | Some(Value::Null) => None,
         Some(Value::String(text)) => Some(parse_site(&text).map_err(|problem| problem.at("/site"))?),
-        Some(_) => return Err(HttpProblem::rule("not-a-string", "/site", "site is the id of a site, as a string")),
+        Some(_) => return Err(HttpProblem::rule("not-a-string", "/site", "site must be a string (a site id)")),
     };
     let mut section = |name: &str| match given.remove(name) {
         None | Some(Value::Null) => Value::empty_object(),
@@ -243,12 +251,12 @@ pub(crate) async fn put_with(
 
 #[utoipa::path(
     patch, path = "/api/v1/twins/{id}", tag = "twins", operation_id = "patchTwin",
-    summary = "Changes tags and desired by an RFC 7396 merge patch",
+    summary = "Updates tags and desired with an RFC 7396 merge patch",
     request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
     responses(
-        (status = 200, description = "The new twin", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Members of a document of another form that were not taken over"))),
-        (status = 404, description = "There is no such twin"),
-        (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
+        (status = 200, description = "The updated twin", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Members that were ignored in a body of another format, such as an Azure twin or an AWS shadow"))),
+        (status = 404, description = "Twin not found"),
+        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
     ),
 )]
 pub(crate) async fn patch(
@@ -271,7 +279,7 @@ pub(crate) async fn patch_with(
     let precondition = precondition(&request)?;
     let written = as_patch(without_reserved(body.value));
     let TwinRequestBody { value, precondition, ignored } = of_twin(&twin, written, precondition)?;
-    let mut given = members(value, &["tags", "desired"], "a patch of a twin")?;
+    let mut given = members(value, &["tags", "desired"], "a twin patch")?;
     let mut change = |name: &str| {
         given.remove(name).map(|value| SectionChange {
             at: Path::root(),
@@ -286,17 +294,17 @@ pub(crate) async fn patch_with(
 
 #[utoipa::path(
     delete, path = "/api/v1/twins/{id}", tag = "twins", operation_id = "deleteTwin",
-    summary = "Deletes the twin; the id may be registered again and never gets old state",
+    summary = "Deletes a twin; a twin that is later registered with the same id inherits no state",
     responses(
         (status = 204, description = "Deleted"),
-        (status = 404, description = "There is no such twin"),
-        (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
+        (status = 404, description = "Twin not found"),
+        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
     ),
 )]
 pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     // It would have to be remembered by what it deletes, and its repeat could delete a later life.
-    keyless(&request, "deleting a twin (whose etag in If-Match binds it to this life)")?;
+    keyless(&request, "deleting a twin (send the etag in If-Match to avoid deleting a recreated twin)")?;
     let twin = twin_id(&request)?;
     let precondition = precondition(&request)?;
     rest.cluster.call(&twin, TwinCommand::Delete { precondition }, REQUEST_BYTES).await?;

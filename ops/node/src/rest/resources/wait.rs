@@ -98,12 +98,12 @@ impl WaitRequest {
             (Some("delivered"), _) => WaitGoal::Delivered,
             (Some("applied"), _) => WaitGoal::Applied,
             (Some(other), _) => {
-                let detail = format!("query parameter \"wait\" is `delivered` or `applied`, not {other:?}");
+                let detail = format!("query parameter \"wait\" must be `delivered` or `applied`, not {other:?}");
                 return Err(HttpProblem::bad_request("bad-parameter", detail));
             }
             (None, None) => return Ok(None),
             (None, Some(_)) => {
-                let detail = "query parameter \"timeout\" says how long to wait, but \"wait\" does not say for what";
+                let detail = "query parameter \"timeout\" requires query parameter \"wait\"";
                 return Err(HttpProblem::bad_request("missing-parameter", detail));
             }
         };
@@ -125,7 +125,7 @@ impl WaitRequest {
 pub(crate) fn follow(rest: &RestState, twin: &TwinId) -> Result<TwinFollower, HttpProblem> {
     rest.cluster.follow(twin).ok_or_else(|| {
         let limit = twin_cluster::limits::FOLLOWERS_MAX;
-        let detail = format!("{limit} requests wait for their devices, which is the limit; nothing was changed");
+        let detail = format!("the limit of {limit} requests waiting for devices is reached; nothing was changed");
         let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(limit as u64);
         problem.retry_after(WAIT_RETRY_AFTER)
     })
@@ -197,7 +197,10 @@ impl ConvergenceWaiter {
     }
 
     fn deleted(&self) -> HttpProblem {
-        let detail = format!("the change was made, but twin {} was deleted while it was waited for", self.twin);
+        let detail = format!(
+            "the change was committed, but twin {} was deleted while the request was waiting for the device",
+            self.twin
+        );
         HttpProblem::new(StatusCode::GONE, "twin-deleted", detail)
     }
 
@@ -243,7 +246,7 @@ impl ConvergenceWaiter {
             match timeout_at(deadline, read).await.ok()? {
                 Ok(CommandAnswer::Document { document, .. }) => return Some(Ok(document)),
                 Ok(other) => {
-                    let message = format!("the twin answered {other:?} where a document was due");
+                    let message = format!("unexpected reply from the twin: expected a document, got {other:?}");
                     return Some(Err(Refusal::Invalid { message }));
                 }
                 Err(refusal) if refusal.retry_after().is_some() => {
@@ -351,10 +354,9 @@ impl Modify for AddWaitParameters {
 }
 
 fn describe(operation: &mut utoipa::openapi::path::Operation) {
-    let text = "Answer only once the version of desired that the change made was delivered to the device's gateway, or applied by the \
-                device; or once the device rejected it or other values superseded it. The header `Wait-Outcome` says which: \
-                `delivered`, `applied`, `rejected`, `superseded`; or `pending` with status 202 at the timeout, and where another node takes the lead \
-                meanwhile";
+    let text = "Delays the response until the new version of `desired` is delivered to the device's gateway or applied by the device, or \
+                until it is rejected or superseded. The `Wait-Outcome` header gives the result: `delivered`, `applied`, `rejected` or \
+                `superseded`; or `pending`, with status 202, after a timeout or a failover";
     let goals = ObjectBuilder::new()
         .schema_type(SchemaType::Type(Type::String))
         .enum_values(Some(["delivered", "applied"]))
@@ -365,11 +367,12 @@ fn describe(operation: &mut utoipa::openapi::path::Operation) {
         .maximum(Some(WAIT_SECONDS_MAX as usize))
         .build();
     let parameters = operation.parameters.get_or_insert_default();
-    let again = "What is desired to be as it is already counts as a change, and the device is sent it again. A twin that is PUT so must exist";
+    let again = "Treats desired values that are unchanged as changed, so that they are sent to the device again. With PUT, the twin must \
+                 already exist";
     let flag = ObjectBuilder::new().schema_type(SchemaType::Type(Type::Boolean)).build();
     for (name, text, schema) in [
         ("wait", text, goals),
-        ("timeout", "With `wait`: for how many seconds at most; 30 unless given", seconds),
+        ("timeout", "With `wait`: the maximum time to wait, in seconds (default: 30)", seconds),
         (AGAIN, again, flag),
     ] {
         let parameter = ParameterBuilder::new()
@@ -384,13 +387,13 @@ fn describe(operation: &mut utoipa::openapi::path::Operation) {
     let responses = &mut operation.responses.responses;
     if let Some(RefOr::T(done)) = responses.get("200") {
         let mut pending = done.clone();
-        "The change is committed, but had not come as far as `wait` asked at the timeout, or when another node took the lead; `convergence` \
-         says how far. With `Retry-After` it is the twin as the change left it, since no node leads: read it again then"
+        "The change is committed, but did not reach the `wait` state before the timeout or a failover; `convergence` shows the progress. \
+         If `Retry-After` is present, there is no leader, and the body shows the twin as of the change: read it again after that time"
             .clone_into(&mut pending.description);
         responses.insert("202".to_owned(), RefOr::T(pending));
     }
     let gone = utoipa::openapi::ResponseBuilder::new()
-        .description("The change was committed, but the twin was deleted while it was waited for");
+        .description("The change was committed, but the twin was deleted during the wait");
     responses.insert("410".to_owned(), RefOr::T(gone.build()));
 }
 

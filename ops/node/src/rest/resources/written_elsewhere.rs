@@ -183,7 +183,7 @@ pub(crate) fn of_twin(
         && let Some(named) = members.remove("id")
         && named.as_str() != Some(twin.as_str())
     {
-        let detail = format!("the document is of another twin than {twin}: send it to its own address");
+        let detail = format!("the id in the body does not match twin {twin} in the URL");
         return Err(HttpProblem::rule("other-twin", "/deviceId", detail));
     }
     let precondition = match (asked, etag) {

@@ -67,7 +67,11 @@ async fn look_for(rest: &RestState, token: &str) -> Result<Result<AuthenticatedA
 /// # Errors
 /// 401: it ended since.
 pub(crate) fn admitted(rest: &RestState, request: &HttpRequest) -> Result<AuthenticatedAdmin, HttpProblem> {
-    rest.cluster.cell.registry().admit(shown(request.headers())?).map_err(|_| refused("this token has just ended"))
+    rest.cluster
+        .cell
+        .registry()
+        .admit(shown(request.headers())?)
+        .map_err(|_| refused("the token has just expired or been revoked"))
 }
 
 fn refused(detail: &str) -> HttpProblem {
@@ -79,12 +83,12 @@ pub(crate) fn shown(headers: &HeaderMap) -> Result<&str, HttpProblem> {
     let mut given = headers.get_all(header::AUTHORIZATION);
     let (Some(value), None) = (given.next(), given.next()) else {
         return Err(refused(
-            "send an admin token once, as `Authorization: Bearer <token>`; the first one is in admin.token of the data directory",
+            "send exactly one admin token, as `Authorization: Bearer <token>`; the initial token is in admin.token in the data directory",
         ));
     };
     let (scheme, token) = value.to_str().unwrap_or_default().split_once(' ').unwrap_or_default();
     if !scheme.eq_ignore_ascii_case("bearer") {
-        return Err(refused("the Authorization header is not of the form `Bearer <token>`"));
+        return Err(refused("the Authorization header must have the form `Bearer <token>`"));
     }
     Ok(token.trim())
 }
@@ -98,7 +102,7 @@ fn refuse(rest: &RestState, request: &ServiceRequest, not: TokenRejection) -> Ht
                 record.from = Some(from);
                 record.target = Some(format!("{} {}", request.method(), request.path()));
             });
-            refused("this is no token of this cluster, or no longer")
+            refused("the token is unknown to this cluster, or has been revoked")
         }
         TokenRejection::Expired { name } => {
             let from = source(request);
@@ -106,7 +110,7 @@ fn refuse(rest: &RestState, request: &ServiceRequest, not: TokenRejection) -> Ht
                 record.who = Some(name.to_string());
                 record.from = Some(from);
             });
-            let detail = format!("the token {name} has ended; ask an operator for a new one");
+            let detail = format!("token {name} has expired; ask an operator for a new token");
             HttpProblem::new(StatusCode::UNAUTHORIZED, "token-expired", detail)
         }
         TokenRejection::Unavailable(refusal) => refusal.into(),

@@ -31,8 +31,7 @@ impl DeviceAuthentication {
             named if named.is_none_or(|named| named.eq_ignore_ascii_case("sas")) => {
                 let read = |(name, text): &(&str, &str)| {
                     DeviceKey::from_base64(text).ok_or_else(|| {
-                        let detail =
-                            format!("{name} is a key of 16 to 64 bytes in base64, or empty: then one is made here");
+                        let detail = format!("{name} must be a base64 key of 16 to 64 bytes, or empty to generate one");
                         HttpProblem::rule("bad-key", format!("/authentication/symmetricKey/{name}"), detail)
                     })
                 };
@@ -43,14 +42,15 @@ impl DeviceAuthentication {
             other => {
                 let other = other.unwrap_or_default();
                 let detail = format!(
-                    "devices sign in here with keys (\"sas\") or with a certificate that is registered for them (\"selfSigned\"), not by {other:?}"
+                    "authentication type {other:?} is not supported; use keys (\"sas\") or a registered certificate (\"selfSigned\")"
                 );
                 return Err(HttpProblem::rule("not-served", "/authentication/type", detail));
             }
         }
         let read = |(name, text): &(&str, &str)| {
             thumbprint(text).ok_or_else(|| {
-                let detail = format!("{name} is the SHA-1 or SHA-256 of a certificate: 40 or 64 hexadecimal digits");
+                let detail =
+                    format!("{name} must be a certificate's SHA-1 or SHA-256 thumbprint: 40 or 64 hexadecimal digits");
                 HttpProblem::rule("bad-thumbprint", format!("/authentication/x509Thumbprint/{name}"), detail)
             })
         };
@@ -89,7 +89,7 @@ pub(crate) fn is_disabled(given: &Members) -> Result<Option<bool>, HttpProblem> 
         Some(value) => match value.as_str().map(str::to_ascii_lowercase).as_deref() {
             Some(ENABLED) => Ok(Some(false)),
             Some(DISABLED) => Ok(Some(true)),
-            _ => Err(HttpProblem::rule("bad-status", "/status", "status is \"enabled\" or \"disabled\"")),
+            _ => Err(HttpProblem::rule("bad-status", "/status", "status must be \"enabled\" or \"disabled\"")),
         },
     }
 }

@@ -163,7 +163,7 @@ impl RoutedPath {
     pub(crate) fn way(&self, asked: &Method) -> Result<&MethodRoute, HttpProblem> {
         let serves = |way: &&MethodRoute| way.method == *asked || (way.method == Method::GET && *asked == Method::HEAD);
         self.ways.iter().find(serves).ok_or_else(|| {
-            let detail = format!("{asked} is not possible here; possible are {}", self.allow);
+            let detail = format!("method {asked} is not allowed for this route; allowed methods: {}", self.allow);
             HttpProblem::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", detail).allowing(&self.allow)
         })
     }
@@ -310,7 +310,7 @@ fn allowed<'a>(methods: impl Iterator<Item = &'a Method>) -> String {
 }
 
 fn not_found(request: &ServiceRequest) -> HttpResponse {
-    let detail = format!("there is nothing at {}; GET /openapi.json lists what there is", request.uri().path());
+    let detail = format!("no route matches {}; GET /openapi.json lists all routes", request.uri().path());
     HttpProblem::new(StatusCode::NOT_FOUND, "route-not-found", detail).response()
 }
 

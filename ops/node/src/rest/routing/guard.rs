@@ -124,7 +124,7 @@ async fn write_at_end(rest: &Data<RestState>, mut record: Record, ended: oneshot
 }
 
 pub(crate) fn unaudited(error: &crate::audit::AuditError) -> HttpProblem {
-    let detail = format!("nothing was changed, because it could not be logged before: {error}");
+    let detail = format!("nothing was changed, because the audit entry could not be written: {error}");
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "audit-unavailable", detail).retry_after(AUDIT_RETRY_AFTER)
 }
 
@@ -165,7 +165,7 @@ impl MessageBody for TokenCheckedBody {
         if now.saturating_sub(self.checked_at) >= ADMISSION_CHECK_INTERVAL {
             self.checked_at = now;
             if !self.rest.cluster.cell.registry().still_admits(&self.admin) || self.rest.cluster.has_limit_moved() {
-                tracing::info!(token = %self.admin.name, "a stream ends with its token");
+                tracing::info!(token = %self.admin.name, "closing a stream because its token is no longer valid");
                 return Poll::Ready(None);
             }
         }

@@ -146,13 +146,14 @@ fn check_share(rest: &RestState, place: &RoutedPath) -> Result<(), HttpProblem> 
     if all.saturating_sub(places.available_permits()) < share {
         return Ok(());
     }
-    let detail = format!("{share} {what} are open, and further ones are not for tokens of sites; try again later");
+    let detail = format!("{share} {what} are open, which is the limit for site tokens; try again later");
     let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(share as u64);
     Err(problem.retry_after(EVENTS_GONE_AFTER))
 }
 
 pub(super) fn outside_site(site: &SiteId) -> HttpProblem {
-    let detail = format!("this token is for the twins of site {site} alone, and this request is not limited to them");
+    let detail =
+        format!("this token can access only the twins of site {site}, and the request is not limited to that site");
     HttpProblem::new(StatusCode::FORBIDDEN, "outside-site", detail)
 }
 
@@ -176,6 +177,6 @@ pub(crate) fn without_other_site(rest: &RestState, problem: HttpProblem) -> Http
     HttpProblem::new(
         StatusCode::CONFLICT,
         "other-site",
-        "this id is taken, and ids are unique among all sites: choose another one",
+        "this twin id is already in use, and ids must be unique across all sites: choose another id",
     )
 }

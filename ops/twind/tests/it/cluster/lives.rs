@@ -41,7 +41,7 @@ async fn a_cluster_that_lost_its_majority_goes_on_from_one_disk() {
     let again = recover(&name);
     assert!(String::from_utf8_lossy(&again.stderr).contains("not empty"), "{again:?}");
     let nowhere = recover("n9");
-    assert!(String::from_utf8_lossy(&nowhere.stderr).contains("there is no"), "{nowhere:?}");
+    assert!(String::from_utf8_lossy(&nowhere.stderr).contains("does not exist"), "{nowhere:?}");
     assert!(!folder.join("n9").exists());
 
     // Where the store's gateway looks for it.

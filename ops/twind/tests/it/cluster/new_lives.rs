@@ -35,7 +35,7 @@ fn a_standby_whose_disk_is_set_back_joins_anew_by_itself_and_votes_again() {
     std::fs::remove_dir_all(&data_dir).unwrap();
     std::fs::rename(&image, &data_dir).unwrap();
     three.start_again(at);
-    let began_anew = |log: &String| log.contains("this node begins anew with a copy");
+    let began_anew = |log: &String| log.contains("discarding its data and replicating");
     wait_for("it begins anew", || three.members[at].log(), began_anew);
     let nodes = || three.any().request("GET", "nodes", None).1;
     let took_its_place = |nodes: &Value| {
@@ -108,7 +108,7 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
     std::fs::remove_dir_all(&data_dir).unwrap();
     std::fs::rename(&image, &data_dir).unwrap();
     three.start_again(at);
-    wait_for("it begins anew", || three.members[at].log(), |log| log.contains("this node begins anew with a copy"));
+    wait_for("it begins anew", || three.members[at].log(), |log| log.contains("discarding its data and replicating"));
     wait_for("it votes again in all cells", || nodes(&three), is_whole);
     // It is needed for this.
     three.members[(at + 1) % 3].kill();

@@ -259,7 +259,7 @@ fn who_has_no_policy_or_one_without_the_right_is_refused_and_told_of() {
         let mut office = BackOffice::start(&node, name, key).unwrap();
         assert_eq!(office.refused(json!(["get", "lamp-7"])), unauthorized, "{name}");
     }
-    for told in ["scope-refused", "token-refused", "token-expired", "no policy"] {
+    for told in ["scope-refused", "token-refused", "token-expired", "does not exist, or the token is signed"] {
         node.is_told(told);
     }
 }

@@ -50,12 +50,13 @@ fn devices_sign_in_with_what_they_had_at_their_hub_and_those_that_cannot_are_nam
     assert_eq!(results[0]["ignored"], json!(["capabilities", "eTag", "twinETag", "reported"]));
     assert!(results[1..].iter().all(|result| result.get("ignored").is_none()), "it is said once: {results:?}");
     for (result, told) in
-        results.iter().zip(["", "", "disabled", "certificateAuthority", "16 to 64 bytes", "does not hold"])
+        results.iter().zip(["", "", "disabled", "certificateAuthority", "16 to 64 bytes", "does not contain"])
     {
         let why = result["lockedOut"].as_str().unwrap_or_default();
         assert!(why.contains(told) && why.is_empty() == told.is_empty(), "{result}");
     }
-    let has_way_out = |result: &Value| result["lockedOut"].as_str().is_some_and(|why| why.contains("gives it a key"));
+    let has_way_out =
+        |result: &Value| result["lockedOut"].as_str().is_some_and(|why| why.contains("give the device a key"));
     assert!(results[3..].iter().all(has_way_out) && !has_way_out(&results[2]), "{results:?}");
     // The first refusal of a minute is logged in words.
     assert_eq!(sign_in(&node, "valve-3", FIRST), 5);

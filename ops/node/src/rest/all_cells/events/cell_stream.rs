@@ -149,7 +149,7 @@ impl CellEventStream {
                 }
             }
             let Some(Ok(chunk)) = body.next().await else {
-                return Err(unavailable(&source.rest, cell, "its leader was lost"));
+                return Err(unavailable(&source.rest, cell, "the connection to the cell's leader was lost"));
             };
             unread.extend_from_slice(&chunk);
         }

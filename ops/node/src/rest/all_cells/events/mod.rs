@@ -66,7 +66,7 @@ pub(crate) async fn observe(
     };
     let streams = try_join_all(cells.iter().map(|cell| open(*cell))).await?;
     if let Some(first) = streams.first().filter(|_| !streams.iter().any(CellEventStream::is_connected)) {
-        return Err(unavailable(rest, first.cell, "nor does any other cell"));
+        return Err(unavailable(rest, first.cell, "no other cell is available either"));
     }
     // After observing began: whatever is committed after this look is seen.
     check_existence().await?;

@@ -32,14 +32,14 @@ const ALL: &str = "all";
 #[derive(Serialize, Deserialize, ToSchema)]
 #[schema(as = AuditPage)]
 pub(crate) struct PageBody {
-    /// Newest first.
+    /// The entries, newest first.
     entries: Vec<Line>,
-    /// `before` of the next page; null: this was the last, or `cursor` leads on.
+    /// The `before` value for the next page; null on the last page, and when `cursor` is used for paging.
     next: Option<u64>,
-    /// With `node=all`: `cursor` of the next page; absent: this was the last.
+    /// With `node=all`: the `cursor` value for the next page; absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cursor: Option<String>,
-    /// With `node=all`: the nodes that did not answer. What they have comes on a later page, if they answer then.
+    /// With `node=all`: the nodes that did not respond. Their entries appear on a later page if they respond by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unreached: Option<Vec<String>>,
 }
@@ -53,17 +53,17 @@ struct AuditQuery {
 
 #[utoipa::path(
     get, path = "/api/v1/audit", tag = "access", operation_id = "listAudit",
-    summary = "The audit log, newest first: changes, steering, and security events. Each node has its own",
+    summary = "Lists audit log entries, newest first: administrative changes, twin changes and security events. Each node has its own log",
     params(
-        ("limit" = Option<u64>, Query, description = "Most entries of the page; 100 unless given", minimum = 1, maximum = 1000),
-        ("before" = Option<u64>, Query, description = "Only entries before this number: `next` of the page before", minimum = 1, maximum = 9_007_199_254_740_991_u64),
+        ("limit" = Option<u64>, Query, description = "Maximum number of entries per page (default: 100)", minimum = 1, maximum = 1000),
+        ("before" = Option<u64>, Query, description = "Only entries before this number; use `next` from the previous page", minimum = 1, maximum = 9_007_199_254_740_991_u64),
         ("kind" = Option<Kind>, Query, description = "Only entries of this kind"),
-        ("node" = Option<String>, Query, description = "Name of the node whose log it is, or `all`: those of all nodes, by time. The active node's unless given"),
-        ("cursor" = Option<String>, Query, description = "With `node=all`: `cursor` of the page before", max_length = 512),
+        ("node" = Option<String>, Query, description = "The node whose log to read, or `all` to merge the logs of all nodes by time (default: the active node)"),
+        ("cursor" = Option<String>, Query, description = "With `node=all`: `cursor` from the previous page", max_length = 512),
     ),
     responses(
-        (status = 200, description = "A page", body = PageBody), (status = 404, description = "There is no node of that name"),
-        (status = 503, description = "That node does not answer"),
+        (status = 200, description = "One page of results", body = PageBody), (status = 404, description = "Node not found"),
+        (status = 503, description = "The node is unreachable"),
     ),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -73,7 +73,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     let kind = |text| {
         Kind::from_text(text).ok_or_else(|| {
             let known = Kind::ALL.map(Kind::as_str).join(", ");
-            HttpProblem::bad_request("bad-kind", format!("kind is one of {known}, not {text:?}"))
+            HttpProblem::bad_request("bad-kind", format!("kind must be one of {known}, not {text:?}"))
         })
     };
     let wanted = AuditQuery { kind: query.get("kind").map(kind).transpose()?, limit };
@@ -82,12 +82,15 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
         Some(ALL) if before.is_some() => {
             return Err(one_place(
                 "before",
-                "is a number in one node's log; of all nodes `cursor` leads to the next page",
+                "applies to a single node's log; with node=all, use `cursor` to get the next page",
             ));
         }
         Some(ALL) => of_all(&request, &rest, wanted, query.get("cursor")).await?,
         _ if query.get("cursor").is_some() => {
-            return Err(one_place("cursor", "goes with node=all; in one node's log `before` leads to the next page"));
+            return Err(one_place(
+                "cursor",
+                "requires node=all; for a single node's log, use `before` to get the next page",
+            ));
         }
         Some(name) if name != rest.cluster.node()?.this_node().name => {
             of_other(&request, &rest, wanted, name, before).await?
@@ -111,7 +114,7 @@ async fn own(rest: &RestState, wanted: AuditQuery, before: Option<u64>) -> Resul
         .spawn(async move { audit.read(kinds, before.unwrap_or(u64::MAX), wanted.limit as usize).await })
         .await
         .map_err(|error| HttpProblem::internal(error.to_string()))?
-        .map_err(|error| HttpProblem::internal(format!("the audit log cannot be read: {error}")))?;
+        .map_err(|error| HttpProblem::internal(format!("failed to read the audit log: {error}")))?;
     Ok(PageBody { entries: page.lines, next: page.next, cursor: None, unreached: None })
 }
 
@@ -124,11 +127,11 @@ async fn of_other(
 ) -> Result<PageBody, HttpProblem> {
     // Names are unique but for a node that is being replaced, which is the older one.
     let node = others(request, rest).into_iter().rfind(|node| node.name == name).ok_or_else(|| {
-        let detail = format!("there is no node {name:?}; GET /nodes lists those there are");
+        let detail = format!("node {name:?} not found; GET /nodes lists all nodes");
         HttpProblem::new(StatusCode::NOT_FOUND, "node-not-found", detail)
     })?;
     page_of(request, rest, wanted, &node, before).await.map_err(|error| {
-        let detail = format!("node {name} does not say what its audit log has: {error}");
+        let detail = format!("failed to fetch the audit log from node {name}: {error}");
         HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "node-unreachable", detail).retry_after(FORWARD_RETRY_AFTER)
     })
 }
@@ -157,7 +160,7 @@ async fn of_all(
         || Ok(AuditCursors::default()),
         |cursor| {
             AuditCursors::read(cursor).ok_or_else(|| {
-                let detail = "this is no cursor: send that of the page before as it was";
+                let detail = "invalid cursor: send `cursor` from the previous page unchanged";
                 HttpProblem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64)
             })
         },
@@ -188,7 +191,7 @@ async fn of_all(
                 });
             }
             Err(error) => {
-                tracing::debug!(node = node.name, error, "a part of the audit log is missing");
+                tracing::debug!(node = node.name, error, "failed to fetch a node's audit log");
                 unreached.push(node.name.clone());
             }
         }

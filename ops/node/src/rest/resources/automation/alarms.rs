@@ -45,14 +45,14 @@ pub(crate) struct AlarmBody<'a> {
     state: &'static str,
     /// When the alarm opened.
     opened_at: String,
-    /// The alarm was found in a backlog of reports, so it was raised after `openedAt`.
+    /// Whether the alarm was detected in a backlog of reports, and so was raised after `openedAt`.
     late: bool,
     /// How often the alarm was raised.
     count: u64,
     /// The device's payload, or the values that the rule read.
     #[schema(value_type = serde_json::Value)]
     details: &'a Value,
-    /// The details had more than 256 bytes, and are null.
+    /// Whether `details` is null because it exceeded 256 bytes.
     details_cut: bool,
     acknowledged: Option<StampBody<'a>>,
     cleared: Option<StampBody<'a>>,
@@ -62,7 +62,7 @@ pub(crate) struct AlarmBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = AlarmStamp)]
 struct StampBody<'a> {
-    /// The time.
+    /// The time of the action.
     at: String,
     /// The operator's token; null if the alarm's source cleared it.
     by: Option<&'a str>,
@@ -72,9 +72,9 @@ struct StampBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = AlarmPage)]
 pub(crate) struct AlarmPageBody<'a> {
-    /// Ordered by site, twin and number. A page may be short or empty although more follow.
+    /// The alarms, ordered by site, twin and number. A page may be short or empty even if more pages follow.
     items: Vec<AlarmBody<'a>>,
-    /// The `cursor` of the next page; null on the last.
+    /// The `cursor` for the next page; null on the last page.
     next: Option<String>,
 }
 
@@ -107,7 +107,7 @@ fn choice<T: Copy>(query: &QueryParameters, name: &str, choices: &[(&str, T)]) -
         let words = choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(", ");
         HttpProblem::bad_request(
             "bad-parameter",
-            format!("query parameter {name:?} takes one of {words}, not {text:?}"),
+            format!("query parameter {name:?} must be one of {words}, not {text:?}"),
         )
     })
 }
@@ -115,15 +115,15 @@ fn choice<T: Copy>(query: &QueryParameters, name: &str, choices: &[(&str, T)]) -
 #[utoipa::path(
     get, path = "/api/v1/alarms", tag = "automation", operation_id = "listAlarms", summary = "Lists open or recently cleared alarms",
     params(
-        ("state" = Option<String>, Query, description = "`open` (the default), or `cleared`: the last eight of each twin and site", pattern = "^(open|cleared)?$"),
-        ("site" = Option<String>, Query, description = "Only those of this site"),
-        ("twin" = Option<String>, Query, description = "Only those of this twin"),
-        ("severity" = Option<String>, Query, description = "Only those of at least this severity", pattern = "^(info|warning|major|critical)?$"),
-        ("acknowledged" = Option<String>, Query, description = "Only those that are, or are not, acknowledged", pattern = "^(true|false)?$"),
-        ("limit" = Option<String>, Query, description = "Most alarms of the page, 1 to 1000; 100 by default", pattern = "^[0-9]*$"),
-        ("cursor" = Option<String>, Query, description = "`next` of the previous page"),
+        ("state" = Option<String>, Query, description = "`open` (the default), or `cleared` for the last eight cleared alarms of each twin and site", pattern = "^(open|cleared)?$"),
+        ("site" = Option<String>, Query, description = "Only alarms of this site"),
+        ("twin" = Option<String>, Query, description = "Only alarms of this twin"),
+        ("severity" = Option<String>, Query, description = "Only alarms of at least this severity", pattern = "^(info|warning|major|critical)?$"),
+        ("acknowledged" = Option<String>, Query, description = "Only acknowledged (`true`) or unacknowledged (`false`) alarms", pattern = "^(true|false)?$"),
+        ("limit" = Option<String>, Query, description = "Maximum number of alarms per page, 1 to 1000 (default: 100)", pattern = "^[0-9]*$"),
+        ("cursor" = Option<String>, Query, description = "`next` from the previous page"),
     ),
-    responses((status = 200, description = "A page", body = AlarmPageBody<'_>), (status = 404, description = "There is no such site")),
+    responses((status = 200, description = "One page of results", body = AlarmPageBody<'_>), (status = 404, description = "Site not found")),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query =
@@ -149,16 +149,17 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 #[utoipa::path(
     post, path = "/api/v1/{owner}s/{id}/alarms/{name}/{action}", tag = "automation", operation_id = "{action}{Owner}Alarm",
     summary = "{Action}s an open alarm of a {owner}",
-    description = "An acknowledged alarm stays open. A rule that is still active opens a cleared alarm again after its `for`.",
+    description = "An acknowledged alarm stays open. If the rule of a cleared alarm is still active, it reopens the alarm after its \
+                   `for` duration.",
     params(
         ("name" = String, Path, description = "The alarm's name, percent-encoded", min_length = 1, pattern = r"^(?!\.{1,2}$)"),
-        ("source" = Option<String>, Query, description = "Needed if several sources have an open alarm of this name", pattern = "^(device|rule|system)?$"),
-        ("number" = Option<String>, Query, description = "Only this occurrence, so that a late request cannot affect the next one", pattern = "^[0-9]*$"),
+        ("source" = Option<String>, Query, description = "Required if several sources have an open alarm with this name", pattern = "^(device|rule|system)?$"),
+        ("number" = Option<String>, Query, description = "Only the occurrence with this number, so that a delayed request cannot affect a later occurrence", pattern = "^[0-9]*$"),
     ),
     responses(
-        (status = 200, description = "The alarm afterwards", body = AlarmBody<'_>),
-        (status = 404, description = "There is no such {owner} or open alarm"),
-        (status = 409, description = "A node runs a release without automation"),
+        (status = 200, description = "The updated alarm", body = AlarmBody<'_>),
+        (status = 404, description = "The {owner} or the open alarm was not found"),
+        (status = 409, description = "A node runs a release that does not support automation"),
     ),
 )]
 pub(crate) async fn act(
@@ -167,10 +168,14 @@ pub(crate) async fn act(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["source", "number"])?;
-    keyless(&request, "acknowledging or clearing an alarm (which takes `number`)")?;
+    keyless(&request, "acknowledging or clearing an alarm (use `number` instead)")?;
     bodiless(payload, "acknowledging or clearing an alarm").await?;
     let (name, action) = alarm_action(&request)?;
-    let missing = HttpProblem::new(StatusCode::NOT_FOUND, "alarm-not-found", format!("no such alarm {name:?} is open"));
+    let missing = HttpProblem::new(
+        StatusCode::NOT_FOUND,
+        "alarm-not-found",
+        format!("no open alarm {name:?} matches the request"),
+    );
     let source = choice(&query, "source", &AlarmSource::ALL.map(|source| (source.name(), source)))?;
     let selector = AlarmSelector { name, source, number: query.number("number", 0..=u64::MAX)? };
     let action = (if action == "clear" { AlarmAction::Clear } else { AlarmAction::Acknowledge }, selector);

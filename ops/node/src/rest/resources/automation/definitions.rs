@@ -33,11 +33,11 @@ const COLLECTIONS: [(&str, DefinitionKind); 4] = [
 /// Members that a GET adds. A PUT ignores them, so that a definition can be read, edited and put back.
 const READ_ONLY: [&str; 5] = ["name", "revision", "cells", "endpoint", "paused"];
 
-/// A rule, filter, series or sink: the members that it was put with, except `url` and `token`, and its state.
+/// A rule, filter, series or sink: the members of its PUT request, except `url` and `token`, and its state.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Definition)]
 pub(crate) struct DefinitionBody<'a> {
-    /// The name.
+    /// The definition's name.
     name: &'a str,
     #[serde(flatten)]
     #[schema(ignore, value_type = Object)]
@@ -50,14 +50,14 @@ pub(crate) struct DefinitionBody<'a> {
     /// Why a sink is paused. Its items are still queued.
     #[serde(skip_serializing_if = "Option::is_none")]
     paused: Option<&'a str>,
-    /// The key that signs a webhook's requests. Only in the response to the PUT that generated it.
+    /// The key that signs a webhook's requests. Returned only by the PUT that generated it.
     #[serde(skip_serializing_if = "Option::is_none")]
     secret: Option<&'a str>,
     /// The state in each cell, by the cell's name.
     cells: BTreeMap<&'a str, MaybeCellBody<'a>>,
 }
 
-/// The state of a definition in one cell; null if the cell did not answer.
+/// The state of a definition in one cell; null if the cell did not respond.
 #[derive(Serialize, ToSchema)]
 #[schema(as = DefinitionInCellOrNull)]
 struct MaybeCellBody<'a>(Option<CellBody<'a>>);
@@ -81,15 +81,15 @@ struct CellBody<'a> {
 #[schema(as = SinkQueue)]
 #[serde(rename_all = "camelCase")]
 struct QueueBody<'a> {
-    /// Items that wait for delivery.
+    /// Number of items queued for delivery.
     items: u64,
-    /// Their size in bytes.
+    /// Size of the queued items in bytes.
     bytes: u64,
-    /// Dropped items that no `gap` has reported yet.
+    /// Dropped items that have not yet been reported to the receiver in a `gap` item.
     dropped: u64,
     /// The latest error; null unless deliveries are failing.
     error: Option<&'a str>,
-    /// Since when deliveries have been failing.
+    /// When deliveries started failing.
     failing_since: Option<String>,
 }
 
@@ -97,7 +97,7 @@ struct QueueBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Definitions)]
 pub(crate) struct DefinitionsBody<'a> {
-    /// Ordered by name.
+    /// The definitions, ordered by name.
     items: Vec<DefinitionBody<'a>>,
 }
 
@@ -134,11 +134,13 @@ fn kind(request: &HttpRequest) -> Result<DefinitionKind, HttpProblem> {
     QueryParameters::read(request, &[])?;
     let collection = collection(request)?;
     let found = COLLECTIONS.into_iter().find(|(name, _)| *name == collection);
-    found.map(|(_, kind)| kind).ok_or_else(|| HttpProblem::internal(format!("{collection} has no definitions")))
+    found
+        .map(|(_, kind)| kind)
+        .ok_or_else(|| HttpProblem::internal(format!("{collection} is not a collection of definitions")))
 }
 
 pub(super) fn not_found(kind: DefinitionKind, name: &DefinitionName) -> HttpProblem {
-    HttpProblem::new(StatusCode::NOT_FOUND, "definition-not-found", format!("there is no {kind} {name}"))
+    HttpProblem::new(StatusCode::NOT_FOUND, "definition-not-found", format!("{kind} {name} not found"))
 }
 
 /// Reads the body of a definition.
@@ -165,7 +167,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 
 #[utoipa::path(
     get, path = "/api/v1/{kinds}/{name}", tag = "automation", operation_id = "get{Kind}", summary = "Reads a {kind}",
-    responses((status = 200, description = "The {kind}", body = DefinitionBody<'_>), (status = 404, description = "There is no such {kind}")),
+    responses((status = 200, description = "The {kind}", body = DefinitionBody<'_>), (status = 404, description = "{Kind} not found")),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = (kind(&request)?, definition_name(&request)?);
@@ -177,12 +179,12 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 
 #[utoipa::path(
     put, path = "/api/v1/{kinds}/{name}", tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
-    description = "Every cell that can be reached uses it when the response arrives. The same body again changes nothing.",
+    description = "The definition is in effect in every reachable cell when the response arrives. Repeating the request changes nothing.",
     request_body(content = ref("#/components/schemas/{Kind}Input"), content_type = "application/json"),
     responses(
         (status = 200, description = "Replaced", body = DefinitionBody<'_>),
         (status = 201, description = "Created", body = DefinitionBody<'_>),
-        (status = 409, description = "A node runs a release without automation"),
+        (status = 409, description = "A node runs a release that does not support automation"),
     ),
 )]
 pub(crate) async fn put(
@@ -191,7 +193,7 @@ pub(crate) async fn put(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = (kind(&request)?, definition_name(&request)?);
-    keyless(&request, "putting a definition (which can be repeated)")?;
+    keyless(&request, "storing a definition (the request is safe to retry)")?;
     let (body, automation) = (read_definition(&request, payload).await?, rest.cluster.automation().of_all_sites()?);
     let outcome = automation.put(kind, &name, body).await?;
     // The definition is stored, and its secret must reach the caller.
@@ -205,7 +207,7 @@ pub(crate) async fn put(
 
 #[utoipa::path(
     delete, path = "/api/v1/{kinds}/{name}", tag = "automation", operation_id = "delete{Kind}", summary = "Deletes a {kind}",
-    responses((status = 204, description = "Deleted"), (status = 404, description = "There is no such {kind}")),
+    responses((status = 204, description = "Deleted"), (status = 404, description = "{Kind} not found")),
 )]
 pub(crate) async fn delete(
     request: HttpRequest,

@@ -35,7 +35,7 @@ struct RuleInput {
     /// Merge patch of `desired`, applied when the rule starts.
     #[schema(nullable = false, value_type = Option<Object>)]
     desired: Option<()>,
-    /// Values of the same properties when the rule ends. Without them, the values stay.
+    /// Values to set for the same properties when the rule ends. If omitted, the properties keep their values.
     #[schema(nullable = false, value_type = Option<Object>)]
     otherwise: Option<()>,
     #[schema(nullable = false, inline)]
@@ -58,7 +58,7 @@ struct FilterInput {
     /// JSON Schema with `type`, `enum`, `minimum`, `maximum`, `maxLength`, `required`, `properties` and `additionalProperties`.
     #[schema(nullable = false, value_type = Option<Object>)]
     desired: Option<()>,
-    /// Likewise for `tags`.
+    /// JSON Schema for `tags`, with the same keywords as `desired`.
     #[schema(nullable = false, value_type = Option<Object>)]
     tags: Option<()>,
     /// A condition on `tags` and `desired` that must be true after a write.
@@ -66,7 +66,7 @@ struct FilterInput {
     require: Option<String>,
 }
 
-/// Keeps the minimum and maximum of a reported number for 288 steps.
+/// Records the minimum and maximum of a numeric reported property for each of the last 288 time steps.
 #[derive(ToSchema)]
 struct SeriesInput {
     /// Selects the twins by their id, site and tags; all by default.
@@ -86,10 +86,10 @@ struct SinkInput {
     /// The protocol.
     #[schema(pattern = "^(webhook|chat|alertmanager|influx|mqtt)$")]
     format: String,
-    /// The receiver, on a host of `--sink-hosts`. Never shown again. Without it, an existing sink keeps its URL.
+    /// The receiver's URL, whose host must be in `--sink-hosts`. Never returned. If omitted, an existing sink keeps its URL.
     #[schema(nullable = false, max_length = 2048)]
     url: Option<String>,
-    /// Sent in the `Authorization` header. Never shown again.
+    /// Sent in the `Authorization` header. Never returned.
     #[schema(nullable = false, max_length = 2048)]
     token: Option<String>,
     /// Selects the twins by their id, site and tags; all by default.
@@ -159,8 +159,12 @@ impl Modify for AddAutomationPaths {
             openapi.paths.paths.iter_mut().filter(|(path, _)| path.contains("{name}") && !path.contains("/alarms/"));
         for operation in named.flat_map(|(_, item)| operations(item)) {
             if operation.tags.iter().flatten().any(|tag| tag == "automation") {
-                let name =
-                    text_parameter("name", ParameterIn::Path, "The name", (1, 64, r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$"));
+                let name = text_parameter(
+                    "name",
+                    ParameterIn::Path,
+                    "The name of the definition or reminder",
+                    (1, 64, r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$"),
+                );
                 operation.parameters.get_or_insert_default().push(RefOr::T(name));
             }
         }

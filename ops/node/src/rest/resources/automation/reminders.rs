@@ -19,14 +19,14 @@ use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{twin_id, twin_item_name};
 
-/// A reminder that is set.
+/// A scheduled reminder.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Reminder)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ReminderBody<'a> {
-    /// The name.
+    /// The reminder's name.
     name: &'a str,
-    /// The next firing by the node's clock. An outage delays it.
+    /// When the reminder fires next, by the node's clock. An outage delays the firing.
     due_at: String,
     /// The period in ISO 8601; null if the reminder fires once.
     every: Option<String>,
@@ -39,7 +39,7 @@ pub(crate) struct ReminderBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Reminders)]
 pub(crate) struct RemindersBody<'a> {
-    /// At most 16.
+    /// The reminders; at most 16.
     items: Vec<ReminderBody<'a>>,
 }
 
@@ -50,12 +50,12 @@ impl<'a> From<&'a ReminderView> for ReminderBody<'a> {
 }
 
 fn not_found(name: &DefinitionName) -> HttpProblem {
-    HttpProblem::new(StatusCode::NOT_FOUND, "reminder-not-found", format!("the twin has no reminder {name}"))
+    HttpProblem::new(StatusCode::NOT_FOUND, "reminder-not-found", format!("reminder {name} not found on this twin"))
 }
 
 #[utoipa::path(
     get, path = "/api/v1/twins/{id}/reminders", tag = "automation", operation_id = "listReminders", summary = "Lists a twin's reminders",
-    responses((status = 200, description = "The reminders", body = RemindersBody<'_>), (status = 404, description = "There is no such twin")),
+    responses((status = 200, description = "The reminders", body = RemindersBody<'_>), (status = 404, description = "Twin not found")),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
@@ -65,7 +65,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 
 #[utoipa::path(
     get, path = "/api/v1/twins/{id}/reminders/{name}", tag = "automation", operation_id = "getReminder", summary = "Reads a reminder",
-    responses((status = 200, description = "The reminder", body = ReminderBody<'_>), (status = 404, description = "There is no such twin or reminder")),
+    responses((status = 200, description = "The reminder", body = ReminderBody<'_>), (status = 404, description = "Twin or reminder not found")),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
@@ -77,13 +77,13 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 
 #[utoipa::path(
     put, path = "/api/v1/twins/{id}/reminders/{name}", tag = "automation", operation_id = "putReminder",
-    summary = "Creates or replaces a reminder", description = "Each firing publishes the event `reminder`, and reaches the sinks that send reminders.",
+    summary = "Creates or replaces a reminder", description = "Each firing publishes a `reminder` event, and is delivered to the sinks that send reminders.",
     request_body(content = ref("#/components/schemas/ReminderInput"), content_type = "application/json"),
     responses(
-        (status = 200, description = "Replaced; its time counts from now", body = ReminderBody<'_>),
+        (status = 200, description = "Replaced; the timer restarts now", body = ReminderBody<'_>),
         (status = 201, description = "Created", body = ReminderBody<'_>),
-        (status = 404, description = "There is no such twin"),
-        (status = 409, description = "A node runs a release without automation"),
+        (status = 404, description = "Twin not found"),
+        (status = 409, description = "A node runs a release that does not support automation"),
     ),
 )]
 pub(crate) async fn put(
@@ -92,7 +92,7 @@ pub(crate) async fn put(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "putting a reminder")?;
+    keyless(&request, "storing a reminder")?;
     let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
     let reminder = NewReminder::parse(name, &read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     let (reminder, is_created) = rest.cluster.automation().put_reminder(&twin, reminder).await?;
@@ -101,7 +101,7 @@ pub(crate) async fn put(
 
 #[utoipa::path(
     delete, path = "/api/v1/twins/{id}/reminders/{name}", tag = "automation", operation_id = "deleteReminder", summary = "Deletes a reminder",
-    responses((status = 204, description = "Deleted"), (status = 404, description = "There is no such twin or reminder")),
+    responses((status = 204, description = "Deleted"), (status = 404, description = "Twin or reminder not found")),
 )]
 pub(crate) async fn delete(
     request: HttpRequest,

@@ -19,11 +19,11 @@ use crate::rest::request::segments::definition_name;
 #[schema(as = RuleTest)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct RuleTestBody<'a> {
-    /// Twins that `where` selects.
+    /// Number of twins that `where` selects.
     matches: u64,
-    /// Those for which the condition holds now. `for` is not taken into account.
+    /// Selected twins for which the condition holds now, ignoring `for`.
     holds_now: u64,
-    /// Those for which the condition is unknown, because a value is missing or has another type.
+    /// Selected twins for which the condition is unknown, because a value is missing or has a different type.
     unknown: u64,
     /// Up to ten twins for which the condition holds.
     examples: &'a [String],

@@ -22,7 +22,7 @@ use crate::rest::request::segments::{twin_id, twin_item_name};
 pub(crate) struct SeriesBody<'a> {
     /// The series' name.
     name: &'a str,
-    /// The property, as the query language names it.
+    /// The property's path, in query language syntax.
     path: &'a str,
     /// The length of a step, in ISO 8601.
     step: String,
@@ -34,7 +34,7 @@ pub(crate) struct SeriesBody<'a> {
 #[derive(Serialize, ToSchema)]
 #[schema(as = TwinSeriesList)]
 pub(crate) struct SeriesListBody<'a> {
-    /// At most 4.
+    /// The series; at most 4.
     items: Vec<SeriesBody<'a>>,
 }
 
@@ -48,7 +48,7 @@ impl<'a> From<&'a SeriesView> for SeriesBody<'a> {
 
 #[utoipa::path(
     get, path = "/api/v1/twins/{id}/series", tag = "automation", operation_id = "listTwinSeries", summary = "Reads all series of a twin",
-    responses((status = 200, description = "The series", body = SeriesListBody<'_>), (status = 404, description = "There is no such twin")),
+    responses((status = 200, description = "The series", body = SeriesListBody<'_>), (status = 404, description = "Twin not found")),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
@@ -60,7 +60,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     get, path = "/api/v1/twins/{id}/series/{name}", tag = "automation", operation_id = "getTwinSeries", summary = "Reads one series of a twin",
     responses(
         (status = 200, description = "The series", body = SeriesBody<'_>),
-        (status = 404, description = "There is no such twin, or no series of this name selects it"),
+        (status = 404, description = "Twin not found, or no series with this name selects the twin"),
     ),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -71,7 +71,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
         None => Err(HttpProblem::new(
             StatusCode::NOT_FOUND,
             "series-not-found",
-            format!("no series {name} selects this twin"),
+            format!("series {name} does not exist or does not select this twin"),
         )),
     }
 }

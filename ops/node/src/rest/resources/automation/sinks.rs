@@ -33,7 +33,7 @@ pub(crate) struct SinkTestBody {
 #[derive(Serialize, ToSchema)]
 #[schema(as = SinkHosts)]
 pub(crate) struct SinkHostsBody {
-    /// Each as `HOST` or `HOST:PORT`, sorted.
+    /// The allowed hosts, each as `HOST` or `HOST:PORT`, sorted.
     hosts: Vec<String>,
 }
 
@@ -46,8 +46,8 @@ async fn sink_of_action(request: &HttpRequest, payload: Payload) -> Result<Defin
 
 #[utoipa::path(
     post, path = "/api/v1/sinks/{name}/test", tag = "automation", operation_id = "testSink", summary = "Sends a sample to a sink",
-    description = "The active node sends one item of type `test` at once, past the queue, even if the sink is paused.",
-    responses((status = 200, description = "The outcome", body = SinkTestBody), (status = 404, description = "There is no such sink")),
+    description = "The active node immediately sends one item of type `test`, bypassing the queue, even if the sink is paused.",
+    responses((status = 200, description = "The outcome", body = SinkTestBody), (status = 404, description = "Sink not found")),
 )]
 pub(crate) async fn test(
     request: HttpRequest,
@@ -65,7 +65,7 @@ pub(crate) async fn test(
 
 #[utoipa::path(
     post, path = "/api/v1/sinks/{name}/resume", tag = "automation", operation_id = "resumeSink", summary = "Resumes a paused sink",
-    responses((status = 204, description = "The sink is not paused"), (status = 404, description = "There is no such sink")),
+    responses((status = 204, description = "The sink is resumed, or was not paused"), (status = 404, description = "Sink not found")),
 )]
 pub(crate) async fn resume(
     request: HttpRequest,
@@ -79,7 +79,7 @@ pub(crate) async fn resume(
 
 #[utoipa::path(
     get, path = "/api/v1/sink-hosts", tag = "automation", operation_id = "getSinkHosts",
-    summary = "The hosts that sinks may connect to from the node that is asked",
+    summary = "Lists the hosts that sinks on this node may connect to",
     responses((status = 200, description = "The hosts", body = SinkHostsBody)),
 )]
 pub(crate) async fn hosts(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

@@ -39,11 +39,11 @@ pub(crate) struct GetDone<'a> {
     id: &'a str,
     /// Always 200.
     status: u16,
-    /// As `GET /api/v1/twins/{id}` shows it.
+    /// The twin, as returned by `GET /api/v1/twins/{id}`.
     twin: TwinBody<'a>,
 }
 
-/// A response line: the twin, or a refusal.
+/// A response line: the twin, or an error.
 #[derive(Serialize, ToSchema)]
 #[allow(dead_code, reason = "documents what the results are")]
 #[serde(untagged)]
@@ -54,14 +54,15 @@ pub(crate) enum GetResult<'a> {
 
 #[utoipa::path(
     post, path = "/api/v1/twins:batchGet", tag = "twins", operation_id = "batchGetTwins",
-    summary = "Reads any number of twins, one id a line, answered line by line",
-    description = "The body is NDJSON: `{\"id\"}` a line, any number of lines, blank ones skipped. The answer is NDJSON, too: exactly one \
-                   result a line for each item, in the order of the items, while the request is still being read; when as many \
-                   results as items came, all is done. Each result is a linearizable reading of its own: it shows what was \
-                   committed before its line was sent. An id that is none, or a twin that does not exist, is a result. Read the \
-                   answer while you send: where results are not read no more items are taken, and after 30 s the connection is closed.",
-    request_body(content = GetItem, content_type = "application/x-ndjson", description = "One such object a line, of at most 4 KiB"),
-    responses((status = 200, description = "One such object a line", body = GetResult<'_>, content_type = "application/x-ndjson")),
+    summary = "Reads any number of twins, streaming one result per requested id",
+    description = "The request body is NDJSON with one `{\"id\"}` object per line, and any number of lines; blank lines are skipped. The \
+                   response is NDJSON with exactly one result per item, in request order, streamed while the request is still being \
+                   read. The batch is complete when every item has a result. Each result is a separate linearizable read, which reflects \
+                   everything committed before its line was sent. An invalid id or an unknown twin produces an error result. Read the \
+                   response while sending: if results are not read, the node stops accepting items, and closes the connection after 30 \
+                   s.",
+    request_body(content = GetItem, content_type = "application/x-ndjson", description = "One object per line, at most 4 KiB each"),
+    responses((status = 200, description = "One object per line", body = GetResult<'_>, content_type = "application/x-ndjson")),
 )]
 pub(crate) async fn get(
     request: HttpRequest,
@@ -97,7 +98,9 @@ impl BatchOperation for BatchGet {
     fn settle(&self, answer: CommandAnswer) -> Result<FetchedTwin, HttpProblem> {
         match answer {
             CommandAnswer::View { view, last_activity } => Ok(FetchedTwin { view, last_activity }),
-            other => Err(HttpProblem::internal(format!("the twin answered {other:?} where a view was due"))),
+            other => {
+                Err(HttpProblem::internal(format!("unexpected reply from the twin: expected a view, got {other:?}")))
+            }
         }
     }
 

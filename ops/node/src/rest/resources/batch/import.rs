@@ -34,7 +34,7 @@ use crate::rest::resources::twins::at_site;
 use crate::rest::resources::written_elsewhere::{IdentityMembers, NormalizedTwin, in_our_form};
 use crate::rest::routing::authentication::DeviceAuthentication;
 
-/// A line of an import: a twin as it should be. Other fields that an export contains are accepted and ignored.
+/// A line of an import: the target state of one twin. Other fields that an export contains are accepted and ignored.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -45,24 +45,24 @@ pub(crate) struct ImportItem {
     /// The twin's site, which must exist; if absent, the site is unchanged, or `default` for a new twin.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     site: Option<String>,
-    /// Replaces the twin's tags whole: `{}` empties them. Absent or null: they stay as they are.
+    /// Replaces the twin's tags; `{}` clears them. If absent or null, the tags are unchanged.
     #[schema(value_type = Option<SectionInput>)]
     tags: (),
-    /// Replaces desired whole: `{}` empties it. Absent or null: it stays as it is.
+    /// Replaces the desired properties; `{}` clears them. If absent or null, they are unchanged.
     #[schema(value_type = Option<SectionInput>)]
     desired: (),
-    /// Ignored: only devices report.
+    /// Ignored: only devices write reported properties.
     #[schema(value_type = Option<serde_json::Value>)]
     reported: (),
     /// Ignored.
     version: Option<u64>,
     /// Ignored.
     etag: Option<String>,
-    /// Ignored: a history says only what this cluster has seen.
+    /// Ignored: a history contains only changes made in this cluster.
     #[schema(value_type = Option<serde_json::Value>)]
     history: (),
-    /// As the header `Idempotency-Key` of a PUT of the twin: however often the item is sent, it takes effect once in the twin's life. Sent
-    /// again after a DELETE, which takes the twin's keys with it, it makes the twin anew.
+    /// Works like the `Idempotency-Key` header of a PUT: a retried item takes effect only once. Deleting a twin deletes its keys, so an
+    /// item that is retried after a DELETE recreates the twin.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[!#-\[\]-~]+$")]
     idempotency_key: Option<String>,
 }
@@ -72,24 +72,22 @@ const MEMBERS: [&str; 9] =
 
 #[utoipa::path(
     post, path = "/api/v1/imports", tag = "bulk", operation_id = "import",
-    summary = "Makes or replaces any number of twins from an export's lines, answered line by line",
-    description = "The body is NDJSON: an export as it came, or lines of your own. Each line \
-                   registers its twin, or replaces the tags and the desired of the twin that there is. A section that the line lacks stays as it \
-                   is. `reported` is never imported: only devices report. \
-                   A line of Azure IoT Hub's bulk export also brings the device's keys or thumbprints, and whether it is disabled: with a token \
-                   of scope `operate` the device signs in here with what it has. A certificate that was registered here stays. \
-                   What is not taken over is named in the results (`ignored`), and so is a device that cannot sign in (`lockedOut`). \
-                   The answer is NDJSON: exactly one result a line for each item, in their order, while the request is still being \
-                   read; the end mark of an export is no item. To go on after a broken connection, send again from the first item \
-                   whose result did not come: what was done already is replaced by the same, which changes nothing, not even a \
-                   version. (Where others steer the same twins at the same time, their change may be replaced once more, unless the item has an \
-                   `idempotencyKey`.) Sites are \
-                   not made: an item of a site that does not exist is refused. Read the answer while you send: where results are not \
-                   read no more items are taken, and after 30 s the connection is closed. Up to 4,096 items of together 2 MiB may be \
-                   sent before anything is read. A JSON array is refused in one \
-                   result (`not-ndjson`), and nothing of it is carried out.",
-    request_body(content = ImportItem, content_type = "application/x-ndjson", description = "One such object a line, of at most 512 KiB"),
-    responses((status = 200, description = "One such object a line; status 201: made", body = BatchResult<'_>, content_type = "application/x-ndjson")),
+    summary = "Creates or replaces any number of twins from an export, streaming one result per line",
+    description = "The request body is NDJSON: an unmodified export, or lines that you generate. Each line creates its twin, or replaces \
+                   `tags` and `desired` of the existing twin. A section that the line omits is unchanged. `reported` is never imported, \
+                   since only devices write it. A line from an Azure IoT Hub bulk export also carries the device's keys or thumbprints \
+                   and whether it is disabled: if the token has scope `operate`, these are imported, and the device can authenticate \
+                   with its existing credentials. A certificate already registered in this cluster is kept. The results list members \
+                   that were not imported (`ignored`) and devices that cannot authenticate (`lockedOut`). The response is NDJSON with \
+                   exactly one result per item, in request order, streamed while the request is still being read; an export's end marker \
+                   is not an item. After a broken connection, resend from the first item without a result: reimporting an item changes \
+                   nothing, not even a version. (A concurrent write to the same twin may be overwritten again, unless the item has an \
+                   `idempotencyKey`.) Sites are not created: an item whose site does not exist is refused. Read the response while \
+                   sending: if results are not read, the node stops accepting items, and closes the connection after 30 s. Up to 4,096 \
+                   items totalling 2 MiB can be sent before reading any result. A JSON array is refused with a single result \
+                   (`not-ndjson`), and none of its items is applied.",
+    request_body(content = ImportItem, content_type = "application/x-ndjson", description = "One object per line, at most 512 KiB each"),
+    responses((status = 200, description = "One object per line; status 201 means that the twin was created", body = BatchResult<'_>, content_type = "application/x-ndjson")),
 )]
 pub(crate) async fn import(
     request: HttpRequest,
@@ -175,9 +173,9 @@ impl BatchImport {
             given.filter(|given| !given.is_placeholder()).and_then(DeviceAuthentication::proof)
         };
         let (proof, why) = match identity.authentication().map(proof) {
-            Ok(None) => (None, or_new_key("the document does not hold what it signs in with")),
+            Ok(None) => (None, or_new_key("the document does not contain the device's credentials")),
             Ok(proof) if self.take_over.is_some() => (proof, String::new()),
-            Ok(_) => (None, "what it signs in with is taken over with a token of scope `operate` only".to_owned()),
+            Ok(_) => (None, "importing device credentials requires a token with scope `operate`".to_owned()),
             Err(problem) => (None, or_new_key(problem.detail())),
         };
         // That was registered here, in place of keys.
@@ -185,7 +183,8 @@ impl BatchImport {
         // One that was locked out here is let in here alone: it may have been stolen since the export.
         let is_disabled = identity.is_disabled() || present.is_disabled;
         let has_any = proof.is_some() || present.proof != AuthenticationMethod::DerivedKey;
-        let locked_out = if is_disabled { Some("it is disabled".to_owned()) } else { (!has_any).then_some(why) };
+        let locked_out =
+            if is_disabled { Some("the device is disabled".to_owned()) } else { (!has_any).then_some(why) };
         let credentials = match proof {
             Some(proof) => Some(DeviceCredentials { proof, is_disabled }),
             // A document without keys enables nobody.
@@ -199,7 +198,7 @@ type ImportedCredentials = (Option<DeviceCredentials>, Option<String>);
 
 /// Why a device cannot sign in with what it had, and how it gets something else.
 fn or_new_key(why: &str) -> String {
-    format!("{why}; `twinctl azure device ID` gives it a key")
+    format!("{why}; run `twinctl azure device ID` to give the device a key")
 }
 
 /// Reads a line. How its device signs in is looked at where the line has it.
@@ -229,7 +228,7 @@ fn put(mut given: Members, credentials: Option<Box<DeviceCredentials>>) -> Resul
     let site = match given.remove("site") {
         None | Some(Value::Null) => None,
         Some(Value::String(text)) => Some(parse_site(&text).map_err(|problem| problem.at("/site"))?),
-        Some(_) => return Err(HttpProblem::rule("not-a-string", "/site", "site is the id of a site, as a string")),
+        Some(_) => return Err(HttpProblem::rule("not-a-string", "/site", "site must be a string (a site id)")),
     };
     let mut section = |name: &str| match given.remove(name) {
         None | Some(Value::Null) => None,
@@ -244,7 +243,8 @@ fn end_mark(end: &Value) -> Result<Option<ParsedItem>, BadItem> {
     if *end == Value::from(true) {
         return Ok(None);
     }
-    let detail = "the export broke off here and is not whole: export again from its last twin on";
+    let detail =
+        "the export is incomplete: it was interrupted at this line; export again, starting after its last twin";
     Err(BadItem { id: None, problem: HttpProblem::rule("incomplete-export", "/end", detail) })
 }
 

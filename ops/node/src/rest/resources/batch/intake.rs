@@ -64,7 +64,7 @@ impl<J: BatchOperation> BatchIntake<J> {
                 Ok(Some(BodyFeedEvent::Chunk(chunk))) => self.lines.push(chunk),
                 Ok(Some(BodyFeedEvent::End)) => break None,
                 Ok(Some(BodyFeedEvent::Broken(why))) => break Some(broken_body(&why)),
-                Ok(None) => break Some(broken_body("the connection is closed")),
+                Ok(None) => break Some(broken_body("the connection was closed")),
                 Err(_) => break Some(late_line()),
             }
             while let Some((number, line)) = self.lines.next() {
@@ -109,12 +109,12 @@ impl<J: BatchOperation> BatchIntake<J> {
 
 /// Refusal of the line in which the body broke off.
 pub(super) fn broken_body(why: &str) -> HttpProblem {
-    HttpProblem::bad_request("broken-body", format!("the body broke off in this line: {why}"))
+    HttpProblem::bad_request("broken-body", format!("the request body was interrupted in this line: {why}"))
 }
 
 /// Refusal of a line whose end did not come in time.
 pub(super) fn late_line() -> HttpProblem {
-    let detail = format!("the rest of the line did not arrive within {} s", BATCH_IDLE_TIMEOUT.as_secs());
+    let detail = format!("the rest of the line was not received within {} s", BATCH_IDLE_TIMEOUT.as_secs());
     HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
 }
 

@@ -24,8 +24,8 @@ pub(crate) fn begins_a_text(line: &[u8]) -> bool {
 
 /// The problem for a body that is a JSON array or multi-line JSON instead of one object per line.
 pub(crate) fn not_ndjson() -> HttpProblem {
-    let detail = "the body is a JSON array, or one JSON text over several lines, and nothing of it was carried out: send one object a line, \
-                  without brackets around them and commas between them (jq -c '.[]' makes that of an array)";
+    let detail = "the body is a JSON array or multi-line JSON, so nothing was applied: send one object per line, without enclosing \
+                  brackets or separating commas (jq -c '.[]' converts an array)";
     HttpProblem::bad_request("not-ndjson", detail)
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<Value, BadItem> {
         let problem = match &error {
             // The result has the line's number.
             JsonError::Syntax { message, column, .. } => {
-                let detail = format!("the line is not JSON: {message} at column {column}");
+                let detail = format!("the line is not valid JSON: {message} at column {column}");
                 HttpProblem::bad_request("malformed-json", detail)
             }
             error => malformed(error),
@@ -55,7 +55,7 @@ pub(crate) fn of_twin(value: Value, known: &[&str], what: &str) -> Result<(TwinI
     let shown = id.filter(|id| id.len() <= TWIN_ID_BYTES_MAX).map(Box::from);
     let bad = |problem| BadItem { id: shown, problem };
     if let Some(name) = module_member(&value) {
-        let detail = "this is a module of the device, and modules are not served: only devices are taken";
+        let detail = "this line describes a device module; only devices are supported, not modules";
         return Err(bad(HttpProblem::rule("not-served", format!("/{name}"), detail)));
     }
     let given = match members(value, known, what) {
@@ -65,8 +65,12 @@ pub(crate) fn of_twin(value: Value, known: &[&str], what: &str) -> Result<(TwinI
     match (twin, given.contains_key("id")) {
         (Some(Ok(twin)), _) => Ok((twin, given)),
         (Some(Err(error)), _) => Err(bad(HttpProblem::bad_request("bad-id", error.to_string()).at("/id"))),
-        (None, true) => Err(bad(HttpProblem::rule("not-a-string", "/id", "id is the id of a twin, as a string"))),
-        (None, false) => Err(bad(HttpProblem::rule("missing-member", "/id", format!("{what} names its twin as id")))),
+        (None, true) => Err(bad(HttpProblem::rule("not-a-string", "/id", "id must be a string (a twin id)"))),
+        (None, false) => Err(bad(HttpProblem::rule(
+            "missing-member",
+            "/id",
+            format!("{what} must have the member id (the twin's id)"),
+        ))),
     }
 }
 
@@ -81,7 +85,7 @@ pub(super) fn key_of(twin: &TwinId, given: &mut Members) -> Result<Option<Idempo
     let key = match given.remove("idempotencyKey") {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => key_of_text(&text).map(Some),
-        Some(_) => Err(HttpProblem::rule("not-a-string", "", "idempotencyKey is a key, as a string")),
+        Some(_) => Err(HttpProblem::rule("not-a-string", "", "idempotencyKey must be a string")),
     };
     key.map_err(|problem| bad(twin, problem.at("/idempotencyKey")))
 }
@@ -122,7 +126,7 @@ mod tests {
             let module = json::parse(format!(r#"{{"id":"cam-1","{member}":"x"}}"#).as_bytes(), "x").unwrap();
             let BadItem { id, problem } = of_twin(module, &["id"], "an item").unwrap_err();
             assert_eq!(id.as_deref(), Some("cam-1"));
-            assert!(problem.detail().contains("only devices are taken"), "{problem}");
+            assert!(problem.detail().contains("only devices are supported"), "{problem}");
         }
     }
 

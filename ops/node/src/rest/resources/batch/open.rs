@@ -32,11 +32,11 @@ pub(super) fn open(
     counts: ItemCounts,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(request, &[])?;
-    keyless(request, "a batch (where items that change twins may have an idempotencyKey each)")?;
+    keyless(request, "a batch (set idempotencyKey on each write item instead)")?;
     check_content_type(request, AcceptedContentType::Ndjson)?;
     let places = if rest.is_for_all_cells { &rest.split_batches } else { &rest.batches };
     let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
-        let detail = format!("{BATCHES_MAX} batches are under way, which is the limit; try again later");
+        let detail = format!("the limit of {BATCHES_MAX} concurrent batches is reached; try again later");
         let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(BATCHES_MAX as u64);
         return Err(problem.retry_after(BATCH_RETRY_AFTER));
     };

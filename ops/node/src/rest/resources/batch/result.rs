@@ -10,13 +10,13 @@ use super::job::{BatchItemRemarks, BatchOperation};
 use super::window::{FinishedLine, ResultSubject};
 use crate::rest::request::problem::{HttpProblem, ItemProblem};
 
-/// A response line for an item that was refused; no part of it was carried out.
+/// A response line for an item that was refused; no part of the item was applied.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct BatchRefused<'a> {
-    /// The item's id, if it can be told.
+    /// The item's id, if it could be parsed.
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<&'a str>,
-    /// The number of the request's line, from 1.
+    /// The line number in the request, starting at 1.
     line: u64,
     #[serde(flatten)]
     problem: ItemProblem<'a>,
@@ -28,24 +28,24 @@ pub(crate) struct BatchRefused<'a> {
 pub(crate) struct BatchDone<'a> {
     /// The twin's id.
     id: &'a str,
-    /// Committed: 200, or 201 where an import made the twin.
+    /// 200, or 201 if an import created the twin. The write is committed.
     status: u16,
     /// The twin's version, as its document shows it.
     version: u64,
-    /// The version of desired: what the event `applied` names once the device has followed.
+    /// The version of `desired`, which the `applied` event carries once the device has applied the write.
     desired_version: u64,
     /// The twin's etag, as its document shows it.
     etag: &'a str,
-    /// True where the item's key was known: it was carried out before, with these versions, and not again.
+    /// True if the idempotency key was already known: the item was applied earlier, with these versions, and was not applied again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     replayed: bool,
-    /// Members of the item that were not taken over, such as what another service keeps of a device for itself. Each is named once in an
-    /// answer, by the first item that has it.
+    /// Members of the item that were ignored, such as another service's internal device fields. Each member is listed once per response,
+    /// for the first item that contains it.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     #[schema(required = false)]
     ignored: &'a [&'static str],
-    /// Why the device cannot sign in here, where another service knows it.
+    /// For a device imported from another service: why it cannot authenticate with this cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     locked_out: Option<&'a str>,
 }
@@ -75,7 +75,7 @@ impl ChangedVersions {
                 let (desired_version, replayed) = (desired_version.get(), once.replayed);
                 Ok(Self { created, version, desired_version, etag: steering_etag, replayed })
             }
-            other => Err(HttpProblem::internal(format!("the twin answered {other:?} to a change"))),
+            other => Err(HttpProblem::internal(format!("unexpected reply from the twin to a write: {other:?}"))),
         }
     }
 
@@ -99,7 +99,7 @@ pub(super) fn write<J: BatchOperation>(job: &J, finished: &FinishedLine<J::Outco
     let from = out.len();
     let shown = match (&finished.named, &finished.outcome) {
         (ResultSubject::Twin(twin), Ok(outcome)) => job.write(twin, outcome, &finished.remarks, out),
-        (_, Ok(_)) => Err(HttpProblem::internal("something was done for an item that names no twin")),
+        (_, Ok(_)) => Err(HttpProblem::internal("an item without a twin id produced a result")),
         (_, Err(problem)) => {
             write_refused(finished.line, &finished.named, problem, out);
             Ok(())
@@ -107,7 +107,7 @@ pub(super) fn write<J: BatchOperation>(job: &J, finished: &FinishedLine<J::Outco
     };
     if let Err(problem) = &shown {
         // A fault of ours. The item was carried out; its line says that the result cannot be shown.
-        tracing::error!(%problem, line = finished.line, "a result cannot be shown");
+        tracing::error!(%problem, line = finished.line, "failed to render a batch result");
         out.truncate(from);
         write_refused(finished.line, &finished.named, problem, out);
     }
@@ -120,6 +120,6 @@ pub(super) fn write_refused(line: u64, named: &ResultSubject, problem: &HttpProb
     let refused = BatchRefused { id: named.as_str(), line, problem: problem.of_item() };
     if let Err(error) = serde_json::to_writer(out, &refused) {
         // Strings and numbers into memory: nothing is left to go wrong.
-        tracing::error!(%error, line, "a result cannot be written as JSON");
+        tracing::error!(%error, line, "failed to serialize a batch result");
     }
 }

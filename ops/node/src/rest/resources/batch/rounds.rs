@@ -90,7 +90,10 @@ impl MultiCellBatch {
             let Ok((round, left)) = routed.await else { return };
             waiting = left;
             if self.carry_out(round).await.is_err() {
-                tracing::warn!(timeout_s = UNREAD_TIMEOUT.as_secs(), "a batch ends, as its results are not read");
+                tracing::warn!(
+                    timeout_s = UNREAD_TIMEOUT.as_secs(),
+                    "batch aborted: the client is not reading the results"
+                );
                 return;
             }
         }
@@ -116,7 +119,7 @@ impl MultiCellBatch {
                     self.refuse(
                         queued.line,
                         &ResultSubject::Twin(item.twin),
-                        &HttpProblem::internal("an item is in no part"),
+                        &HttpProblem::internal("the item was not routed to any cell"),
                     );
                 }
                 (Err((named, problem)), _) => self.refuse(queued.line, &named, &problem),
@@ -147,7 +150,7 @@ impl MultiCellBatch {
                 Err(CellFailure::Refused(problem)) if problem.code() != "busy" => return Err(problem),
                 Err(CellFailure::Refused(busy)) => busy,
                 Err(CellFailure::Unreached(why)) => {
-                    self.unavailable(cell, &format!("does not answer, and nothing was changed: {why}"))
+                    self.unavailable(cell, &format!("is unavailable, and nothing was changed: {why}"))
                 }
             };
             if self.failing.contains(&cell) || Instant::now() >= give_up_at || self.rest.closing.is_cancelled() {
@@ -211,7 +214,7 @@ impl MultiCellBatch {
     }
 
     fn lost(&self, cell: CellId) -> HttpProblem {
-        self.unavailable(cell, "was lost before it answered: whether the item took effect is unknown")
+        self.unavailable(cell, "became unavailable before responding; whether the item took effect is unknown")
     }
 
     fn unavailable(&self, cell: CellId, what: &str) -> HttpProblem {

@@ -60,7 +60,7 @@ impl BatchFraming {
         let (form, text) = match line {
             _ if *self == Self::OneText => return None,
             BodyLine::TooLong(bytes) => {
-                let detail = format!("the line has {bytes} bytes, the limit is {line_bytes_max}");
+                let detail = format!("the line has {bytes} bytes, which exceeds the limit of {line_bytes_max}");
                 let problem = HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail);
                 (Self::Lines, Err(problem.with_limit(line_bytes_max as u64)))
             }
@@ -186,7 +186,10 @@ impl<J: BatchOperation> BatchRun<J> {
             // What was sent made room: nobody else would wake this up for lines that are here already.
             let has_more_to_do = has_lines && self.takes_items();
             if !has_more_to_do && !self.wait().await {
-                tracing::warn!(timeout_s = UNREAD_TIMEOUT.as_secs(), "a batch ends, as its results are not read");
+                tracing::warn!(
+                    timeout_s = UNREAD_TIMEOUT.as_secs(),
+                    "batch aborted: the client is not reading the results"
+                );
                 return false;
             }
         }
@@ -252,7 +255,11 @@ impl<J: BatchOperation> BatchRun<J> {
             match self.job.read(text) {
                 Ok(Some(read)) => self.ready.push_front(ReadyItem { item, read, line_bytes }),
                 // It was read before.
-                Ok(None) => self.window.finish(item, Err(HttpProblem::internal("a line means something else now")), 0),
+                Ok(None) => self.window.finish(
+                    item,
+                    Err(HttpProblem::internal("the line parsed differently when it was retried")),
+                    0,
+                ),
                 Err(BadItem { problem, .. }) => self.window.finish(item, Err(problem), 0),
             }
         }
@@ -436,7 +443,8 @@ impl<J: BatchOperation> BatchRun<J> {
             Some(BodyFeedEvent::Chunk(chunk)) => self.lines.push(chunk),
             Some(BodyFeedEvent::End) => self.close(None),
             Some(BodyFeedEvent::Broken(why)) => self.close(Some(broken_body(&why))),
-            None => self.close(Some(HttpProblem::bad_request("broken-body", "the body broke off in this line"))),
+            None => self
+                .close(Some(HttpProblem::bad_request("broken-body", "the request body was interrupted in this line"))),
         }
     }
 

@@ -22,7 +22,7 @@ impl CredentialImportAudit {
         record.who = Some(admin.name.to_string());
         record.from = request.peer_addr().map(|peer| peer.to_string());
         record.target = Some(request.path().to_owned());
-        record.detail = Some("takes over credentials of devices".to_owned());
+        record.detail = Some("importing device credentials".to_owned());
         Self { audit, record }
     }
 
@@ -34,7 +34,7 @@ impl CredentialImportAudit {
         if self.record.begun.is_none() {
             let begun = self.audit.write(self.record.clone()).await;
             let begun = begun.map_err(|error| Refusal::Unavailable {
-                message: format!("nothing was changed, because it could not be logged before: {error}"),
+                message: format!("nothing was changed, because the audit entry could not be written: {error}"),
                 retry_after_ms: AUDIT_RETRY_AFTER.as_millis() as u64,
             })?;
             self.record.begun = Some(begun);
@@ -47,7 +47,7 @@ impl CredentialImportAudit {
         if self.record.begun.is_some() {
             self.record.status = Some(200);
             let at_least = if are_all { "" } else { "at least " };
-            self.record.detail = Some(format!("credentials of {at_least}{devices} devices taken over"));
+            self.record.detail = Some(format!("imported credentials of {at_least}{devices} devices"));
             // It is done, whatever becomes of the line.
             let _counted = self.audit.write(self.record).await;
         }

@@ -26,7 +26,7 @@ use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::history::author;
 use crate::rest::resources::written_elsewhere::{IdentityMembers, NormalizedTwin, as_patch};
 
-/// A line of a batch: an RFC 7396 merge patch of the steering part of one twin.
+/// A line of a batch: an RFC 7396 merge patch of one twin's `tags` and `desired`.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -40,15 +40,15 @@ pub(crate) struct BatchItem {
     /// Merged into tags; null empties them.
     #[schema(value_type = Option<SectionInput>)]
     tags: (),
-    /// As the header `If-Match`: an etag, several, or `*`.
+    /// Works like the `If-Match` header: one or more etags, or `*`.
     if_match: Option<String>,
-    /// As the header `Idempotency-Key` of a request for the twin: however often the item is sent, in this batch or another, it takes
-    /// effect once in the twin's life.
+    /// Works like the `Idempotency-Key` header: an item that is retried, in this batch or another, takes effect only once per incarnation
+    /// of the twin.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[!#-\[\]-~]+$")]
     idempotency_key: Option<String>,
 }
 
-/// A response line: the outcome of an item, or its refusal.
+/// A response line: the outcome of an item, or an error.
 #[derive(Serialize, ToSchema)]
 #[allow(dead_code, reason = "documents what the results are")]
 #[serde(untagged)]
@@ -59,15 +59,15 @@ pub(crate) enum BatchResult<'a> {
 
 #[utoipa::path(
     post, path = "/api/v1/twins:batchUpdate", tag = "twins", operation_id = "batchUpdateTwins",
-    summary = "Changes any number of twins, one item a line, answered line by line",
-    description = "The body is NDJSON: one item a line, any number of lines, blank ones skipped. The answer is NDJSON, too: exactly \
-                   one result a line for each item, in the order of the items, while the request is still being read; when as many \
-                   results as items came, all is done. An item that is refused does not end the stream and changes nothing. Items of \
-                   one twin take effect in their order. Read the answer while you send: where results are not read no more items are \
-                   taken, and after 30 s the connection is closed. Up to 4,096 items of together 2 MiB may be sent before \
-                   anything is read. A JSON array is refused in one result (`not-ndjson`), and nothing of it is carried out.",
-    request_body(content = BatchItem, content_type = "application/x-ndjson", description = "One such object a line, of at most 256 KiB"),
-    responses((status = 200, description = "One such object a line", body = BatchResult<'_>, content_type = "application/x-ndjson")),
+    summary = "Updates any number of twins, streaming one result per line",
+    description = "The request body is NDJSON with one item per line, and any number of lines; blank lines are skipped. The response is \
+                   NDJSON with exactly one result per item, in request order, streamed while the request is still being read. The batch \
+                   is complete when every item has a result. A refused item changes nothing and does not end the stream. Items for the \
+                   same twin are applied in order. Read the response while sending: if results are not read, the node stops accepting \
+                   items, and closes the connection after 30 s. Up to 4,096 items totalling 2 MiB can be sent before reading any result. \
+                   A JSON array is refused with a single result (`not-ndjson`), and none of its items is applied.",
+    request_body(content = BatchItem, content_type = "application/x-ndjson", description = "One object per line, at most 256 KiB each"),
+    responses((status = 200, description = "One object per line", body = BatchResult<'_>, content_type = "application/x-ndjson")),
 )]
 pub(crate) async fn update(
     request: HttpRequest,
@@ -112,7 +112,7 @@ fn read(line: &[u8]) -> Result<ParsedItem, BadItem> {
     let precondition = match given.remove("ifMatch") {
         None | Some(Value::Null) => etag.map_or(Ok(Precondition::None), |etag| precondition_of_text(&etag)),
         Some(Value::String(text)) => precondition_of_text(&text),
-        Some(_) => Err(HttpProblem::rule("not-a-string", "", "ifMatch is an etag, as a string")),
+        Some(_) => Err(HttpProblem::rule("not-a-string", "", "ifMatch must be a string (an etag)")),
     };
     let precondition = precondition.map_err(|problem| bad(&twin, problem.at("/ifMatch")))?;
     let key = key_of(&twin, &mut given)?;

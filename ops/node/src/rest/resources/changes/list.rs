@@ -25,7 +25,7 @@ use crate::rest::resources::batch::{
 };
 use crate::rest::routing::guard::audit_detail;
 
-/// A line of a list: one twin and its patches.
+/// A line of a change's twin list: one twin and its patches.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]
@@ -40,29 +40,29 @@ pub(crate) struct LineBody {
     tags: Option<SectionInput>,
 }
 
-/// Outcome of a list.
+/// The result of uploading a twin list.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ChangeListed)]
 pub(crate) struct ListedBody {
     change: ChangeBody,
-    /// Lines that will change no twin.
+    /// Number of refused lines.
     refused: u64,
-    /// The first hundred of them.
+    /// The first 100 refused lines.
     faults: Vec<FaultBody>,
 }
 
-/// A line that will change no twin.
+/// A refused line, which changes no twin.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = ChangeListFault)]
 pub(crate) struct FaultBody {
-    /// From 1 on.
+    /// The line number, starting at 1.
     line: u64,
-    /// The twin that it names; null: none.
+    /// The twin that the line names; null if it names none.
     device_id: Option<String>,
-    /// `twin-not-found`, `listed-twice`, `text-for-number`, or the code of a problem.
+    /// `twin-not-found`, `listed-twice`, `text-for-number`, or another error code.
     code: &'static str,
-    /// For people.
+    /// Human-readable explanation.
     detail: String,
 }
 
@@ -84,19 +84,19 @@ impl ListFaults {
 
 #[utoipa::path(
     put, path = "/api/v1/changes/{id}/twins", tag = "changes", operation_id = "putChangeTwins",
-    summary = "Gives a change its list of twins, each with values of its own",
-    description = "For a change that was begun with `list` in place of `where`. The body is NDJSON, one twin a line. A list takes the place of one \
-                   that came before, and counts once all of it is there. Lines without a twin, twins that come twice and texts in the place of \
-                   numbers are named, and then the change waits: for another list, or for `resume`, which leaves these lines out. Without faults \
-                   it begins.",
+    summary = "Uploads a change's list of twins, each with its own values",
+    description = "For a change that was created with `list` instead of `where`. The body is NDJSON with one twin per line. The list \
+                   replaces any earlier list, and takes effect once it is fully received. Unknown twins, duplicate twins and strings in \
+                   place of numbers are reported as faults; the change then waits for another list, or for `resume`, which skips those \
+                   lines. If there are no faults, the change starts.",
     params(
         ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
-        ("begin" = Option<String>, Query, description = "`false`: the change waits for `resume` in any case", pattern = "^(true|false)?$"),
+        ("begin" = Option<String>, Query, description = "`false`: the change waits for `resume` even if the list has no faults", pattern = "^(true|false)?$"),
     ),
-    request_body(content = LineBody, content_type = "application/x-ndjson", description = "One such object a line, of at most 64 KiB"),
+    request_body(content = LineBody, content_type = "application/x-ndjson", description = "One object per line, at most 64 KiB each"),
     responses(
-        (status = 200, description = "What is wrong with it", body = ListedBody), (status = 404, description = "There is no such change"),
-        (status = 409, description = "It takes no list, or has begun"),
+        (status = 200, description = "The change, and any faults in the list", body = ListedBody), (status = 404, description = "Change not found"),
+        (status = 409, description = "The change does not take a list, or has already started"),
     ),
 )]
 pub(crate) async fn put(
@@ -105,7 +105,7 @@ pub(crate) async fn put(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     let begins = QueryParameters::read(&request, &["begin"])?.flag("begin")?.unwrap_or(true);
-    keyless(&request, "a list (another one takes its place)")?;
+    keyless(&request, "uploading a list (a retry replaces the list)")?;
     check_content_type(&request, AcceptedContentType::Ndjson)?;
     let id = change_id(&request)?;
     let mut list = rest.cluster.changes()?.start_list(&id).await?;
@@ -114,15 +114,14 @@ pub(crate) async fn put(
     let mut payload = payload.into_inner();
     loop {
         let chunk = timeout(BODY_TIMEOUT, payload.next()).await.map_err(|_| {
-            let detail = format!(
-                "nothing more of the list came for {} s: send it again, from its first line",
-                BODY_TIMEOUT.as_secs()
-            );
+            let detail =
+                format!("no list data was received for {} s: send the whole list again", BODY_TIMEOUT.as_secs());
             HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
         })?;
         let is_last = chunk.is_none();
         if let Some(chunk) = chunk {
-            let broken = |error| HttpProblem::bad_request("broken-body", format!("the body broke off: {error}"));
+            let broken =
+                |error| HttpProblem::bad_request("broken-body", format!("failed to read the request body: {error}"));
             lines.push(chunk.map_err(broken)?);
         }
         while let Some((number, line)) = lines.next().or_else(|| if is_last { lines.last() } else { None }) {
@@ -152,7 +151,7 @@ fn take_line(
         BodyLine::Whole(bytes) if is_blank(&bytes) => return Ok(()),
         BodyLine::Whole(bytes) => bytes,
         BodyLine::TooLong(length) => {
-            let detail = format!("the line has {length} bytes, the limit is {CHANGE_LINE_BYTES_MAX}");
+            let detail = format!("the line has {length} bytes, which exceeds the limit of {CHANGE_LINE_BYTES_MAX}");
             faults.add(number, None, "too-large", detail);
             return Ok(());
         }
@@ -177,13 +176,13 @@ fn read_line(bytes: &[u8]) -> Result<ListedTwin, BadItem> {
         None | Some(Value::Null) => Ok(None),
         Some(patch @ Value::Object(_)) => Ok(Some(without_reserved(patch))),
         Some(_) => {
-            let detail = format!("{member} is a merge patch: a JSON object");
+            let detail = format!("{member} must be a JSON object (a merge patch)");
             Err(bad(HttpProblem::rule("not-an-object", format!("/{member}"), detail)))
         }
     };
     let (tags, desired) = (section("tags")?, section("desired")?);
     if tags.is_none() && desired.is_none() {
-        let detail = "the line sets nothing: it has `desired`, `tags` or both";
+        let detail = "the line must contain `desired`, `tags` or both";
         return Err(bad(HttpProblem::rule("missing-member", "/desired", detail)));
     }
     Ok(ListedTwin { twin, tags, desired })

@@ -48,42 +48,42 @@ struct ListParameters {
     sheet: Option<String>,
     /// The encoding of a CSV file, such as `windows-1250`.
     encoding: Option<String>,
-    /// The decimal mark of columns whose numbers leave it open.
+    /// The decimal mark for columns in which it is ambiguous.
     #[param(pattern = "^(point|comma)?$")]
     decimal: Option<String>,
     /// The cell text that removes a property.
     remove_marker: Option<String>,
 }
 
-/// How a list file was read.
+/// The result of parsing a list file.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ListReport)]
 pub(crate) struct ReportBody<'a> {
-    /// Doubts about the file or its columns. With any, nothing of the list is used.
+    /// Errors and ambiguities in the file or its columns. If there are any, the whole list is refused.
     problems: Vec<ProblemBody<'a>>,
-    /// The number of lines that change no twin.
+    /// Number of refused lines, which change no twin.
     refused: u64,
-    /// The first hundred of them.
+    /// The first 100 refused lines.
     faults: Vec<ProblemBody<'a>>,
-    /// Empty if there are problems.
+    /// How each column was interpreted; empty if there are problems.
     #[schema(inline)]
     columns: Vec<ColumnBody<'a>>,
 }
 
-/// The reason why a list or a line is rejected.
+/// The reason why a list or a line is refused.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = ListProblem)]
 struct ProblemBody<'a> {
-    /// Such as `type-conflict`, `decimal-mark`, `unclosed-quote` or `twin-not-found`.
+    /// An error code, such as `type-conflict`, `decimal-mark`, `unclosed-quote` or `twin-not-found`.
     code: &'a str,
-    /// The line of a CSV file or the row of a sheet, from 1.
+    /// The line of a CSV file or the row of a sheet, starting at 1.
     line: Option<u64>,
     /// The column's header.
     column: Option<&'a str>,
     device_id: Option<&'a str>,
     detail: &'a str,
-    /// Query parameters that would decide it, any one of them.
+    /// Query parameters, any one of which would resolve the problem.
     #[schema(inline)]
     options: Vec<OptionBody<'a>>,
 }
@@ -100,7 +100,7 @@ struct ColumnBody<'a> {
     header: &'a str,
     /// `id`, `site`, `key`, `value` or `ignored`.
     role: &'a str,
-    /// Such as `desired.price`.
+    /// The property that the column refers to, such as `desired.price`.
     property: Option<&'a str>,
     /// `text`, `number`, `decimal-point`, `decimal-comma` or `boolean`.
     r#type: Option<&'a str>,
@@ -108,12 +108,12 @@ struct ColumnBody<'a> {
     type_from: Option<&'a str>,
 }
 
-/// The outcome of a list file.
+/// The result of uploading a list file.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ChangeListFileOutcome)]
 pub(crate) struct OutcomeBody<'a> {
     change: ChangeBody,
-    /// The size of each wave, by the twins that the list selects now.
+    /// The size of each wave, based on the twins that the list selects now.
     waves: Vec<WaveSizeBody>,
     #[serde(flatten)]
     report: ReportBody<'a>,
@@ -156,19 +156,19 @@ impl<'a> From<&'a ListReport> for ReportBody<'a> {
 
 #[utoipa::path(
     put, path = "/api/v1/changes/{id}/list", tag = "changes", operation_id = "putChangeList",
-    summary = "Gives a change its price list, as a CSV or xlsx file",
+    summary = "Uploads a change's price list as a CSV or xlsx file",
     description = "For a change that was created with `list`. The file replaces any earlier list. Without `problems` and `faults` the change \
                    starts. With `faults` it waits for another list, or for `resume`, which skips those lines. With `problems` it waits for \
                    another list.",
     params(
         ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
-        ("begin" = Option<String>, Query, description = "`false`: the change waits for `resume` in any case", pattern = "^(true|false)?$"),
+        ("begin" = Option<String>, Query, description = "`false`: the change waits for `resume` even if the list has no faults", pattern = "^(true|false)?$"),
         ListParameters,
     ),
-    request_body(content = String, content_type = "text/csv", description = "The file, of at most 128 MiB. An xlsx file is recognised by its content"),
+    request_body(content = String, content_type = "text/csv", description = "The file, at most 128 MiB. An xlsx file is recognised by its content"),
     responses(
-        (status = 200, description = "How the list was read", body = OutcomeBody<'_>), (status = 404, description = "There is no such change"),
-        (status = 409, description = "The change takes no list, or has started"),
+        (status = 200, description = "The result of parsing the list", body = OutcomeBody<'_>), (status = 404, description = "Change not found"),
+        (status = 409, description = "The change does not take a list, or has already started"),
     ),
 )]
 pub(crate) async fn put(
@@ -178,7 +178,7 @@ pub(crate) async fn put(
 ) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read_repeatable(&request, &[&OPTIONS[..], &["begin"]].concat(), "column")?;
     let (begins, options) = (query.flag("begin")?.unwrap_or(true), options(&query)?);
-    keyless(&request, "a list (another one takes its place)")?;
+    keyless(&request, "uploading a list (a retry replaces the list)")?;
     let id = change_id(&request)?;
     let (file, _permit) = read_file(&request, payload, &rest, options).await?;
     let mut list = rest.cluster.changes()?.start_list(&id).await?;
@@ -194,9 +194,9 @@ pub(crate) async fn put(
 
 #[utoipa::path(
     post, path = "/api/v1/lists:preview", tag = "changes", operation_id = "previewList",
-    summary = "Shows how a price list is read and what it would do now, and changes nothing",
+    summary = "Previews how a price list is parsed and what it would change (dry run)",
     params(("waves" = Option<String>, Query, description = "The `waves` of the change, as JSON"), ListParameters),
-    request_body(content = String, content_type = "text/csv", description = "The file, of at most 128 MiB. An xlsx file is recognised by its content"),
+    request_body(content = String, content_type = "text/csv", description = "The file, at most 128 MiB. An xlsx file is recognised by its content"),
     responses((status = 200, description = "The preview", body = ListPreviewBody<'_>)),
 )]
 pub(crate) async fn preview(
@@ -223,7 +223,7 @@ fn options(query: &QueryParameters) -> Result<ListOptions, HttpProblem> {
         Some(other) => {
             return Err(HttpProblem::bad_request(
                 "bad-parameter",
-                format!("query parameter \"decimal\" is point or comma, not {other:?}"),
+                format!("query parameter \"decimal\" must be point or comma, not {other:?}"),
             ));
         }
     };
@@ -248,11 +248,12 @@ async fn read_file(
     let media_type = request.content_type().to_ascii_lowercase();
     let is_encoded = request.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity");
     if is_encoded || !request.headers().contains_key(CONTENT_TYPE) || !MEDIA_TYPES.contains(&media_type.as_str()) {
-        let detail = format!("send the file as it is, with Content-Type {}", MEDIA_TYPES[..3].join(" or "));
+        let detail =
+            format!("send the file without Content-Encoding, and with Content-Type {}", MEDIA_TYPES[..3].join(" or "));
         return Err(HttpProblem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", detail));
     }
     let too_large = || {
-        let detail = format!("a list file may have at most {FILE_BYTES_MAX} bytes: split it");
+        let detail = format!("the list file exceeds the limit of {FILE_BYTES_MAX} bytes: split it into smaller files");
         HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail).with_limit(FILE_BYTES_MAX as u64)
     };
     if request.get_header::<ContentLength>().is_some_and(|length| *length > FILE_BYTES_MAX) {
@@ -260,21 +261,18 @@ async fn read_file(
     }
     let permit = timeout(BODY_TIMEOUT, rest.list_files.clone().acquire_owned()).await.ok().and_then(Result::ok);
     let permit = permit.ok_or_else(|| Refusal::Busy {
-        what: format!("the limit of {LIST_FILES_MAX} lists at a time"),
+        what: format!("the limit of {LIST_FILES_MAX} concurrent list uploads"),
         retry_after_ms: 5000,
     })?;
     let timed_out = |_| {
-        HttpProblem::new(
-            StatusCode::REQUEST_TIMEOUT,
-            "request-timeout",
-            "the list did not arrive in time: send it again",
-        )
+        HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", "timed out receiving the list: send it again")
     };
     let receive = async {
         let mut bytes = Vec::new();
         while let Some(chunk) = timeout(BODY_TIMEOUT, payload.next()).await.map_err(timed_out)? {
-            let chunk = chunk
-                .map_err(|error| HttpProblem::bad_request("broken-body", format!("the body broke off: {error}")))?;
+            let chunk = chunk.map_err(|error| {
+                HttpProblem::bad_request("broken-body", format!("failed to read the request body: {error}"))
+            })?;
             if bytes.len() + chunk.len() > FILE_BYTES_MAX {
                 return Err(too_large());
             }
@@ -284,5 +282,5 @@ async fn read_file(
     };
     let bytes = timeout(LIST_FILE_TIMEOUT, receive).await.map_err(timed_out)??;
     let read = tokio::task::spawn_blocking(move || (PriceList::read(&bytes, &options), permit)).await;
-    read.map_err(|_| HttpProblem::bad_request("bad-workbook", "the file is damaged: save it again"))
+    read.map_err(|_| HttpProblem::bad_request("bad-workbook", "the file is corrupt: save it again"))
 }

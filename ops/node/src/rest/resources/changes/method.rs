@@ -14,18 +14,18 @@ use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::parse_method;
 use crate::rest::resources::methods::seconds;
 
-/// A method that is called of each device, at most once.
+/// A method to call on each device, at most once.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = ChangeMethod)]
 pub(crate) struct MethodBody {
     #[schema(min_length = 1, max_length = 128, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$", example = "reboot")]
     name: String,
-    /// Payload for the device's handler. Not in the list of all changes.
+    /// Payload for the device's handler. Omitted when changes are listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>, required = false)]
     pub(super) payload: Option<Value>,
-    /// Time that each device has to answer: up to 300, and 30 unless given.
+    /// Timeout for each device's response, in seconds: up to 300, and 30 by default.
     #[schema(minimum = 1)]
     timeout_seconds: Option<f64>,
 }
@@ -41,7 +41,11 @@ pub(super) fn read(method: Value) -> Result<ChangeMethod, HttpProblem> {
     let known = ["name", "payload", "timeoutSeconds"];
     let mut given = members_at(&Path::from_keys(["method"]), method, &known, "a method")?;
     let Some(Value::String(name)) = given.remove("name") else {
-        return Err(HttpProblem::rule("missing-member", "/method/name", "a method has a name, such as \"reboot\""));
+        return Err(HttpProblem::rule(
+            "missing-member",
+            "/method/name",
+            "method.name is required and must be a string, such as \"reboot\"",
+        ));
     };
     let name = parse_method(name.into()).map_err(|problem| problem.at("/method/name"))?;
     let timeout = seconds(given.remove("timeoutSeconds"), "timeoutSeconds", METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX);

@@ -23,70 +23,71 @@ use crate::rest::resources::questions::not_understood;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = ChangeInput)]
 pub(crate) struct PlanBody {
-    /// For people, and for sending it again: the same change under the same id is begun once.
+    /// A name for the change, which also makes retries safe: the same change with the same id is started only once.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$", example = "prices-1223")]
     id: String,
-    /// Condition of a question: docs/questions.md has the language. The twins for which it holds when the change begins are changed.
+    /// A query condition (see docs/questions.md). The change applies to the twins that match it when the change starts.
     #[schema(min_length = 1, max_length = 8000, example = "tags.sku = '4711'")]
     r#where: Option<String>,
-    /// In the place of `where`: the twins come by `PUT /api/v1/changes/{id}/twins`, each with values of its own.
+    /// Instead of `where`: the twins are uploaded with `PUT /api/v1/changes/{id}/twins`, each with its own values.
     list: Option<bool>,
     /// Merge patch of `desired`.
     desired: Option<SectionInput>,
     /// Merge patch of `tags`.
     tags: Option<SectionInput>,
-    /// In the place of `desired` and `tags`, and without `list` and `settle`: a method that is called of each device, at most once.
+    /// Instead of `desired` and `tags`: a method to call on each device, at most once. Not allowed with `list` or `settle`.
     method: Option<MethodBody>,
-    /// Not before this time, by the node's clock.
+    /// The earliest start time, by the node's clock.
     #[schema(format = DateTime)]
     start_at: Option<String>,
-    /// In this order; all twins at once unless given. The last is `{"percent": 100}`.
+    /// The waves, in rollout order; the last must be `{"percent": 100}`. By default all twins are changed at once.
     #[schema(max_items = 16)]
     waves: Option<Vec<WaveBody>>,
-    /// When the next wave begins: once all devices have answered, or `settle` is over. Without it, it begins then in any case.
+    /// The condition for starting the next wave, checked once all devices have responded or `settle` has elapsed. If omitted, the next wave
+    /// always starts at that point.
     next: Option<NextBody>,
-    /// When the change stops, at any time.
+    /// The condition that pauses the change, checked continuously.
     halt: Option<HaltBody>,
-    /// Devices of a wave that must have answered before `next` and `halt` are decided, or all of a smaller wave; 1 unless given.
+    /// Number of devices in a wave that must respond before `next` and `halt` are evaluated (all devices, in a smaller wave); 1 by default.
     #[schema(minimum = 1, maximum = 10_000_000)]
     at_least: Option<u64>,
-    /// How long the devices of a wave may take to answer, as ISO 8601 writes it; 30 minutes unless given, 30 days at most.
+    /// How long the devices of a wave have to respond, as an ISO 8601 duration; 30 minutes by default, 30 days at most.
     #[schema(example = "PT30M", max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
     settle: Option<String>,
 }
 
-/// Whole sites that are changed together: one of the two.
+/// A wave: whole sites that are changed together. Specify either `sites` or `percent`.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "as above")]
 #[serde(deny_unknown_fields)]
 #[schema(as = ChangeWave)]
 pub(crate) struct WaveBody {
-    /// These sites.
+    /// The ids of the wave's sites.
     #[schema(min_items = 1, max_items = 1000)]
     sites: Option<Vec<String>>,
-    /// As many sites more as bring the twins of all waves so far to this part of all.
+    /// Adds sites until this wave and the earlier ones cover this percentage of all twins.
     #[schema(minimum = 0.01, maximum = 100)]
     percent: Option<f64>,
 }
 
-/// Condition of the next wave.
+/// The condition for starting the next wave.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "as above")]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = ChangeNext)]
 pub(crate) struct NextBody {
-    /// So many of the devices must have applied it. Offline devices that have not answered do not count.
+    /// Percentage of devices that must have applied the change. Offline devices that have not responded do not count.
     #[schema(minimum = 0.01, maximum = 100)]
     applied_percent: f64,
 }
 
-/// Condition of a stop.
+/// The condition for pausing a change.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "as above")]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = ChangeHalt)]
 pub(crate) struct HaltBody {
-    /// More than so many of the devices that answered refuse it.
+    /// The change pauses if more than this percentage of the responding devices reject it.
     #[schema(minimum = 0, maximum = 100)]
     rejected_percent: f64,
 }
@@ -102,7 +103,13 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
         Some(Value::String(id)) => {
             ChangeId::new(&id).map_err(|error| HttpProblem::rule("id", "/id", error.to_string()))?
         }
-        _ => return Err(HttpProblem::rule("missing-member", "/id", "a change has an id, such as \"prices-1223\"")),
+        _ => {
+            return Err(HttpProblem::rule(
+                "missing-member",
+                "/id",
+                "id is required and must be a string, such as \"prices-1223\"",
+            ));
+        }
     };
     let targets = targets(&mut given)?;
     let (tags, desired) = (section(&mut given, "tags")?, section(&mut given, "desired")?);
@@ -110,14 +117,15 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
     match (&targets, tags.is_none() && desired.is_none()) {
         (ChangeTargets::Where(_), true) if method.is_some() && !given.contains_key("settle") => {}
         _ if method.is_some() => {
-            let detail = "a change that calls a method has `where`, and no `list`, `desired`, `tags` or `settle`";
+            let detail =
+                "a change that calls a method requires `where`, and cannot have `list`, `desired`, `tags` or `settle`";
             return Err(HttpProblem::rule("method", "/method", detail));
         }
         (ChangeTargets::List, false) => {
             return Err(HttpProblem::rule(
                 "list",
                 "/list",
-                "a list has the values of each twin: leave out `desired` and `tags`",
+                "`desired` and `tags` are not allowed with `list`, because the list provides each twin's values",
             ));
         }
         (ChangeTargets::List, true) | (_, false) => {}
@@ -125,17 +133,17 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
             return Err(HttpProblem::rule(
                 "missing-member",
                 "/desired",
-                "a change sets `desired`, `tags` or both, or calls a `method`",
+                "a change must set `desired`, `tags` or both, or call a `method`",
             ));
         }
     }
-    let start_at = match text(&mut given, "startAt", "a time such as \"2026-12-24T00:00:00+01:00\"")? {
+    let start_at = match text(&mut given, "startAt", "a timestamp such as \"2026-12-24T00:00:00+01:00\"")? {
         None => None,
         Some(at) => Some(parse_time(&at).ok_or_else(|| {
             HttpProblem::rule(
                 "time",
                 "/startAt",
-                format!("{at:?} is no time of RFC 3339, such as \"2026-12-24T00:00:00+01:00\""),
+                format!("{at:?} is not an RFC 3339 timestamp such as \"2026-12-24T00:00:00+01:00\""),
             )
         })?),
     };
@@ -149,18 +157,18 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
             return Err(HttpProblem::rule(
                 "bad-number",
                 "/atLeast",
-                "atLeast is a number of devices from 1 to 10000000",
+                "atLeast must be a number of devices from 1 to 10000000",
             ));
         }
     };
-    let settle_ms = match text(&mut given, "settle", "a length of time such as \"PT30M\"")? {
+    let settle_ms = match text(&mut given, "settle", "an ISO 8601 duration such as \"PT30M\"")? {
         None if method.is_some() => 0,
         None => CHANGE_SETTLE_DEFAULT.as_millis() as u64,
         Some(settle) => {
             let most = CHANGE_SETTLE_MAX.as_millis() as u64;
             duration_text::parse(&settle).filter(|settle| *settle <= most).ok_or_else(|| {
                 let detail =
-                    format!("{settle:?} is no length of time of at most 30 days, such as \"PT30M\" or \"P1D\"");
+                    format!("settle must be an ISO 8601 duration of at most 30 days, such as \"PT30M\" or \"P1D\", not {settle:?}");
                 HttpProblem::rule("time", "/settle", detail)
             })?
         }
@@ -170,11 +178,11 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
 }
 
 fn targets(given: &mut Members) -> Result<ChangeTargets, HttpProblem> {
-    let condition = text(given, "where", "the condition that a twin must fulfil, as a string")?;
+    let condition = text(given, "where", "a string (the condition that selects the twins)")?;
     match (condition, given.remove("list")) {
         (Some(condition), None | Some(Value::Bool(false))) => {
             if condition.chars().count() > CHANGE_WHERE_CHARACTERS_MAX {
-                let detail = format!("where has at most {CHANGE_WHERE_CHARACTERS_MAX} characters");
+                let detail = format!("`where` exceeds the limit of {CHANGE_WHERE_CHARACTERS_MAX} characters");
                 return Err(
                     HttpProblem::rule("string-length", "/where", detail).with_limit(CHANGE_WHERE_CHARACTERS_MAX as u64)
                 );
@@ -184,7 +192,8 @@ fn targets(given: &mut Members) -> Result<ChangeTargets, HttpProblem> {
         }
         (None, Some(Value::Bool(true))) => Ok(ChangeTargets::List),
         _ => {
-            let detail = "where says which twins are changed, such as \"tags.sku = '4711'\"; or list is true, and a list follows";
+            let detail = "select the twins either with `where`, such as \"tags.sku = '4711'\", or by setting `list` to true and uploading \
+                a list";
             Err(HttpProblem::rule("missing-member", "/where", detail))
         }
     }
@@ -194,7 +203,7 @@ fn text(given: &mut Members, member: &str, what: &str) -> Result<Option<String>,
     match given.remove(member) {
         None => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.into())),
-        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} is {what}"))),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} must be {what}"))),
     }
 }
 
@@ -203,7 +212,7 @@ fn section(given: &mut Members, member: &str) -> Result<Option<Value>, HttpProbl
         None => Ok(None),
         Some(patch @ Value::Object(_)) => Ok(Some(without_reserved(patch))),
         Some(_) => {
-            let detail = format!("{member} is a merge patch: a JSON object");
+            let detail = format!("{member} must be a JSON object (a merge patch)");
             Err(HttpProblem::rule("not-an-object", format!("/{member}"), detail))
         }
     }
@@ -211,12 +220,12 @@ fn section(given: &mut Members, member: &str) -> Result<Option<Value>, HttpProbl
 
 pub(super) fn waves(given: Option<Value>) -> Result<Vec<RolloutWave>, HttpProblem> {
     let wrong = |pointer: String, detail: &str| HttpProblem::rule("waves", pointer, detail);
-    let shape = "a wave is {\"sites\": [\"store-1\"]} or {\"percent\": 10}";
+    let shape = "a wave must have the form {\"sites\": [\"store-1\"]} or {\"percent\": 10}";
     let waves = match given {
         None => return Ok(Vec::new()),
         Some(Value::Array(waves)) if (1..=CHANGE_WAVES_MAX).contains(&waves.len()) => waves,
         Some(_) => {
-            let detail = format!("waves are a list of 1 to {CHANGE_WAVES_MAX}; {shape}");
+            let detail = format!("waves must be an array of 1 to {CHANGE_WAVES_MAX} waves; {shape}");
             return Err(wrong("/waves".into(), &detail).with_limit(CHANGE_WAVES_MAX as u64));
         }
     };
@@ -227,28 +236,27 @@ pub(super) fn waves(given: Option<Value>) -> Result<Vec<RolloutWave>, HttpProble
         read.push(match (wave.remove("sites"), wave.remove("percent")) {
             (None, Some(part)) => RolloutWave::Percent(
                 percent(&part, 1)
-                    .ok_or_else(|| wrong(format!("{place}/percent"), "percent is a number above 0, up to 100"))?,
+                    .ok_or_else(|| wrong(format!("{place}/percent"), "percent must be above 0 and at most 100"))?,
             ),
             (Some(Value::Array(sites)), None) if (1..=CHANGE_WAVE_SITES_MAX).contains(&sites.len()) => {
                 let site = |site: Value| match site {
                     Value::String(site) => {
                         SiteId::new(&site).map_err(|error| wrong(format!("{place}/sites"), &error.to_string()))
                     }
-                    _ => Err(wrong(format!("{place}/sites"), "sites are ids of sites, as strings")),
+                    _ => Err(wrong(format!("{place}/sites"), "sites must contain only strings (site ids)")),
                 };
                 RolloutWave::Sites(sites.into_iter().map(site).collect::<Result<_, _>>()?)
             }
             _ => {
                 return Err(wrong(
                     place.to_string(),
-                    &format!("{shape}; of sites it has 1 to {CHANGE_WAVE_SITES_MAX}"),
+                    &format!("{shape}; `sites` must list 1 to {CHANGE_WAVE_SITES_MAX} sites"),
                 ));
             }
         });
     }
     if read.last() != Some(&RolloutWave::Percent(10_000)) {
-        let detail =
-            "the last wave is {\"percent\": 100}: all twins that are left. For some sites alone say so in `where`";
+        let detail = "the last wave must be {\"percent\": 100}, which covers all remaining twins; to change only some sites, select them in `where`";
         return Err(wrong(format!("/waves/{}", read.len() - 1), detail));
     }
     Ok(read)
@@ -260,7 +268,11 @@ fn percent_of(given: &mut Members, member: &str, inner: &str, least: u32) -> Res
     let mut of_rule = members_at(&Path::from_keys([member]), value, &[inner], member)?;
     let part = of_rule.remove(inner).and_then(|part| percent(&part, least));
     part.map(Some).ok_or_else(|| {
-        HttpProblem::rule("bad-number", format!("/{member}/{inner}"), format!("{inner} is a number of at most 100"))
+        HttpProblem::rule(
+            "bad-number",
+            format!("/{member}/{inner}"),
+            format!("{inner} must be a percentage of at most 100"),
+        )
     })
 }
 

@@ -21,9 +21,9 @@ use crate::rest::resources::history::DiffBody;
 #[derive(Serialize, ToSchema)]
 #[schema(as = ChangePreview)]
 pub(crate) struct PreviewBody<'a> {
-    /// The selected twins.
+    /// Number of selected twins.
     twins: u64,
-    /// Their sites.
+    /// Number of sites with selected twins.
     sites: u64,
     /// The size of each wave.
     waves: Vec<WaveSizeBody>,
@@ -31,14 +31,14 @@ pub(crate) struct PreviewBody<'a> {
     unchanged: u64,
     /// Twins for which a filter or a document rule would refuse the patch.
     refused: u64,
-    /// Up to five of those.
+    /// Up to five of the refused twins, with reasons.
     #[schema(inline)]
     refusals: Vec<RefusalBody<'a>>,
     /// Up to five twins that would change, with their old and new values.
     examples: Vec<ExampleBody<'a>>,
     /// Up to five twins in which a desired number would change by the largest factor, the largest first.
     largest: Vec<ExampleBody<'a>>,
-    /// If `where` selects nothing: a condition with other types of constants that does select twins.
+    /// If `where` selects no twins: the same condition with constants of another type, if that selects some.
     #[schema(inline)]
     suggestion: Option<SuggestionBody<'a>>,
 }
@@ -82,7 +82,7 @@ struct ExampleBody<'a> {
 
 #[utoipa::path(
     post, path = "/api/v1/changes:preview", tag = "changes", operation_id = "previewChange",
-    summary = "Shows what a change with `where` would do now, and changes nothing",
+    summary = "Previews what a change with `where` would do now (dry run)",
     params(("values" = Option<String>, Query, description = "`false`: only count the twins and the waves, which is faster", pattern = "^(true|false)?$")),
     request_body(content = PlanBody, content_type = "application/json"),
     responses((status = 200, description = "The preview", body = PreviewBody<'_>)),

@@ -35,8 +35,8 @@ impl From<ChangeError> for HttpProblem {
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/changes", tag = "changes", operation_id = "listChanges", summary = "Changes of many twins, the newest first",
-    responses((status = 200, description = "Those that have not ended, and the last hundred or the last week's that have", body = ChangesBody)),
+    get, path = "/api/v1/changes", tag = "changes", operation_id = "listChanges", summary = "Lists changes of many twins, newest first",
+    responses((status = 200, description = "All unfinished changes, and the last 100 or the last week's finished changes", body = ChangesBody)),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
@@ -51,15 +51,15 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 }
 
 #[utoipa::path(
-    post, path = "/api/v1/changes", tag = "changes", operation_id = "beginChange", summary = "Changes many twins",
-    description = "The answer comes at once, and the change goes on by itself, also where nodes are lost: it takes effect once for each twin. Sent \
-                   again it changes nothing, and the answer shows how far it is.",
+    post, path = "/api/v1/changes", tag = "changes", operation_id = "beginChange", summary = "Starts a change of many twins",
+    description = "The response is immediate, and the change continues in the background, even across node failures. It takes effect \
+                   once for each twin. Retrying the request changes nothing, and returns the current progress.",
     request_body(content = PlanBody, content_type = "application/json"),
     responses(
-        (status = 200, description = "It was begun before", body = ChangeBody),
-        (status = 201, description = "Begun", body = ChangeBody),
-        (status = 409, description = "There is another change of this id, or as many are under way as may be; or a \
-                                      node has a release that knows no changes"),
+        (status = 200, description = "The change had already been started", body = ChangeBody),
+        (status = 201, description = "Started", body = ChangeBody),
+        (status = 409, description = "A different change has this id, the limit of running changes is reached, or a node runs a release \
+            that does not support changes"),
     ),
 )]
 pub(crate) async fn post(
@@ -68,7 +68,7 @@ pub(crate) async fn post(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "a change (its id says that it is the same)")?;
+    keyless(&request, "starting a change (the change's id makes retries safe)")?;
     let (id, plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     audit_detail(&request, format!("change {id}"));
     let by = admitted(&rest, &request)?.name.to_string();
@@ -77,13 +77,13 @@ pub(crate) async fn post(
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/changes/{id}", tag = "changes", operation_id = "getChange", summary = "How far a change is",
-    description = "Counted from the twins as they are. Of a change of very many twins the counts may be some seconds old.",
+    get, path = "/api/v1/changes/{id}", tag = "changes", operation_id = "getChange", summary = "Reads a change and its progress",
+    description = "Counts reflect the current state of the twins. For a very large change they may be a few seconds old.",
     params(
         ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
-        ("by" = Option<String>, Query, description = "`site`: with the counts of each site", pattern = "^(site)?$"),
+        ("by" = Option<String>, Query, description = "`site`: include the counts for each site", pattern = "^(site)?$"),
     ),
-    responses((status = 200, description = "The change", body = ChangeBody), (status = 404, description = "There is no such change")),
+    responses((status = 200, description = "The change", body = ChangeBody), (status = 404, description = "Change not found")),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["by"])?;
@@ -91,7 +91,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
         None => false,
         Some("site") => true,
         Some(other) => {
-            let detail = format!("query parameter \"by\" is `site`, not {other:?}");
+            let detail = format!("query parameter \"by\" must be `site`, not {other:?}");
             return Err(HttpProblem::bad_request("bad-parameter", detail));
         }
     };
@@ -104,7 +104,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 /// Reads a request that has nothing but a change's id.
 async fn steered(request: &HttpRequest, payload: Payload) -> Result<ChangeId, HttpProblem> {
     QueryParameters::read(request, &[])?;
-    keyless(request, "this (done twice it changes nothing)")?;
+    keyless(request, "this action on a change (the request is safe to retry)")?;
     let id = change_id(request)?;
     bodiless(payload, "this").await?;
     Ok(id)
@@ -115,11 +115,11 @@ fn shown(change: Result<ChangeView, ChangeError>) -> Result<HttpResponse, HttpPr
 }
 
 #[utoipa::path(
-    post, path = "/api/v1/changes/{id}/pause", tag = "changes", operation_id = "pauseChange", summary = "Has a change wait",
+    post, path = "/api/v1/changes/{id}/pause", tag = "changes", operation_id = "pauseChange", summary = "Pauses a change",
     params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
     responses(
-        (status = 200, description = "Some hundred twins that are under way are still changed", body = ChangeBody),
-        (status = 404, description = "There is no such change"), (status = 409, description = "It is over"),
+        (status = 200, description = "Paused; a few hundred twins in flight may still be changed", body = ChangeBody),
+        (status = 404, description = "Change not found"), (status = 409, description = "The change has ended"),
     ),
 )]
 pub(crate) async fn pause(
@@ -132,12 +132,12 @@ pub(crate) async fn pause(
 }
 
 #[utoipa::path(
-    post, path = "/api/v1/changes/{id}/resume", tag = "changes", operation_id = "resumeChange", summary = "Has a change go on",
-    description = "Where its rule had stopped it, the rule no longer counts for the waves so far.",
+    post, path = "/api/v1/changes/{id}/resume", tag = "changes", operation_id = "resumeChange", summary = "Resumes a change",
+    description = "If the change was paused by its `next` or `halt` rule, the rule no longer applies to the waves so far.",
     params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
     responses(
-        (status = 200, description = "It goes on", body = ChangeBody), (status = 404, description = "There is no such change"),
-        (status = 409, description = "It is over"),
+        (status = 200, description = "Resumed", body = ChangeBody), (status = 404, description = "Change not found"),
+        (status = 409, description = "The change has ended"),
     ),
 )]
 pub(crate) async fn resume(
@@ -150,11 +150,11 @@ pub(crate) async fn resume(
 }
 
 #[utoipa::path(
-    post, path = "/api/v1/changes/{id}/cancel", tag = "changes", operation_id = "cancelChange", summary = "Ends a change where it is",
+    post, path = "/api/v1/changes/{id}/cancel", tag = "changes", operation_id = "cancelChange", summary = "Cancels a change",
     params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
     responses(
-        (status = 200, description = "What it has changed stays so", body = ChangeBody), (status = 404, description = "There is no such change"),
-        (status = 409, description = "It has completed"),
+        (status = 200, description = "Cancelled; twins that were already changed keep their values", body = ChangeBody), (status = 404, description = "Change not found"),
+        (status = 409, description = "The change has already completed"),
     ),
 )]
 pub(crate) async fn cancel(
@@ -167,14 +167,14 @@ pub(crate) async fn cancel(
 }
 
 #[utoipa::path(
-    post, path = "/api/v1/changes/{id}/revert", tag = "changes", operation_id = "revertChange", summary = "Sets back what a change has set",
-    description = "A change itself, whose id ends in `-revert`. It sets back only what nobody else has changed since. The change that it reverts \
-                   ends.",
+    post, path = "/api/v1/changes/{id}/revert", tag = "changes", operation_id = "revertChange", summary = "Reverts a change",
+    description = "Ends the change and starts a new one, whose id ends in `-revert`. The new change restores only the values that have \
+                   not been modified since.",
     params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
     responses(
-        (status = 200, description = "It was begun before", body = ChangeBody), (status = 201, description = "Begun", body = ChangeBody),
-        (status = 404, description = "There is no such change"),
-        (status = 409, description = "It calls a method, or ended so long ago that only its counts are left, or as many changes are under way as may be"),
+        (status = 200, description = "The revert had already been started", body = ChangeBody), (status = 201, description = "Started", body = ChangeBody),
+        (status = 404, description = "Change not found"),
+        (status = 409, description = "The change calls a method, or ended so long ago that only its counts remain, or the limit of running changes is reached"),
     ),
 )]
 pub(crate) async fn revert(

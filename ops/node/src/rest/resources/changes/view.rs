@@ -14,11 +14,11 @@ use utoipa::ToSchema;
 use super::method::MethodBody;
 use crate::rest::request::document::time;
 
-/// All changes that are remembered.
+/// All retained changes.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Changes)]
 pub(crate) struct ChangesBody {
-    /// The newest first.
+    /// The changes, newest first.
     pub(super) changes: Vec<ChangeBody>,
 }
 
@@ -29,29 +29,29 @@ pub(crate) struct ChangesBody {
 pub(crate) struct ChangeBody {
     id: String,
     state: StateBody,
-    /// Why it is paused.
+    /// Why the change is paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     why: Option<String>,
-    /// Admin token that asked for it.
+    /// Name of the admin token that created the change.
     by: String,
-    /// Condition that its twins fulfilled when it began.
+    /// The condition that selected the twins when the change started.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     r#where: Option<String>,
-    /// The change that it sets back.
+    /// The id of the change that this one reverts.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     reverts: Option<String>,
-    /// Merge patch of `desired`. Not in the list of all changes.
+    /// Merge patch of `desired`. Omitted when changes are listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Object, required = false)]
     desired: Option<Value>,
-    /// Merge patch of `tags`. Not in the list of all changes.
+    /// Merge patch of `tags`. Omitted when changes are listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Object, required = false)]
     tags: Option<Value>,
-    /// Method that is called of each device.
+    /// The method that is called on each device.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     method: Option<MethodBody>,
@@ -60,24 +60,24 @@ pub(crate) struct ChangeBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(format = DateTime, required = false)]
     start_at: Option<String>,
-    /// When the first twins were changed; null: none was.
+    /// When the first twins were changed; null if none has been.
     #[schema(format = DateTime)]
     begun_at: Option<String>,
-    /// When it ended; null: it has not.
+    /// When the change ended; null if it has not ended.
     #[schema(format = DateTime)]
     ended_at: Option<String>,
-    /// The present wave, from 1 on.
+    /// The current wave, starting at 1.
     wave: u32,
     waves: Vec<WaveBody>,
-    /// How long the devices of a wave may take to answer.
+    /// How long the devices of a wave have to respond.
     settle: String,
-    /// How many twins it is about, as far as they were found.
+    /// Number of twins selected so far.
     twins: u64,
-    /// How far they are. The list of all changes has them for the newest twenty, as far as they are known within two seconds.
+    /// Twin counts by state. When changes are listed, only the newest 20 have counts, if these are available within two seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     counts: Option<TallyBody>,
-    /// The twins that a paused change would change next. Not in the list of all changes.
+    /// The twins that a paused change would change next. Omitted when changes are listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     next_wave: Option<NextWaveBody>,
@@ -85,12 +85,12 @@ pub(crate) struct ChangeBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     sites: Option<Vec<SiteBody>>,
-    /// The first hundred twins whose devices have not applied it. Not in the list of all changes.
+    /// The first 100 twins whose devices have not applied the change. Omitted when changes are listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     late: Option<Vec<LateTwinBody>>,
-    /// Up to 120 earlier counts, oldest first, each different from the one before. The active node has them in memory: they begin anew with
-    /// another one. Not in the list of all changes.
+    /// Up to 120 earlier counts, oldest first, each different from the previous one. They are kept in the active node's memory, and reset
+    /// when another node becomes active. Omitted when changes are listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     timeline: Option<Vec<SampleBody>>,
@@ -100,25 +100,25 @@ pub(crate) struct ChangeBody {
 #[derive(Serialize, ToSchema)]
 #[schema(as = ChangeNextWave)]
 pub(crate) struct NextWaveBody {
-    /// From 1 on.
+    /// The wave number, starting at 1.
     wave: u32,
     twins: u64,
     sites: u64,
 }
 
-/// The twins of a change at one time, without those that were `waiting` or `gone`.
+/// A change's twin counts at one point in time, excluding `waiting` and `gone` twins.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ChangeSample)]
 pub(crate) struct SampleBody {
     #[schema(format = DateTime)]
     at: String,
-    /// The wave at that time, from 1 on.
+    /// The wave at that time, starting at 1.
     wave: u32,
-    /// `applied` or `superseded`.
+    /// Twins that were `applied` or `superseded`.
     done: u64,
-    /// `pending` or `delivered`.
+    /// Twins that were `pending` or `delivered`.
     open: u64,
-    /// `rejected`, `failed` or `unknown`.
+    /// Twins that were `rejected`, `failed` or `unknown`.
     failed: u64,
 }
 
@@ -133,19 +133,19 @@ impl From<ChangeSample> for SampleBody {
 #[serde(rename_all = "lowercase")]
 #[schema(as = ChangeState)]
 pub(crate) enum StateBody {
-    /// The list is awaited.
+    /// The change is waiting for its list to be uploaded.
     Listing,
-    /// The change begins at a later time.
+    /// The change starts at a later time.
     Scheduled,
-    /// Twins are being looked for.
+    /// The twins are being selected.
     Preparing,
-    /// Twins are being changed, or their devices have time to answer.
+    /// Twins are being changed, or the change is waiting for devices to respond.
     Running,
-    /// The change waits for the back office: `why` says why.
+    /// The change is paused; `why` gives the reason.
     Paused,
-    /// All twins were changed, and their devices had time to answer.
+    /// All twins were changed, and their devices have had time to respond.
     Completed,
-    /// The change was ended before.
+    /// The change was cancelled before it completed.
     Cancelled,
 }
 
@@ -163,7 +163,7 @@ impl From<ChangeState> for StateBody {
     }
 }
 
-/// Whole sites that are changed together.
+/// A wave: whole sites that are changed together.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ChangeWaveView)]
 pub(crate) struct WaveBody {
@@ -175,43 +175,43 @@ pub(crate) struct WaveBody {
     percent: Option<f64>,
 }
 
-/// Twins by how far they are. Each is in one of these, and `away` says more of some.
+/// Twin counts by state. Each twin is counted in exactly one state; `away` is a subset of `pending` and `delivered`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ChangeCounts)]
 pub(crate) struct TallyBody {
     /// Not changed yet.
     waiting: u64,
-    /// Changed, and not yet with the device's gateway.
+    /// Changed, but not yet delivered to the device's gateway.
     pending: u64,
-    /// With the gateway.
+    /// Delivered to the device's gateway.
     delivered: u64,
-    /// The device has it.
+    /// Applied by the device.
     applied: u64,
-    /// The device refuses it, or the twin had no room for it.
+    /// Rejected by the device, or refused by a filter or a document rule.
     rejected: u64,
-    /// Others changed all of it since.
+    /// All of the change's values have since been overwritten by other writes.
     superseded: u64,
-    /// Deleted, or at another site.
+    /// The twin was deleted, or belongs to another site now.
     gone: u64,
-    /// Of the pending and the delivered: no gateway that is connected serves the device.
+    /// Pending or delivered twins whose device is offline: no connected gateway serves it.
     away: u64,
-    /// Method calls that reached no handler. Then `pending` is being called, `applied` answered with a status from 200 to
-    /// 299, and `rejected` with another one.
+    /// Method calls that reached no handler. For a method call, `pending` means in progress, `applied` means a response with a 2xx status,
+    /// and `rejected` a response with any other status.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     failed: Option<u64>,
-    /// Method calls without a known answer: the device may have acted.
+    /// Method calls with an unknown outcome: the device may have executed the method.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     unknown: Option<u64>,
 }
 
-/// A site's share of a change.
+/// A change's progress in one site.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ChangeSite)]
 pub(crate) struct SiteBody {
     site: String,
-    /// Wave that it is in, from 1 on.
+    /// The site's wave, starting at 1.
     wave: u32,
     twins: u64,
     counts: TallyBody,
@@ -224,11 +224,11 @@ pub(crate) struct SiteBody {
 pub(crate) struct LateTwinBody {
     device_id: String,
     site: String,
-    /// Gateway that serves the device; null: none does, or the change calls a method.
+    /// The gateway that serves the device; null if there is none, or if the change calls a method.
     gateway: Option<String>,
-    /// `pending`, `delivered` or `rejected`; of a method call also `failed` or `unknown`.
+    /// `pending`, `delivered` or `rejected`; for a method call also `failed` or `unknown`.
     state: String,
-    /// Why it was rejected, has failed or is unknown.
+    /// The reason for the state `rejected`, `failed` or `unknown`.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schema(required = false)]
     reason: String,
@@ -252,10 +252,11 @@ impl ChangeBody {
             ChangeTargets::List => (None, None),
         };
         let why = change.hold.map(|hold| match hold {
-            PauseReason::Asked => "somebody paused it".to_owned(),
+            PauseReason::Asked => "an operator paused it".to_owned(),
             PauseReason::Rule(why) => why,
             PauseReason::Restored => {
-                "the cluster was restored from a backup, or a cell recovered: look what its devices have, and resume or cancel it".to_owned()
+                "the cluster was restored from a backup, or a cell was recovered: check the state of the devices, then resume or cancel \
+                 the change".to_owned()
             }
         });
         let wave = |wave| match wave {

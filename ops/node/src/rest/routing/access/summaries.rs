@@ -79,7 +79,7 @@ impl SiteSummary {
                     latest.counts = Some(Arc::new(TwinCounts { of_sites, counted_at: time(rest.clock.wall()) }));
                     latest.is_outdated = true;
                 }
-                Err(refusal) => tracing::warn!(%refusal, "the twins of the sites were not counted"),
+                Err(refusal) => tracing::warn!(%refusal, "failed to count twins for the site summary"),
             }
         });
     }

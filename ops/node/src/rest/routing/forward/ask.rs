@@ -23,7 +23,7 @@ pub(crate) async fn ask(
 ) -> Result<Vec<u8>, String> {
     match look(rest, request, to, target).await? {
         (StatusCode::OK, answer) => Ok(answer),
-        (status, _) => Err(format!("it answered {status}")),
+        (status, _) => Err(format!("the node responded with status {status}")),
     }
 }
 
@@ -35,7 +35,7 @@ pub(crate) async fn look(
     target: &str,
 ) -> Result<(StatusCode, Vec<u8>), String> {
     let answer = timeout(ASK_TIMEOUT, exchange(rest, request, to, target)).await;
-    answer.unwrap_or_else(|_| Err(format!("no answer within {} s", ASK_TIMEOUT.as_secs())))
+    answer.unwrap_or_else(|_| Err(format!("no response within {} s", ASK_TIMEOUT.as_secs())))
 }
 
 async fn exchange(
@@ -56,7 +56,7 @@ async fn exchange(
     while let Some(chunk) = body.next().await {
         bytes.extend_from_slice(&chunk.map_err(|error| error.to_string())?);
         if bytes.len() > ASK_BYTES_MAX {
-            return Err(format!("its answer has more than {ASK_BYTES_MAX} bytes"));
+            return Err(format!("the response exceeds the limit of {ASK_BYTES_MAX} bytes"));
         }
     }
     Ok((status, bytes))

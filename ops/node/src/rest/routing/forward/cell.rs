@@ -62,7 +62,7 @@ impl CellAnswer {
         while let Some(chunk) = self.body.next().await {
             bytes.extend_from_slice(&chunk.map_err(|error| error.to_string())?);
             if bytes.len() > CELL_ANSWER_BYTES_MAX {
-                return Err(format!("its answer has more than {CELL_ANSWER_BYTES_MAX} bytes"));
+                return Err(format!("the response exceeds the limit of {CELL_ANSWER_BYTES_MAX} bytes"));
             }
         }
         Ok(bytes)
@@ -138,7 +138,7 @@ pub(crate) async fn ask_cell(
 /// A cell gives no part of an answer, and so there is none.
 pub(crate) fn unavailable(rest: &RestState, cell: CellId, why: &str) -> HttpProblem {
     let name = rest.cluster.name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
-    let detail = format!("cell {name} does not answer, and without it the answer would not be whole: {why}");
+    let detail = format!("cell {name} is unavailable, so the response would be incomplete: {why}");
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail).retry_after(FORWARD_RETRY_AFTER)
 }
 
@@ -160,7 +160,7 @@ pub(crate) async fn ask_cell_once(
     } else if let NodeRole::Standby { active: Some(leader) } = role {
         connect(rest, &leader, client, asked.is_download).await?
     } else {
-        return Err("no node is known to lead it".to_owned().into());
+        return Err("the cell has no known leader".to_owned().into());
     };
     let token = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
     let mut sent = match &asked.body {
@@ -198,7 +198,7 @@ pub(crate) async fn ask_cell_once(
         return Ok(answer);
     }
     let refused = serde_json::from_slice(&answer.bytes().await?);
-    let refused: RemoteRefusal = refused.map_err(|_| format!("it answered {status}"))?;
+    let refused: RemoteRefusal = refused.map_err(|_| format!("the cell's leader responded with status {status}"))?;
     let Some(code) = PASSED_ON.into_iter().find(|code| *code == refused.code) else {
         return Err(refused.detail.into());
     };

@@ -81,12 +81,12 @@ pub(crate) async fn forward(rest: &RestState, request: &mut ServiceRequest) -> O
         ActiveNode::There(node) => node,
         ActiveNode::Nowhere { retry_after } => {
             let detail =
-                "no node is active at the moment: the others are choosing one, or too few of them reach each other";
+                "no node is active at the moment: an election is in progress, or too few nodes can reach each other";
             return Some(HttpResponse::from_error(no_active_node(detail).retry_after(retry_after)));
         }
     };
     if request.conn_data::<FromStandbyMarker>().is_some() {
-        let detail = "the request was sent on to a node that is not active any more; nothing was changed";
+        let detail = "the request was forwarded to a node that is no longer active; nothing was changed";
         return Some(HttpResponse::from_error(no_active_node(detail).retry_after(FORWARD_RETRY_AFTER)));
     }
     let content = match ResendableBody::of(request).await {
@@ -97,15 +97,15 @@ pub(crate) async fn forward(rest: &RestState, request: &mut ServiceRequest) -> O
     let problem = match send(rest, &node, request, payload).await {
         Ok(answer) => return Some(answer),
         Err(ForwardFailure::Broken(error)) => {
-            HttpProblem::bad_request("broken-body", format!("the body broke off: {error}"))
+            HttpProblem::bad_request("broken-body", format!("failed to read the request body: {error}"))
         }
         Err(ForwardFailure::Unreached(error)) => {
-            tracing::debug!(node = node.name, %error, "the active node was not reached");
-            let detail = "the active node cannot be reached from this one; nothing was changed";
+            tracing::debug!(node = node.name, %error, "failed to reach the active node");
+            let detail = "the active node is unreachable from this node; nothing was changed";
             no_active_node(detail).retry_after(FORWARD_RETRY_AFTER)
         }
         Err(ForwardFailure::Lost(error)) => {
-            tracing::debug!(node = node.name, %error, "the active node was lost before it answered");
+            tracing::debug!(node = node.name, %error, "lost the connection to the active node before it responded");
             match content {
                 Some(content) => return repeat(rest, request, &content).await,
                 None => lost(is_query(request)),
@@ -158,15 +158,17 @@ pub(crate) async fn forward_to_named(rest: &RestState, request: &mut ServiceRequ
     let problem = match send(rest, &node, request, payload).await {
         Ok(answer) => return Some(answer),
         Err(ForwardFailure::Broken(error)) => {
-            HttpProblem::bad_request("broken-body", format!("the body broke off: {error}"))
+            HttpProblem::bad_request("broken-body", format!("failed to read the request body: {error}"))
         }
         Err(ForwardFailure::Unreached(error)) => {
-            let detail = format!("node {name} does not answer, and nothing was changed: {error}");
+            let detail = format!("node {name} is unreachable, and nothing was changed: {error}");
             let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "node-unreachable", detail);
             problem.retry_after(FORWARD_RETRY_AFTER)
         }
         Err(ForwardFailure::Lost(error)) => {
-            let detail = format!("node {name} was lost before it answered, so the outcome is unknown: {error}");
+            let detail = format!(
+                "the connection to node {name} was lost before it responded, so the outcome is unknown: {error}"
+            );
             HttpProblem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
         }
     };
@@ -180,11 +182,11 @@ fn no_active_node(detail: &str) -> HttpProblem {
 
 fn lost(reads: bool) -> HttpProblem {
     if reads {
-        let detail = "the active node was lost before it answered; ask again";
+        let detail = "the connection to the active node was lost before it responded; retry the request";
         return no_active_node(detail).retry_after(FORWARD_RETRY_AFTER);
     }
-    let detail = "the active node was lost after the request was sent on to it: whether it took effect is unknown. With the \
-                  Idempotency-Key that it had it can be sent again; without one, read first";
+    let detail = "the connection to the active node was lost after the request was forwarded: whether it took effect is unknown. If the \
+                  request had an Idempotency-Key, retry with the same key; otherwise read the current state first";
     HttpProblem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
