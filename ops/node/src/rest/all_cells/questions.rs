@@ -172,7 +172,7 @@ async fn merge_parts(
     while let Some(part) = parts.next().await {
         let Some((cell, answer)) = part? else { continue };
         if answer.content_type != PART {
-            return Err(not_read(rest, cell, format_args!("it is {}", answer.content_type)));
+            return Err(not_read(rest, cell, format_args!("unexpected content type {}", answer.content_type)));
         }
         staleness.add(answer.staleness_ms);
         has_parts = true;
