@@ -12,7 +12,7 @@ use twin_sim::dead_letters::{Chosen, Task};
 use twin_sim::replay::{Rate, ReplayOptions, state_dir_beside};
 use twin_table_file::DecimalSeparator;
 
-/// Simulated devices for Twinmesh, over the gateway SDK.
+/// Simulates Twinmesh devices and gateways, using the gateway SDK.
 #[derive(Debug, Parser)]
 #[command(version, about)]
 pub(crate) struct Cli {
@@ -22,64 +22,68 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Replay recordings: each CSV file is a device, each row one report.
+    /// Replay CSV recordings: each file is a device, and each row a report.
     ///
-    /// A file is the device named by its stem (`speed_6005.csv` is device `speed_6005`). One of its first rows names the columns; one of
-    /// them is `timestamp`. Rows are reported from the oldest on, the timestamp as the text that stands there. A column that begins with a
-    /// number is one of numbers, any other is reported as texts, and so are ids: a column with integers beyond +-2^52, or with a 0 before
-    /// them, as of SIM cards and articles. An empty cell, `n/a` or `NaN` leaves its property as it was. Rows without any measurement are
-    /// skipped, and columns without a name. A word among numbers, a row of another length, or one whose timestamp does not read like
-    /// those before it, such as a total, is refused with file and line before anything is reported; a last line without a line end is then
-    /// left to the next run.
+    /// The device id is the file name without its extension (`speed_6005.csv` is device `speed_6005`). One of the first rows must be a
+    /// header with a `timestamp` column. Rows are reported oldest first, with the timestamp as unparsed text.
     ///
-    /// Prints `rows=N acked=N` and exits 0 when the node has committed every row. If it is killed, start it again with the same
-    /// options: it goes on where it was, and each row takes effect once. If the node is away, it waits.
+    /// A column whose first value is a number is reported as numbers, and any other as strings. Id columns, such as SIM or article numbers,
+    /// are also strings: those with leading zeros or integers beyond +-2^52. An empty cell, `n/a` or `NaN` leaves the property unchanged.
+    /// Rows without a measurement and unnamed columns are skipped.
+    ///
+    /// Files are validated before anything is reported. Text in a numeric column, a row with the wrong number of cells, or a timestamp in a
+    /// different format (as in a totals row) is an error, shown with file and line. If the invalid row is a last line without a newline, it
+    /// is left for the next run instead.
+    ///
+    /// Prints `rows=N acked=N` and exits with 0 once the node has committed every row. If the replay is killed, rerun it with the same
+    /// options: it resumes, and each row takes effect exactly once. The replay waits while the node is offline.
     Replay(ReplayArgs),
-    /// Run a simulated store against a running node: gateways, each a process, and behind them shelf labels, sensors and screens.
+    /// Run a simulated store against a running node: one process per gateway, with shelf labels, sensors and screens.
     ///
-    /// The site is made if it is missing, open to any device, and so are its gateways. Each gateway's process id is told: one that is killed
-    /// is started again after some seconds. Ctrl-C ends the store, and the next run goes on with what is in its outboxes.
+    /// Creates the site (with open enrolment) and its gateways if they do not exist. Prints each gateway's process id; a killed gateway is
+    /// restarted after a few seconds. Ctrl-C stops the store, and the next run sends any messages left in the outboxes.
     Store(StoreArgs),
-    /// One gateway of a store
+    /// Run one gateway of a simulated store
     #[command(hide = true)]
     StoreGateway(StoreGatewayArgs),
-    /// List, replay or discard the dead letters of a gateway that does not run: what the node refused for good.
+    /// List, replay or discard a stopped gateway's dead letters: messages that the node permanently refused.
     ///
-    /// Works on the outbox in the gateway's state directory, without a node. What is replayed goes when the gateway runs again, as
-    /// what its devices say then.
+    /// Works on the outbox in the gateway's state directory and needs no node. Replayed letters are sent as new messages when the gateway
+    /// next runs.
     #[command(subcommand)]
     DeadLetters(DeadLettersCommand),
-    /// Print a script with which a shell completes commands and flags: `source <(twin-sim completions bash)`
+    /// Print a shell completion script: `source <(twin-sim completions bash)`
     Completions {
-        /// The shell
+        /// The shell to generate completions for
         shell: clap_complete::Shell,
     },
-    /// Write manual pages, one for each command
+    /// Write a man page for each command
     #[command(hide = true)]
     Manual {
-        /// Folder that takes them
+        /// Output directory
         folder: PathBuf,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeadLettersCommand {
-    /// One a line: id, device, class, what a replay can do (open, outdated, useless), code and message of the refusal
+    /// List dead letters, one per line: id, device, class, replay status (open, outdated or useless), error code and message
     List {
         #[command(flatten)]
         state: StateDirectoryArgs,
-        /// One JSON object a line, with what each says
+        /// Print one JSON object per line, including each letter's content
         #[arg(long)]
         json: bool,
     },
-    /// Say again what they said. State that a device has replaced since is `outdated`: it is replayed by its id only
+    /// Queue dead letters to be sent again. A letter is `outdated` if the device has since reported newer state; such letters are replayed
+    /// only by id
     Replay {
         #[command(flatten)]
         state: StateDirectoryArgs,
         #[command(flatten)]
         chosen: DeadLetterSelectionArgs,
     },
-    /// Remove them for good
+    /// Permanently delete dead letters
     Discard {
         #[command(flatten)]
         state: StateDirectoryArgs,
@@ -98,10 +102,10 @@ pub(crate) struct StateDirectoryArgs {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct DeadLetterSelectionArgs {
-    /// All of them
+    /// Select all dead letters
     #[arg(long)]
     all: bool,
-    /// These
+    /// Ids of the dead letters to select
     #[arg(value_name = "ID")]
     ids: Vec<DeadLetterId>,
 }
@@ -125,25 +129,25 @@ impl DeadLettersCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
-    /// Where gateways reach the node, or the cluster's nodes with commas between them
+    /// The node's gateway address, or a comma-separated list for a cluster
     #[arg(long, value_name = "HOST:PORT,...", value_parser = nodes)]
     pub(crate) cluster: String,
-    /// The REST, which makes the gateways; by https with --ca [default: port 8080 of the first node]
+    /// REST API URL, used to create the gateways; https if --ca is set [default: port 8080 of the first node]
     #[arg(long, value_name = "URL", env = "TWINMESH_URL")]
     url: Option<String>,
-    /// The admin token
+    /// File containing the admin token
     #[arg(long, value_name = "FILE", env = "TWINMESH_TOKEN_FILE")]
     pub(crate) token_file: PathBuf,
-    /// For https: the CA to trust
+    /// CA certificate (PEM) to trust for https
     #[arg(long, value_name = "FILE", env = "TWINMESH_CA")]
     pub(crate) ca: Option<PathBuf>,
     /// The store's site
     #[arg(long, value_name = "SITE")]
     pub(crate) site: SiteId,
-    /// Folder for the gateways' credentials and outboxes [default: SITE.store]
+    /// Directory for the gateways' credentials and outboxes [default: SITE.store]
     #[arg(long, value_name = "DIR")]
     pub(crate) state: Option<PathBuf>,
-    /// Gateways
+    /// Number of gateways
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) gateways: u16,
     #[command(flatten)]
@@ -166,13 +170,13 @@ impl StoreArgs {
 /// What is behind the gateways.
 #[derive(Debug, Args)]
 pub(crate) struct SimulatedDeviceArgs {
-    /// Devices of the store
+    /// Number of devices
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) devices: u32,
-    /// Reports a second of the store [default: one of each device]
+    /// Reports per second for the whole store [default: one per device]
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<u32>,
-    /// The gateways take part in a LAN on loopback: see `twinctl site set --uplink`
+    /// Give the gateways LAN addresses on loopback, so that they can share an uplink (see `twinctl site set --uplink`)
     #[arg(long)]
     pub(crate) lan: bool,
 }
@@ -193,40 +197,39 @@ pub(crate) struct StoreGatewayArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ReplayArgs {
-    /// The node's QUIC address, or those of the cluster's nodes with commas between them
+    /// The node's gateway address, or a comma-separated list for a cluster
     #[arg(long, value_name = "HOST:PORT,...", value_parser = nodes)]
     cluster: String,
     /// The gateway's credentials, from `twinctl gateway add`
     #[arg(long, value_name = "FILE")]
     credentials: PathBuf,
-    /// The gateway's site; it must be that of the credentials
+    /// The gateway's site; must match the credentials
     #[arg(long, value_name = "SITE")]
     site: SiteId,
-    /// Folder for the outbox and the positions in the files [default: CREDENTIALS.replay beside the credentials]
+    /// Directory for the outbox and the replay positions [default: CREDENTIALS.replay beside the credentials]
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
-    /// Rows per second over all files, or `max`: as fast as they are committed
+    /// Rows per second across all files, or `max` to send as fast as the node commits
     #[arg(long, value_name = "ROWS_PER_S | max", default_value_t = Rate::Max)]
     rate: Rate,
-    /// Cap of the outbox; at it the replay waits
+    /// Maximum size of the outbox; the replay waits while it is full
     #[arg(long, value_name = "BYTES", default_value_t = OUTBOX_BYTES_MAX_DEFAULT, value_parser = clap::value_parser!(u64).range(OUTBOX_BYTES_MIN..))]
     outbox_bytes: u64,
-    /// The mark before the fractions of numbers, where a file leaves open whether 1.250 is 1250
+    /// The decimal separator of ambiguous files, in which 1.250 could also mean 1250
     #[arg(long, value_name = "MARK")]
     decimal: Option<DecimalMark>,
-    /// Address of the LAN at which other gateways of the site go through this one
+    /// LAN address on which this gateway relays for the site's other gateways
     #[arg(long, value_name = "HOST:PORT")]
     lan: Option<String>,
-    /// Share of the batches whose traces are exported, 0 to 1, if OTEL_EXPORTER_OTLP_ENDPOINT names a collector
-    /// [env: OTEL_TRACES_SAMPLER_ARG=] [default: 0.01]
+    /// Fraction of batches to trace, 0 to 1, if OTEL_EXPORTER_OTLP_ENDPOINT is set [env: OTEL_TRACES_SAMPLER_ARG=] [default: 0.01]
     #[arg(long, value_name = "RATIO")]
     pub(crate) trace_ratio: Option<f64>,
-    /// The recordings
+    /// The CSV files to replay
     #[arg(value_name = "CSV", required = true)]
     files: Vec<PathBuf>,
 }
 
-/// The mark before the fraction of a number.
+/// The decimal separator.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum DecimalMark {
     /// As in 1,234.5

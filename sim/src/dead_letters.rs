@@ -43,7 +43,7 @@ pub enum Chosen {
 /// Carries it out on the outbox in this folder, and writes to `out` what it did. Call it within a tokio runtime.
 pub async fn run(state_dir: PathBuf, task: Task, out: &mut dyn Write) -> anyhow::Result<()> {
     if !state_dir.join(OUTBOX_FILE).exists() {
-        bail!("there is no {OUTBOX_FILE} in {}: give the state directory of a gateway", state_dir.display());
+        bail!("no {OUTBOX_FILE} in {}: specify a gateway's state directory", state_dir.display());
     }
     let gateway = Gateway::open_outbox(&state_dir)?;
     let done = carry_out(&gateway, &state_dir, task, out).await;
@@ -75,7 +75,7 @@ async fn handle(gateway: &Gateway, state_dir: &Path, task: Task, out: &mut dyn W
                 replayed.useless
             )?;
             if let Some(error) = replayed.stopped {
-                bail!("the rest is left: {error}");
+                bail!("the remaining dead letters were not replayed: {error}");
             }
         }
         Task::Replay(Chosen::These(ids)) => {
@@ -93,7 +93,7 @@ async fn handle(gateway: &Gateway, state_dir: &Path, task: Task, out: &mut dyn W
             }
             writeln!(out, "replayed={replayed}")?;
             if failed.is_some() {
-                bail!("some were not replayed");
+                bail!("some dead letters were not replayed");
             }
         }
         Task::Discard(chosen) => {
@@ -105,13 +105,13 @@ async fn handle(gateway: &Gateway, state_dir: &Path, task: Task, out: &mut dyn W
             let discarded = gateway.discard_dead_letters(&ids).await?;
             writeln!(out, "discarded={discarded}")?;
             if discarded < ids.len() as u64 {
-                bail!("{} of them are not there", ids.len() as u64 - discarded);
+                bail!("{} of the dead letters were not found", ids.len() as u64 - discarded);
             }
         }
     }
     let backlog = gateway.status().backlog_messages;
     if backlog > 0 {
-        eprintln!("twin-sim: {backlog} messages in {} go when the gateway runs again", state_dir.display());
+        eprintln!("twin-sim: {backlog} messages in {} will be sent when the gateway next runs", state_dir.display());
     }
     Ok(())
 }
@@ -174,7 +174,7 @@ fn list(gateway: &Gateway, json: bool, out: &mut dyn Write) -> anyhow::Result<()
     }
     let dropped = gateway.status().dead_letters_dropped;
     if dropped > 0 {
-        eprintln!("twin-sim: {dropped} older ones were dropped for room");
+        eprintln!("twin-sim: {dropped} older dead letters were dropped to free up space");
     }
     Ok(())
 }

@@ -55,7 +55,7 @@ pub enum HandledError {
         source: io::Error,
     },
     /// The file's content is invalid.
-    #[error("{} is not what this program wrote: {message}; move it away, and what it said of dead letters is forgotten", path.display())]
+    #[error("invalid state file {}: {message}; move it aside to continue without the record of replayed and discarded dead letters", path.display())]
     Content {
         /// The file's path.
         path: PathBuf,
@@ -80,7 +80,7 @@ impl HandledDeadLetters {
         match written {
             Ok(written) if written.version == VERSION => Ok(Self(written.letters)),
             Ok(HandledLettersFile { version, .. }) => {
-                let message = format!("version {version}, this release writes {VERSION}");
+                let message = format!("unsupported version {version}, expected {VERSION}");
                 Err(HandledError::Content { path, message })
             }
             Err(error) => Err(HandledError::Content { path, message: error.to_string() }),

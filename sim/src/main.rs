@@ -1,4 +1,4 @@
-//! The simulator's command line.
+//! `twin-sim`, the command line of the fleet simulator.
 
 mod cli;
 mod interrupt;
@@ -68,9 +68,9 @@ fn replay(args: ReplayArgs) -> ExitCode {
     let (rows, code) = match result {
         Ok(summary) => {
             if summary.rows == 0 {
-                eprintln!("twin-sim: there is nothing to report: no recording has a row with a measurement");
+                eprintln!("twin-sim: nothing to report: no recording has a row with a measurement");
             } else if summary.reported_now == 0 {
-                eprintln!("twin-sim: nothing was left to report: an earlier run reported all {} rows", summary.rows);
+                eprintln!("twin-sim: nothing left to report: an earlier run reported all {} rows", summary.rows);
             }
             (Some((summary.rows, summary.rows)), ExitCode::SUCCESS)
         }

@@ -103,10 +103,14 @@ fn gateways(args: &StoreArgs, folder: &Path) -> anyhow::Result<Vec<Credentials>>
     let ca = args.ca.as_deref().map(read).transpose()?;
     let rest = rest_client(&args.urls(), &read(&args.token_file)?, ca.as_deref())?;
     let (id, open) = (args.site.to_string(), SiteSettings { enrolment: Some(Enrolment::Open), title: None });
-    let site = rest.site(&id).transpose().unwrap_or_else(|| rest.put_site(&id, &open)).context("the site")?;
+    let site = rest
+        .site(&id)
+        .transpose()
+        .unwrap_or_else(|| rest.put_site(&id, &open))
+        .context("failed to read or create the site")?;
     ensure!(
         site.enrolment == Enrolment::Open,
-        "site {} takes registered devices only: open it with `twinctl site set {} --enrolment open`",
+        "site {} accepts only registered devices: open it with `twinctl site set {} --enrolment open`",
         args.site,
         args.site
     );
@@ -148,7 +152,7 @@ impl GatewayProcess {
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("cannot start a gateway")?;
         println!("{name}: process {}", child.id());
-        let Some(out) = child.stdout.take() else { bail!("a gateway without output") };
+        let Some(out) = child.stdout.take() else { bail!("cannot read the gateway process's output") };
         let turned_at = watch.clock.monotonic();
         let watch = Arc::clone(watch);
         let reader = std::thread::spawn(move || {
@@ -176,10 +180,10 @@ impl GatewayProcess {
         let Some(status) = child.try_wait()? else { return Ok(()) };
         ensure!(
             since >= STARTED_AFTER || status.code().is_none(),
-            "gateway {} does not run, as it says above; does this store run already?",
+            "gateway {} failed to start (see the error above); is this store already running?",
             self.name
         );
-        println!("{}: {status}; it starts again in {} s", self.name, AGAIN_AFTER.as_secs());
+        println!("{}: {status}; restarting in {} s", self.name, AGAIN_AFTER.as_secs());
         (self.child, self.turned_at) = (None, now);
         if let Some(reader) = self.reader.take() {
             // Its pipe has ended with it.
@@ -206,7 +210,7 @@ impl GatewayProcess {
         {
             if clock.monotonic() >= until {
                 println!(
-                    "{}: it did not end, and was killed; the next run goes on with what is in its outbox",
+                    "{}: killed because it did not stop in time; the next run sends the messages left in its outbox",
                     self.name
                 );
                 child.kill()?;
@@ -253,7 +257,7 @@ fn told(
     let waiting: u64 = seen.values().map(|seen| seen.said.waiting).sum();
     let lately = acked.saturating_sub(before);
     let line = format!(
-        "{connected}/{gateways} gateways connected{}  {attached}/{devices} devices  {lately} acked a second  {waiting} waiting",
+        "{connected}/{gateways} gateways connected{}  {attached}/{devices} devices  {lately} acked/s  {waiting} waiting",
         notes.concat()
     );
     (line, acked)
@@ -280,7 +284,7 @@ mod tests {
         assert_eq!(acked, 450);
         assert_eq!(
             line,
-            "2/3 gateways connected, 1 of them through gw-01, 1 silent  20/30 devices  30 acked a second  3 waiting"
+            "2/3 gateways connected, 1 of them through gw-01, 1 silent  20/30 devices  30 acked/s  3 waiting"
         );
     }
 }

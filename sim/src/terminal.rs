@@ -79,7 +79,9 @@ fn note(standing: &Standing) -> String {
         Standing { connected: false, .. } => "waiting for the node".to_owned(),
         Standing { unregistered: 0, .. } => String::new(),
         Standing { unregistered, .. } => {
-            format!("{unregistered} devices are not registered: PUT their twins, or set the site's enrolment to open")
+            format!(
+                "{unregistered} devices are not registered: create their twins, or set the site's enrolment to open"
+            )
         }
     }
 }

@@ -1,13 +1,13 @@
-//! Frames of a sealed backup.
+//! Encryption of a sealed backup's frames.
 //!
-//! Everything behind the manifest is sealed (AES-256-GCM), frame by frame, under a key that belongs to this backup alone: the writer
-//! derives it under a salt drawn for it. The nonce is the frame's place, so none repeats, and none can be moved, left out or added.
+//! Every frame after the manifest is sealed with AES-256-GCM, under a key that the writer derives from a random salt for this backup alone.
+//! The nonce is the frame's index, so nonces never repeat, and frames cannot be reordered, removed or inserted.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use crate::BackupFrameKind;
 
-/// Bytes of a backup's key.
+/// Length of a backup's key, in bytes.
 pub const KEY_BYTES: usize = 32;
 
 pub(crate) struct BackupCipher(LessSafeKey);

@@ -1,23 +1,23 @@
-//! Frames.
+//! The frames of a backup file.
 
 use crate::BackupReadError;
 use crate::limits::FILE_NAME_BYTES_MAX;
 
-/// The kind of a frame. The numbers are in files: never reused, never changed.
+/// The kind of a frame. The numbers are stored in files, so they must never be reused or changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum BackupFrameKind {
-    /// The [`BackupManifest`](crate::BackupManifest); the first.
+    /// The [`BackupManifest`](crate::BackupManifest); always the first frame.
     Manifest = 1,
     /// A file of the data directory.
     File = 2,
-    /// Rows of a group follow.
+    /// The start of a Raft group's rows.
     Group = 3,
-    /// Rows.
+    /// A chunk of rows.
     Rows = 4,
     /// The end of a group, with the log position that its rows cover.
     GroupEnd = 5,
-    /// Why there is no more.
+    /// The error that aborted the backup; replaces the end mark.
     Failed = 254,
     /// The end mark.
     End = 255,
@@ -41,11 +41,11 @@ pub enum BackupFrame {
         /// The file's whole content.
         content: Vec<u8>,
     },
-    /// Rows of this group follow.
+    /// The start of the rows of the Raft group with this number.
     Group(u32),
-    /// Rows.
+    /// A chunk of rows.
     Rows {
-        /// How many.
+        /// The number of rows.
         count: u32,
         /// The rows, as the storage encodes them.
         bytes: Vec<u8>,
@@ -57,7 +57,7 @@ pub enum BackupFrame {
         /// The log position that the rows cover, as the storage encodes it.
         covered: Vec<u8>,
     },
-    /// A sealed frame of any kind: the reader has no key.
+    /// A sealed frame of any kind, returned when the reader has no key.
     Sealed {
         /// Size of the frame, in bytes.
         bytes: usize,
@@ -92,12 +92,12 @@ impl BackupFrame {
 
     /// `None`: not one of these kinds.
     pub(crate) fn read(kind: BackupFrameKind, mut payload: Vec<u8>) -> Result<Option<Self>, BackupReadError> {
-        let short = || BackupReadError::Damaged("a frame is too short for what it should hold".to_owned());
+        let short = || BackupReadError::Damaged("a frame is too short for its kind".to_owned());
         if kind == BackupFrameKind::File {
             let length = usize::from(*payload.first().ok_or_else(short)?);
             let name = payload.get(1..=length).ok_or_else(short)?;
             let name = String::from_utf8(name.to_vec()).ok().filter(|name| is_plain(name));
-            let name = name.ok_or_else(|| BackupReadError::Damaged("a file in it has no plain name".to_owned()))?;
+            let name = name.ok_or_else(|| BackupReadError::Damaged("a file entry has an invalid name".to_owned()))?;
             return Ok(Some(Self::File { name, content: payload.split_off(1 + length) }));
         }
         if !matches!(kind, BackupFrameKind::Group | BackupFrameKind::Rows | BackupFrameKind::GroupEnd) {

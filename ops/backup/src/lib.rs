@@ -1,23 +1,22 @@
-//! The file that a backup of a node is. Written by the node as a stream, checked by `twinctl` on its way to the disk and by `twind
-//! restore`: one definition for all three.
+//! The backup file format. The node writes it as a stream, `twinctl` verifies it while saving it, and `twind restore` reads it.
 //!
 //! ```text
 //! "TWINBKUP", version (4 bytes)
-//! manifest   JSON: whose backup, of when, of which lineage
-//! file       a small file of the data directory, as the CA's certificate and key
-//! group      rows of this Raft group follow
-//! rows         how many (4 bytes), then rows as the storage lays them
-//! group end    what the rows cover
-//! failed     instead of an end: why there is no more
-//! end        how many frames came before (8 bytes), then SHA-256 of every byte before it
+//! manifest   JSON: the node, the time and the lineage
+//! file       a small file from the data directory, such as the CA's certificate or key
+//! group      starts a Raft group's rows
+//! rows         row count (4 bytes), then the rows in the storage encoding
+//! group end    the log position that the rows cover
+//! failed     replaces the end mark: the error that aborted the backup
+//! end        frame count (8 bytes), then the SHA-256 of all preceding bytes
 //! ```
 //!
-//! Of a node whose state is sealed the payloads are sealed as well, all but the manifest's (`cipher`).
+//! If the node's state is sealed, all payloads except the manifest are sealed too (see `cipher`).
 //!
-//! A frame is its kind (1 byte), the length of its payload (4) and the payload; numbers are big-endian. **A file without its end mark is
-//! no backup**, and neither is one whose digest is another: [`BackupReader`] says which, and nothing is to be kept of either.
+//! A frame consists of its kind (1 byte), its payload length (4 bytes) and the payload. Numbers are big-endian. **A file with a missing end
+//! mark or a mismatched digest is not a valid backup**: [`BackupReader`] reports which, and the caller must discard everything it read.
 //!
-//! The digest is against accidents, not against people who can change the file: keep backups where only operators write.
+//! The digest detects accidental corruption, not tampering. Store backups where only operators can write.
 
 mod cipher;
 mod frame;
@@ -35,10 +34,10 @@ pub use writer::BackupWriter;
 /// Media type of the stream.
 pub const MEDIA_TYPE: &str = "application/vnd.twinmesh.backup";
 
-/// Last part of the name of a backup's file.
+/// File name extension of a backup.
 pub const FILE_EXTENSION: &str = "twinbackup";
 
-/// Format of the file. Raised with any change that an older release cannot read.
+/// Version of the file format. Incremented with any change that an older release cannot read.
 pub const FORMAT_VERSION: u32 = 1;
 
 /// The magic bytes at the start of a backup.

@@ -1,6 +1,6 @@
-//! Every bound of the file, with its reason.
+//! Limits of the backup format, each with its rationale.
 
-/// Largest payload of a frame: a chunk of rows has 256 KiB and one row more, and the largest row some 100 KiB.
+/// Maximum payload of a frame. A chunk holds 256 KiB of rows plus one more row, and the largest row is about 100 KiB.
 pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Longest name of a file in a backup.
+/// Maximum length of a file name in a backup, in bytes.
 pub const FILE_NAME_BYTES_MAX: usize = 64;

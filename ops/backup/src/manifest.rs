@@ -2,30 +2,30 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The first frame of a backup, as JSON. What a newer release adds is skipped.
+/// The first frame of a backup, as JSON. Unknown fields from newer releases are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupManifest {
-    /// Id of the node that it was taken of.
+    /// The id of the node that took the backup.
     pub node: String,
-    /// When that was, by that node's clock, as RFC 3339 text. For people.
+    /// When the backup was taken, by the node's clock, in RFC 3339. Informational only.
     pub created_at: String,
     /// The node's release.
     pub release: String,
-    /// Format of the rows: that of the storage's files.
+    /// The storage format version of the rows.
     pub storage_format: u32,
-    /// The life of the cluster's data. What is restored is of a later one.
+    /// The lineage of the cluster's data. A restore creates a higher one.
     pub lineage: u64,
-    /// Is the CA's key among the files?
+    /// Whether the backup contains the CA's key.
     pub keys: bool,
-    /// SHA-256 of the public key of the CA that the node's gateways trust, in hexadecimal digits; `None`: an earlier release did not say.
+    /// SHA-256 of the public key of the CA that the node's gateways trust, in hexadecimal; `None` in backups from earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// About how many rows there will be.
+    /// The estimated number of rows.
     pub rows_estimate: u64,
-    /// About how many bytes.
+    /// The estimated size in bytes.
     pub bytes_estimate: u64,
-    /// The salt under which all that follows is sealed, in hexadecimal digits; `None`: it is not.
+    /// The salt of the key that seals the following frames, in hexadecimal; `None` if the backup is not sealed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Reading it back, and refusing what is not whole.
+//! Reads and verifies a backup.
 
 use std::io::{self, Read};
 
@@ -12,30 +12,32 @@ use crate::{BackupFrame, BackupFrameKind, BackupManifest, DIGEST_BYTES, FORMAT_V
 #[derive(Debug, thiserror::Error)]
 pub enum BackupReadError {
     /// The backup cannot be read.
-    #[error("it cannot be read: {0}")]
+    #[error("failed to read the backup: {0}")]
     Io(io::Error),
     /// The file is not a backup.
-    #[error("it is not a backup of a Twinmesh node")]
+    #[error("the file is not a Twinmesh backup")]
     Foreign,
     /// The backup was written by a newer release.
     #[error(
-        "it has format {0}, this release reads up to {FORMAT_VERSION}: use the release that wrote it, or a newer one"
+        "the backup has format {0}, but this release reads up to {FORMAT_VERSION}: use the release that wrote it, or a newer one"
     )]
     Newer(u32),
     /// The backup ends prematurely.
-    #[error("it is cut short, after {frames} frames: take another backup, or copy it again")]
+    #[error("the backup is truncated after {frames} frames: take a new backup, or copy the file again")]
     Truncated {
-        /// The number of whole frames before the end.
+        /// The number of complete frames that were read.
         frames: u64,
     },
-    /// The backup differs from what was written.
-    #[error("it is damaged ({0}): take another backup, or copy it again")]
+    /// The backup is corrupt.
+    #[error("the backup is corrupt ({0}): take a new backup, or copy the file again")]
     Damaged(String),
-    /// Sealed, and not under this key.
-    #[error("it cannot be unsealed: give the key of the node that it was taken of (or it is damaged)")]
+    /// The backup is sealed with a different key, or is corrupt.
+    #[error(
+        "the backup cannot be decrypted: either the state key is not that of the original node, or the file is corrupt"
+    )]
     NotUnsealed,
-    /// The node could not go on with it.
-    #[error("the node gave it up: {0}")]
+    /// The node aborted the backup.
+    #[error("the node aborted the backup: {0}")]
     Failed(String),
 }
 
@@ -47,8 +49,8 @@ impl From<io::Error> for BackupReadError {
 
 /// Reads frames, and checks the digest at the end.
 ///
-/// **Invariant:** [`BackupReader::next_frame`] says `None` only for a file that is whole to its last byte. Whatever it said before is worth
-/// nothing until then.
+/// **Invariant:** [`BackupReader::next_frame`] returns `None` only after the whole file is verified. Earlier frames must not be trusted
+/// until then.
 pub struct BackupReader<R> {
     from: R,
     digest: Context,
@@ -65,7 +67,7 @@ impl<R> std::fmt::Debug for BackupReader<R> {
 }
 
 impl<R: Read> BackupReader<R> {
-    /// Reads the beginning.
+    /// Reads the file header and the manifest.
     pub fn begin(from: R) -> Result<(Self, BackupManifest), BackupReadError> {
         let mut reader =
             Self { from, digest: Context::new(&SHA256), frames: 0, is_sealed: false, cipher: None, is_over: false };
@@ -81,20 +83,20 @@ impl<R: Read> BackupReader<R> {
         }
         let (kind, manifest) = reader.payload()?;
         if kind != BackupFrameKind::Manifest {
-            return Err(BackupReadError::Damaged("it begins with something else than its manifest".to_owned()));
+            return Err(BackupReadError::Damaged("the first frame is not the manifest".to_owned()));
         }
         let manifest: BackupManifest = serde_json::from_slice(&manifest)
-            .map_err(|error| BackupReadError::Damaged(format!("its manifest: {error}")))?;
+            .map_err(|error| BackupReadError::Damaged(format!("invalid manifest: {error}")))?;
         reader.is_sealed = manifest.sealed.is_some();
         Ok((reader, manifest))
     }
 
-    /// Opens what is sealed. Without it, a sealed backup can be checked to its end, and not read.
+    /// Sets the key that decrypts sealed frames. Without it, a sealed backup can be verified but not read.
     pub fn unseal(&mut self, key: &[u8; KEY_BYTES]) {
         self.cipher = Some(BackupCipher::new(key));
     }
 
-    /// The next frame; `None`: that was all, and it is what was written.
+    /// Returns the next frame, or `None` at the end of a backup whose checksum matches.
     pub fn next_frame(&mut self) -> Result<Option<BackupFrame>, BackupReadError> {
         if self.is_over {
             return Ok(None);
@@ -120,7 +122,7 @@ impl<R: Read> BackupReader<R> {
     fn plain(kind: BackupFrameKind, payload: Vec<u8>) -> Result<Option<BackupFrame>, BackupReadError> {
         match BackupFrame::read(kind, payload)? {
             Some(frame) => Ok(Some(frame)),
-            None => Err(BackupReadError::Damaged(format!("a frame of kind {} has no place there", kind as u8))),
+            None => Err(BackupReadError::Damaged(format!("unexpected frame of kind {}", kind as u8))),
         }
     }
 
@@ -132,7 +134,7 @@ impl<R: Read> BackupReader<R> {
         let length = u32::from_be_bytes(length) as usize;
         let kind = BackupFrameKind::from_number(kind)
             .filter(|_| length <= FRAME_BYTES_MAX)
-            .ok_or_else(|| BackupReadError::Damaged(format!("after {} frames comes something else", self.frames)))?;
+            .ok_or_else(|| BackupReadError::Damaged(format!("invalid frame header after {} frames", self.frames)))?;
         if kind == BackupFrameKind::End {
             return Ok((kind, Vec::new()));
         }
@@ -149,14 +151,14 @@ impl<R: Read> BackupReader<R> {
         let mut written = [0; DIGEST_BYTES];
         self.fill(&mut written)?;
         if written != digest.as_ref() {
-            return Err(BackupReadError::Damaged("its checksum is another".to_owned()));
+            return Err(BackupReadError::Damaged("checksum mismatch".to_owned()));
         }
         if u64::from_be_bytes(frames) != self.frames {
             return Err(BackupReadError::Damaged("frames are missing".to_owned()));
         }
         match self.from.read(&mut [0])? {
             0 => Ok(()),
-            _ => Err(BackupReadError::Damaged("something follows its end".to_owned())),
+            _ => Err(BackupReadError::Damaged("trailing data after the end mark".to_owned())),
         }
     }
 
@@ -246,7 +248,7 @@ mod tests {
     #[test]
     fn other_files_newer_formats_and_words_of_the_node_are_named() {
         let said = |bytes: &[u8]| read(bytes).unwrap_err().to_string();
-        assert!(said(b"{\"a\": 1, \"b\": 2}").contains("not a backup"));
+        assert!(said(b"{\"a\": 1, \"b\": 2}").contains("not a Twinmesh backup"));
         let mut newer = written();
         newer[11] = 9;
         assert!(said(&newer).contains("format 9"), "{}", said(&newer));
@@ -255,7 +257,7 @@ mod tests {
         assert!(said(&given_up).contains("rows change too fast"));
         let mut longer = written();
         longer.push(0);
-        assert!(said(&longer).contains("follows its end"));
+        assert!(said(&longer).contains("trailing data"));
     }
 
     #[test]

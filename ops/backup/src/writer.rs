@@ -1,11 +1,11 @@
-//! Making the stream.
+//! Encodes a backup stream.
 
 use ring::digest::{Context, SHA256};
 
 use crate::cipher::{BackupCipher, KEY_BYTES};
 use crate::{BackupFrame, BackupFrameKind, BackupManifest, FORMAT_VERSION, MAGIC};
 
-/// Lays frames one behind the other, and keeps the digest of all of them. Does no I/O: what it returns is to be written in order.
+/// Encodes frames and keeps their running digest. Does no I/O: the caller writes the returned bytes in order.
 pub struct BackupWriter {
     digest: Context,
     frames: u64,
@@ -19,7 +19,7 @@ impl std::fmt::Debug for BackupWriter {
 }
 
 impl BackupWriter {
-    /// The beginning of a backup. With a key, which must be this backup's alone, what follows is sealed.
+    /// Encodes the file header and the manifest. With a key, which must be unique to this backup, all later frames are sealed.
     pub fn begin(manifest: &BackupManifest, key: Option<&[u8; KEY_BYTES]>) -> (Self, Vec<u8>) {
         let mut writer = Self { digest: Context::new(&SHA256), frames: 0, cipher: key.map(BackupCipher::new) };
         let mut out = MAGIC.to_vec();
@@ -49,14 +49,14 @@ impl BackupWriter {
         out
     }
 
-    /// Instead of an end: why there is no more.
+    /// Encodes the error that aborted the backup, in place of the end mark.
     pub fn failed(self, why: &str) -> Vec<u8> {
         let mut out = Vec::new();
         put(&mut out, BackupFrameKind::Failed, &[why.as_bytes()]);
         out
     }
 
-    /// The end mark.
+    /// Encodes the end mark.
     pub fn end(mut self) -> Vec<u8> {
         let mut out = vec![BackupFrameKind::End as u8];
         out.extend_from_slice(&((8 + crate::DIGEST_BYTES) as u32).to_be_bytes());

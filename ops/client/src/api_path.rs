@@ -1,13 +1,13 @@
-//! Paths below `/api/v1`, built from names that may hold any character.
+//! Paths under `/api/v1`, built from names that may contain any character.
 
 use crate::error::Error;
 
 const HEX: &[u8; 16] = b"0123456789ABCDEF";
 
-/// A path and query below `/api/v1`.
+/// A path and query string under `/api/v1`.
 ///
-/// **Invariant:** a name is one segment, whatever it holds. The server decodes a segment exactly once, so everything
-/// but the unreserved characters of RFC 3986 is encoded exactly once here: `50%` goes out as `50%25`.
+/// **Invariant:** a name is always one segment. The server decodes a segment exactly once, so every character except the unreserved ones of
+/// RFC 3986 is encoded exactly once here: `50%` is sent as `50%25`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiPath {
     text: String,
@@ -15,7 +15,7 @@ pub struct ApiPath {
 }
 
 impl ApiPath {
-    /// Starts with a collection, e.g. `twins`. The text is sent as it is: names go into [`Self::segment`] and [`Self::query`].
+    /// Starts a path at a collection, such as `twins`. The text is not encoded, so pass names to [`Self::segment`] and [`Self::query`].
     pub fn new(collection: &str) -> Self {
         Self { text: format!("/api/v1/{collection}"), has_query: collection.contains('?') }
     }
@@ -25,18 +25,18 @@ impl ApiPath {
         Self { text: format!("/{name}"), has_query: name.contains('?') }
     }
 
-    /// Adds a name as one segment. `.` and `..` are refused: on the way they would be taken for folders, encoded or not.
+    /// Appends a name as one segment. `.` and `..` are refused, because they would be resolved as relative paths even when encoded.
     pub fn segment(mut self, name: &str) -> Result<Self, Error> {
         if matches!(name, "" | "." | "..") {
-            return Err(Error::Invalid(format!("{name:?} is not a name: it can't be part of a URL's path")));
+            return Err(Error::Invalid(format!("{name:?} is not a valid name: it can't be a URL path segment")));
         }
         self.text.push('/');
         encode_into(name, &mut self.text);
         Ok(self)
     }
 
-    /// Adds a place within a twin: `desired`, or `desired/price/amount`. The tokens are those of a JSON pointer
-    /// (`~1` is a slash within a key).
+    /// Appends a path within a twin, such as `desired` or `desired/price/amount`. Segments are JSON pointer tokens (`~1` is a slash within
+    /// a key).
     pub fn place(self, place: &str) -> Result<Self, Error> {
         place.trim_start_matches('/').split('/').try_fold(self, Self::segment)
     }
@@ -59,7 +59,7 @@ impl ApiPath {
         }
     }
 
-    /// The path and query as they go into the request line.
+    /// The path and query string as sent in the request line.
     pub fn as_str(&self) -> &str {
         &self.text
     }

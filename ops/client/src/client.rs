@@ -1,4 +1,4 @@
-//! The client, and the calls that send any request.
+//! The client and its untyped request methods.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::retry::{Backoff, RetryDecision, RetryState, may_repeat};
 use crate::transport::Transport;
 use crate::urls::Urls;
 
-/// Asks the nodes of one cluster. Clones share their connections, and may be used by many threads.
+/// A client for one cluster. Clones share their connections and can be used from many threads.
 #[derive(Clone, Debug)]
 pub struct Client {
     transport: Arc<Transport>,
@@ -23,62 +23,64 @@ pub struct Client {
 }
 
 impl Client {
-    /// Checks the options, and asks nothing yet. Fails with [`Error::Invalid`].
+    /// Validates the options without connecting. Fails with [`Error::Invalid`].
     pub fn new(options: Options) -> Result<Self, Error> {
         if options.urls.any_https() && options.ca.is_none() {
-            return Err(Error::Invalid("https needs a CA: `ca.pem` in a node's data directory".to_owned()));
+            return Err(Error::Invalid(
+                "https requires a CA certificate: use `ca.pem` from a node's data directory".to_owned(),
+            ));
         }
         if !options.token.bytes().all(|byte| byte.is_ascii_graphic()) {
             // What it is instead is not shown: it may be another secret.
-            return Err(Error::Invalid("the token is not one line of visible ASCII".to_owned()));
+            return Err(Error::Invalid("the token must be one line of visible ASCII".to_owned()));
         }
         let (nodes, retry_for) = (Arc::new(NodeSelector::new(options.urls.clone())), options.retry_for);
         Ok(Self { transport: Arc::new(Transport::new(options)), nodes, retry_for })
     }
 
-    /// A client of these nodes of the same cluster, with the same token, CA and connections.
+    /// Returns a client for other nodes of the same cluster, sharing the token, CA and connections.
     pub fn at(&self, urls: Urls) -> Self {
         Self { nodes: Arc::new(NodeSelector::new(urls)), ..self.clone() }
     }
 
-    /// A client with another [`Options::retry_for`], and the same connections.
+    /// Returns a client with a different [`Options::retry_for`], sharing the connections.
     pub fn retrying_for(&self, retry_for: Duration) -> Self {
         Self { retry_for, ..self.clone() }
     }
 
-    /// A client like this one with connections of its own.
+    /// Returns a copy of this client with its own connection pool.
     pub fn with_own_connections(&self) -> Self {
         Self { transport: Arc::new(Transport::new(self.transport.options.clone())), ..self.clone() }
     }
 
-    /// The addresses of all nodes.
+    /// The URLs of all nodes.
     pub fn urls(&self) -> &Urls {
         &self.nodes.urls
     }
 
-    /// The address that is asked first: as a rule the one that answered last.
+    /// The URL that the next request tries first, usually the node that responded last.
     pub fn current_url(&self) -> &str {
         self.nodes.current()
     }
 
-    /// Sends a request and reads the whole answer. A status outside 200 to 299 is [`Error::Refused`], and tried again where that may help.
+    /// Sends a request and reads the whole response. A status outside 200 to 299 is [`Error::Refused`], and is retried if that may help.
     pub fn send(&self, request: &Request) -> Result<Response, Error> {
         self.retry(request, |base, request| self.transport.exchange(base, request)?.success())
     }
 
-    /// Sends a request and reads the whole answer, whatever its status: a 503 is an answer, and is not tried again.
+    /// Sends a request and reads the whole response, whatever its status. A 503 is returned, not retried.
     pub fn exchange(&self, request: &Request) -> Result<Response, Error> {
         self.retry(request, |base, request| self.transport.exchange(base, request))
     }
 
-    /// Sends a request like [`Self::send`], for a long answer of this media type, such as an export or a backup. Retries end when
-    /// the answer begins.
+    /// Like [`Self::send`], but streams a long response of this media type, such as an export or a backup. Retries stop once the response
+    /// starts.
     pub fn open(&self, request: Request, media_type: &str) -> Result<Response<Stream>, Error> {
         let request = request.header("accept", media_type);
         self.retry(&request, |base, request| self.transport.open(base, request, media_type))
     }
 
-    /// Sends a request like [`Self::exchange`], with a body that is read as it comes.
+    /// Like [`Self::exchange`], but streams the response body.
     pub fn exchange_stream(&self, request: &Request) -> Result<Response<Stream>, Error> {
         self.retry(request, |base, request| self.transport.begin(base, request))
     }

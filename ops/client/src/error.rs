@@ -1,53 +1,53 @@
-//! Why a call failed.
+//! The client's error type.
 
 use crate::problem::Problem;
 
 /// Why a call failed, after all retries.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The call cannot be made as it is given. Nothing was sent.
+    /// The call's arguments are invalid. No request was sent.
     #[error("{0}")]
     Invalid(String),
-    /// The server said no.
+    /// The server refused the request.
     #[error("{0}")]
     Refused(Box<Problem>),
-    /// No answer came, or no whole one.
+    /// The response was missing or incomplete.
     #[error("can't reach {url}: {reason}")]
     Unreachable {
         /// The requested URL.
         url: String,
-        /// Why there was no answer, for people.
+        /// A human-readable description of the failure.
         reason: String,
-        /// Why there was no answer, for programs.
+        /// The kind of failure.
         cause: Cause,
-        /// The request went out, or may have: a server was there.
+        /// Whether the request may have reached a server.
         was_sent: bool,
     },
-    /// The server said yes in a form that this version doesn't know.
-    #[error("the answer of {url} is not understood: {reason}")]
+    /// The server reported success, but this version cannot parse the response.
+    #[error("unexpected response from {url}: {reason}")]
     Answer {
         /// The requested URL.
         url: String,
-        /// Why the answer is unexpected.
+        /// Why the response is unexpected.
         reason: String,
     },
 }
 
-/// The kind of reason for which no answer came.
+/// Why no complete response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The connection could not be made, or broke.
+    /// The connection could not be established, or was lost.
     Connection,
-    /// The server was silent for too long.
+    /// The request timed out.
     Timeout,
-    /// The server's certificate is not signed by the CA, has ended, or is for another name. Not tried again.
+    /// The server's certificate is not signed by the CA, has expired, or is for another name. Not retried.
     Untrusted,
-    /// The answer has more than [`Options::answer_bytes_max`](crate::Options::answer_bytes_max). Not tried again.
+    /// The response exceeds [`Options::answer_bytes_max`](crate::Options::answer_bytes_max). Not retried.
     TooLarge,
 }
 
 impl Error {
-    /// The server's refusal, if that is the reason.
+    /// The problem details, if the server refused the request.
     pub fn problem(&self) -> Option<&Problem> {
         match self {
             Self::Refused(problem) => Some(problem),
@@ -55,12 +55,12 @@ impl Error {
         }
     }
 
-    /// Is it a refusal with this code, such as `precondition-failed`?
+    /// Whether the server refused the request with this code, such as `precondition-failed`.
     pub fn is(&self, code: &str) -> bool {
         self.problem().is_some_and(|problem| problem.is(code))
     }
 
-    /// May the change have been made in spite of the error? Then read before you send it again.
+    /// Whether the write may have taken effect despite the error. If so, read the current state before retrying.
     pub fn may_have_taken_effect(&self) -> bool {
         match self {
             Self::Invalid(_) => false,

@@ -1,17 +1,17 @@
-//! Idempotency keys: the names by which a node knows a change again.
+//! Idempotency keys, by which a node recognizes a retried write.
 
 use std::hash::{BuildHasher as _, RandomState};
 
-/// The idempotency key of a change.
+/// The idempotency key of a write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Key {
-    /// A new key for each call, kept over its retries. A twin remembers eight keys for five minutes: where they are used up the change is sent
+    /// A new key for each call, reused for its retries. A twin remembers eight keys for five minutes; if all are in use, the write is sent
     /// as with [`Key::None`].
     #[default]
     Generated,
-    /// The caller's key, of 1 to 64 visible ASCII characters: for a change that is sent again after the caller's own restart. Never left out.
+    /// A key chosen by the caller, of 1 to 64 visible ASCII characters, for writes that are retried after the caller restarts. Always sent.
     Given(String),
-    /// No key: the change is not sent again where it may have taken effect.
+    /// No key. The write is not retried if it may have taken effect.
     None,
 }
 

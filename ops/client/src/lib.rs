@@ -1,10 +1,10 @@
-//! The client of Twinmesh's admin REST, for back offices and tools. Calls block.
+//! A blocking client for Twinmesh's admin REST API, for back offices and tools.
 //!
-//! [`Options`] -> [`Client::new`] -> typed calls such as [`Client::patch_twin`], [`Client::query`] and [`Client::events`]. Any other route is a
-//! [`Request`] for [`Client::send`].
+//! Build [`Options`], pass them to [`Client::new`], and use typed calls such as [`Client::patch_twin`], [`Client::query`] and
+//! [`Client::events`]. For any other route, pass a [`Request`] to [`Client::send`].
 //!
-//! **Invariant:** a request that may have taken effect is sent again only where that is safe: it only reads, has an idempotency key that the
-//! node still remembers, or is marked [`Request::repeatable`]. Otherwise its error says so, by [`Error::may_have_taken_effect`].
+//! **Invariant:** a request that may have taken effect is retried only if that is safe: it is read-only, has an idempotency key that the
+//! node still remembers, or is marked [`Request::repeatable`]. Otherwise the call fails, and [`Error::may_have_taken_effect`] returns true.
 
 mod api_path;
 mod client;

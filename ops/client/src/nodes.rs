@@ -52,7 +52,7 @@ impl NodeSelector {
                 }
                 // It is cut off from the others, or they are choosing one. Nothing was changed.
                 Err(error) if count > 1 && error.is(NO_ACTIVE_NODE) => {
-                    reasons.push(format!("{}: it knows of no active node", bases[index]));
+                    reasons.push(format!("{}: no active node is known", bases[index]));
                     refusal = Some(error);
                     Cause::Connection
                 }

@@ -11,28 +11,29 @@ use crate::urls::Urls;
 /// The settings of a [`Client`](crate::Client).
 #[derive(Clone)]
 pub struct Options {
-    /// The nodes. Any of them answers for all.
+    /// The nodes' URLs. Any node can serve any request.
     pub urls: Urls,
-    /// An admin token. Empty: none is sent, which is enough for `/healthz`, `/readyz` and `/metrics`.
+    /// An admin token. If empty, no token is sent, which is enough for `/healthz`, `/readyz` and `/metrics`.
     pub token: String,
-    /// The only certificates that are trusted. Needed for `https`.
+    /// The only CA certificates to trust. Required for `https`.
     pub ca: Option<Ca>,
-    /// Time from a call's first try in which further ones begin. Zero: each address is tried once at most.
+    /// How long after a call's first attempt retries may start. If zero, each URL is tried at most once.
     pub retry_for: Duration,
-    /// Longest wait for a connection, with its TLS.
+    /// Timeout for connecting, including the TLS handshake.
     pub connect_timeout: Duration,
-    /// Longest wait for an answer to begin, and for each further piece of it.
+    /// Timeout for the start of a response, and for each further read.
     pub answer_timeout: Duration,
-    /// Longest silence on a stream, after which its connection counts as lost.
+    /// Idle timeout of a stream, after which its connection is considered lost.
     pub stream_silence_max: Duration,
-    /// Largest answer that is read into memory, in bytes.
+    /// Maximum size of a buffered response, in bytes.
     pub answer_bytes_max: u64,
     /// The `User-Agent` header.
     pub user_agent: String,
 }
 
 impl Options {
-    /// The defaults of [`limits`](crate::limits). White space around the token, such as its file's line end, is left out.
+    /// Creates options with the defaults from [`limits`](crate::limits). Whitespace around the token, such as a trailing newline, is
+    /// trimmed.
     pub fn new(urls: Urls, token: &str) -> Self {
         Self {
             urls,
@@ -48,30 +49,30 @@ impl Options {
     }
 }
 
-/// Leaves the token out.
+/// Omits the token.
 impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options").field("urls", &self.urls).field("retry_for", &self.retry_for).finish_non_exhaustive()
     }
 }
 
-/// Certificates that may sign a node's: `ca.pem` of a node's data directory, or a bundle.
+/// Trusted CA certificates: `ca.pem` from a node's data directory, or a bundle.
 #[derive(Clone, Debug)]
 pub struct Ca(pub(crate) Vec<Certificate<'static>>);
 
-/// Why a text is no CA.
+/// An error from parsing CA certificates.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CaError {
     /// The text is not PEM.
     #[error("{0}")]
     Malformed(String),
-    /// The text holds no certificate.
-    #[error("it holds no certificate")]
+    /// The text contains no certificate.
+    #[error("no certificate found")]
     Empty,
 }
 
 impl Ca {
-    /// Reads all certificates of a PEM file's contents.
+    /// Parses all certificates in PEM data.
     pub fn from_pem(pem: &[u8]) -> Result<Self, CaError> {
         let mut certificates = Vec::new();
         for item in parse_pem(pem) {

@@ -1,4 +1,4 @@
-//! Problem bodies (RFC 9457): what a refusal says, and whether it is worth another try.
+//! Problem details (RFC 9457): why a request was refused, and whether to retry it.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::limits::EXCERPT_CHARS_MAX;
 
-/// The code of a node that does not lead and knows of no other that does.
+/// The error code returned by a node that is not the leader and knows of no leader.
 pub const NO_ACTIVE_NODE: &str = "no-active-node";
 /// The code of a twin or a site that remembers as many idempotency keys as it can.
 pub(crate) const KEYS_USED_UP: &str = "idempotency-keys-used-up";
@@ -16,37 +16,37 @@ pub(crate) const KEYS_USED_UP: &str = "idempotency-keys-used-up";
 const NOTHING_CHANGED: [&str; 5] =
     [NO_ACTIVE_NODE, "node-unreachable", "audit-unavailable", "staleness-unknown", "not-ready"];
 
-/// A refusal as the server words it.
+/// The problem details of a refused request.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct Problem {
-    /// HTTP status; the one of the status line, whatever the body says.
+    /// The HTTP status, taken from the status line rather than the body.
     pub status: u16,
-    /// The kind of problem, for people.
+    /// A human-readable summary of the problem type.
     pub title: Option<String>,
     /// The explanation for this particular request.
     pub detail: Option<String>,
-    /// The kind of problem, for programs.
+    /// The machine-readable error code.
     pub code: Option<String>,
-    /// The document rule that was broken.
+    /// The document rule that was violated.
     pub rule: Option<String>,
-    /// JSON pointer to what is wrong.
+    /// A JSON pointer to the invalid value.
     pub pointer: Option<String>,
-    /// The limit that was broken.
+    /// The limit that was exceeded.
     pub limit: Option<Value>,
     /// The `Retry-After` header, in seconds.
     #[serde(skip)]
     pub retry_after_s: Option<u64>,
-    /// The wait that the body asks for, in milliseconds. Items of a batch have no header.
+    /// The retry delay from the body, in milliseconds. Batch items use it because they have no headers.
     #[serde(rename = "retryAfterMs")]
     pub retry_after_ms: Option<u64>,
-    /// An earlier try of the same change got no clear answer, and may have taken effect in spite of this refusal.
+    /// Whether an earlier attempt of the same write had an unknown outcome, and so may have taken effect despite this refusal.
     #[serde(skip)]
     pub follows_unknown_outcome: bool,
 }
 
 impl Problem {
-    /// Reads an answer's body. One that isn't a problem body (a proxy's HTML page, say) is shown as an excerpt.
+    /// Parses a response body. Any other body, such as a proxy's HTML page, is kept as an excerpt in `detail`.
     pub fn read(status: u16, retry_after_s: Option<u64>, body: &[u8]) -> Self {
         let mut problem: Self = serde_json::from_slice(body).unwrap_or_else(|_| {
             let text = String::from_utf8_lossy(body);
@@ -58,23 +58,23 @@ impl Problem {
         problem
     }
 
-    /// Does trying again later make sense? Not where the node's storage failed: started anew it meets the same.
+    /// Whether a later retry may succeed. False for storage failures, which persist across restarts.
     pub fn is_transient(&self) -> bool {
         matches!(self.status, 429 | 503) && self.code.as_deref() != Some("storage-failed")
     }
 
-    /// Is this the problem's `code`?
+    /// Whether the problem has this `code`.
     pub fn is(&self, code: &str) -> bool {
         self.code.as_deref() == Some(code)
     }
 
-    /// The wait before another try that the server asks for; zero where it names none.
+    /// The retry delay that the server requested, or zero if there is none.
     pub fn retry_after(&self) -> Duration {
         let header = Duration::from_secs(self.retry_after_s.unwrap_or(0));
         header.max(Duration::from_millis(self.retry_after_ms.unwrap_or(0)))
     }
 
-    /// May a change have been made in spite of the refusal? A server error that promises nothing else counts, such as a proxy's.
+    /// Whether the write may have taken effect despite the refusal. True for any server error that does not rule it out, such as a proxy's.
     pub fn may_have_taken_effect(&self) -> bool {
         let is_unclear = self.status >= 500 && !NOTHING_CHANGED.iter().any(|code| self.is(code));
         // The twin went after the change, while the request waited for the device.

@@ -11,7 +11,8 @@ use crate::key::{Key, RetrySafety};
 
 /// A request to any route, for [`Client::send`](crate::Client::send).
 ///
-/// Only a GET is sent again after a lost answer, unless [`Self::key`], [`Self::only_reads`] or [`Self::repeatable`] says why that is safe.
+/// After a lost response only a GET is retried, unless [`Self::key`], [`Self::only_reads`] or [`Self::repeatable`] marks the request as
+/// safe to retry.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub(crate) method: Method,
@@ -28,7 +29,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// A request without a body.
+    /// Creates a request without a body.
     pub fn new(method: Method, path: ApiPath) -> Self {
         let safety = if method == Method::GET { RetrySafety::Reads } else { RetrySafety::Unsafe };
         Self {
@@ -43,17 +44,17 @@ impl Request {
         }
     }
 
-    /// A GET.
+    /// Creates a GET request.
     pub fn get(path: ApiPath) -> Self {
         Self::new(Method::GET, path)
     }
 
-    /// Sends JSON: a `serde_json::Value`, or a text that is JSON already.
+    /// Sets a JSON body: a `serde_json::Value`, or already serialized JSON.
     pub fn json(self, body: impl Display) -> Self {
         self.body("application/json", body.to_string())
     }
 
-    /// Sends a body of this media type.
+    /// Sets a body of this media type.
     pub fn body(mut self, media_type: &str, body: impl Into<Vec<u8>>) -> Self {
         self.body = body.into();
         self.header("content-type", media_type)
@@ -71,31 +72,32 @@ impl Request {
         self
     }
 
-    /// Sends an `Idempotency-Key`, for routes that take one. [`Key::Generated`] is drawn here, and is the same whenever this request is sent.
+    /// Sets an `Idempotency-Key`, for routes that accept one. [`Key::Generated`] is generated here, and reused whenever this request is
+    /// sent.
     pub fn key(mut self, key: &Key) -> Self {
         self.safety = key.into();
         self
     }
 
-    /// Marks a request that changes nothing, though it is no GET.
+    /// Marks a request other than GET as read-only.
     pub fn only_reads(mut self) -> Self {
         self.safety = RetrySafety::Reads;
         self
     }
 
-    /// Marks a change that does no harm if it arrives twice. Replaces a [`Self::key`].
+    /// Marks a write as safe to apply twice. Replaces any [`Self::key`].
     pub fn repeatable(mut self) -> Self {
         self.safety = RetrySafety::Repeatable;
         self
     }
 
-    /// Waits this long for the answer, in place of [`Options::answer_timeout`](crate::Options::answer_timeout).
+    /// Sets the response timeout, overriding [`Options::answer_timeout`](crate::Options::answer_timeout).
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
     }
 
-    /// Waits this much longer for the answer than for others.
+    /// Extends the response timeout by this duration.
     pub fn wait_longer(mut self, by: Duration) -> Self {
         self.longer = by;
         self

@@ -1,4 +1,4 @@
-//! Answers: read whole, or as they come.
+//! Buffered and streamed responses.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -10,10 +10,10 @@ use ureq::http::{HeaderMap, StatusCode};
 use crate::error::Error;
 use crate::problem::Problem;
 
-/// An answer with its body.
+/// A response with its body.
 #[derive(Clone, Debug)]
 pub struct Response<Body = Vec<u8>> {
-    /// The URL that answered.
+    /// The URL that responded.
     pub url: String,
     /// The HTTP status.
     pub status: StatusCode,
@@ -24,17 +24,17 @@ pub struct Response<Body = Vec<u8>> {
 }
 
 impl<Body> Response<Body> {
-    /// A header's value, if it is there and is text.
+    /// A header's value, if it is present and valid text.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// Was the change carried out before, under the same idempotency key?
+    /// Whether the write had already been applied under the same idempotency key.
     pub fn is_replayed(&self) -> bool {
         self.header("idempotency-replayed") == Some("true")
     }
 
-    /// The greatest age of the node's copy, in milliseconds, for `?consistency=stale`. `None`: the answer is what holds now.
+    /// The maximum age of the replica that served a `?consistency=stale` read, in milliseconds. `None` if the response is current.
     pub fn staleness_ms(&self) -> Option<u64> {
         self.header("twinmesh-staleness-ms")?.parse().ok()
     }
@@ -51,18 +51,19 @@ impl<Body> Response<Body> {
 }
 
 impl Response {
-    /// The body, read as JSON. Fails with [`Error::Answer`].
+    /// Deserializes the body as JSON. Fails with [`Error::Answer`].
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body).map_err(|error| self.not_understood(error))
     }
 
-    /// The answer if its status is 200 to 299, and otherwise [`Error::Refused`].
+    /// Returns the response if its status is 200 to 299, and [`Error::Refused`] otherwise.
     pub fn success(self) -> Result<Self, Error> {
         if self.status.is_success() { Ok(self) } else { Err(self.refusal(&self.body)) }
     }
 }
 
-/// A body that is read as it comes, of any length. Silence for [`Options::stream_silence_max`](crate::Options::stream_silence_max) is an error.
+/// A streamed body of any length. A read fails if the stream is idle for
+/// [`Options::stream_silence_max`](crate::Options::stream_silence_max).
 pub struct Stream(pub(crate) BodyReader<'static>);
 
 impl Read for Stream {

@@ -60,7 +60,7 @@ impl RetryState {
                 Error::Refused(problem) => problem.follows_unknown_outcome = true,
                 Error::Unreachable { was_sent, reason, .. } => {
                     *was_sent = true;
-                    reason.push_str("; an earlier try may have made the change");
+                    reason.push_str("; an earlier attempt may have taken effect");
                 }
                 Error::Invalid(_) | Error::Answer { .. } => {}
             }

@@ -68,7 +68,7 @@ impl Transport {
         }
         let media_type = response.header("content-type").unwrap_or("none");
         if !media_type.starts_with(wanted) {
-            return Err(response.not_understood(format!("it has content type {media_type}, not {wanted}")));
+            return Err(response.not_understood(format!("content type is {media_type}, expected {wanted}")));
         }
         Ok(response)
     }
@@ -85,7 +85,7 @@ impl Transport {
         for (name, value) in &request.headers {
             builder = builder.header(name, value);
         }
-        let unsendable = |reason: &dyn std::fmt::Display| Error::Invalid(format!("{url} can't be asked: {reason}"));
+        let unsendable = |reason: &dyn std::fmt::Display| Error::Invalid(format!("invalid request to {url}: {reason}"));
         let timeout = request.timeout.unwrap_or(self.options.answer_timeout).saturating_add(request.longer);
         let result = if let Some(path) = &request.file {
             let file =
@@ -96,7 +96,7 @@ impl Transport {
         } else if request.body.is_empty() {
             self.run_within(builder.body(()).map_err(|error| unsendable(&error))?, timeout, silence)
         } else {
-            return Err(unsendable(&format!("a {} has no body", request.method)));
+            return Err(unsendable(&format!("a {} request cannot have a body", request.method)));
         };
         match result.map(http::Response::into_parts) {
             Ok((head, body)) => Ok(Response { url, status: head.status, headers: head.headers, body }),
@@ -122,13 +122,13 @@ impl Transport {
 
 /// The error of a body that could not be read to its end.
 pub(crate) fn broken_off(url: String, error: io::Error, note: &str) -> Error {
-    let reason = format!("the answer broke off: {error}{note}");
+    let reason = format!("the response was interrupted: {error}{note}");
     Error::Unreachable { url, reason, cause: cause(&error.into()), was_sent: true }
 }
 
 /// The remark for a lost answer: none for a read; a change may or may not have been made.
 fn unknown_outcome(request: &Request) -> &'static str {
-    if request.safety == RetrySafety::Reads { "" } else { "; whether the change was made is unknown" }
+    if request.safety == RetrySafety::Reads { "" } else { "; whether the request took effect is unknown" }
 }
 
 /// Did the error occur before the request went out?

@@ -1,4 +1,4 @@
-//! The addresses of a cluster's nodes, checked.
+//! Validated URLs of a cluster's nodes.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -7,36 +7,38 @@ use ureq::http::Uri;
 
 use crate::limits::NODES_MAX;
 
-/// The base URLs of one to [`NODES_MAX`] nodes. Parsed from a text with commas between them: `https://n1:8080,https://n2:8080`.
+/// The base URLs of one to [`NODES_MAX`] nodes, parsed from a comma-separated list such as `https://n1:8080,https://n2:8080`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Urls(Vec<String>);
 
-/// Why a text is no list of addresses.
+/// An error from parsing a list of URLs.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
-    /// The list has more than [`NODES_MAX`] addresses.
-    #[error("{0} addresses are given: {NODES_MAX} are enough to find a node")]
+    /// The list has more than [`NODES_MAX`] URLs.
+    #[error("{0} URLs given, which exceeds the limit of {NODES_MAX}")]
     TooMany(usize),
-    /// An address is more or less than scheme, host and port.
-    #[error("{url:?} {reason}; an address looks like http://127.0.0.1:8080")]
+    /// A URL does not consist of only a scheme, host and port.
+    #[error("{url:?} {reason}; expected a URL such as http://127.0.0.1:8080")]
     Malformed {
-        /// The address as it was given.
+        /// The URL as given.
         url: String,
-        /// The fault, as a predicate: "has a path".
+        /// What is wrong with the URL, such as "has a path".
         reason: String,
     },
-    /// An address is `http` and not on this machine. No node listens so.
-    #[error("{0:?} would send the token in the clear: plain http is for loopback, use https and the cluster's CA")]
+    /// A URL uses `http` with a non-loopback host. Nodes serve plain HTTP only on loopback.
+    #[error(
+        "{0:?} would send the token unencrypted: plain http is allowed only on loopback, so use https and the cluster's CA"
+    )]
     Plain(String),
 }
 
 impl Urls {
-    /// The addresses, without a slash at their end.
+    /// The URLs, without trailing slashes.
     pub fn as_slice(&self) -> &[String] {
         &self.0
     }
 
-    /// Is TLS spoken with any of them?
+    /// Whether any of the URLs uses `https`.
     pub fn any_https(&self) -> bool {
         self.0.iter().any(|base| !base.starts_with("http:"))
     }
@@ -57,7 +59,7 @@ impl FromStr for Urls {
 fn base(url: &str) -> Result<String, UrlError> {
     let wrong = |reason: &str| UrlError::Malformed { url: url.to_owned(), reason: reason.to_owned() };
     let base = url.trim_end_matches('/');
-    let uri: Uri = base.parse().map_err(|error| wrong(&format!("is not an address ({error})")))?;
+    let uri: Uri = base.parse().map_err(|error| wrong(&format!("is not a valid URL ({error})")))?;
     if !matches!(uri.path(), "" | "/") || uri.query().is_some() {
         return Err(wrong("has a path"));
     }

@@ -21,26 +21,26 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Runs a node until it is told to stop: by itself, or as one of a cluster
+    /// Run a node, standalone or as a member of a cluster
     #[command(visible_alias = "dev")]
     Serve(Box<ServeArgs>),
-    /// Runs a node with a simulated store on it, and shows what happens
+    /// Run a live demo with a simulated store
     Demo(DemoArgs),
-    /// Asks the node on this machine whether it is ready; for containers
+    /// Check whether the local node is ready, for container health checks
     Health(HealthArgs),
-    /// Makes a data directory of a backup that `twinctl backup` took: the same twins, in a new lineage
+    /// Create a data directory from a backup taken with `twinctl backup`, in a new lineage
     Restore(RestoreArgs),
-    /// Makes a cluster of one of a node's data directory, where the majority of its cluster is lost for good
+    /// Create a one-node cluster from a node's data directory, after a majority of nodes is permanently lost
     Recover(RecoverArgs),
-    /// Prints a script with which a shell completes commands and flags: `source <(twind completions bash)`
+    /// Print a shell completion script: `source <(twind completions bash)`
     Completions {
-        /// The shell
+        /// The shell to generate completions for
         shell: clap_complete::Shell,
     },
-    /// Writes manual pages, one for each command
+    /// Write a man page for each command
     #[command(hide = true)]
     Manual {
-        /// Folder that takes them
+        /// Output directory
         folder: PathBuf,
     },
 }
@@ -48,16 +48,16 @@ pub(crate) enum Command {
 /// Options of `twind recover`.
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// The survivor's data directory, which stays as it is. The node must not run
+    /// The surviving node's data directory, which is left unchanged. The node must be stopped
     #[arg(long, value_name = "DIR", env = "TWIND_DATA_DIR", default_value = DATA_DIR_DEFAULT)]
     pub(crate) data_dir: PathBuf,
-    /// The data directory of another node that does not run, for cells of which the survivor has no copy. May be given several times
+    /// The data directory of another stopped node, for cells that the surviving node has no replica of. Repeatable
     #[arg(long, value_name = "DIR")]
     pub(crate) also: Vec<PathBuf>,
-    /// Where the new node is to be: an empty directory, or none [default: beside the survivor's, with -recovered behind its name]
+    /// The new data directory, which must be empty or not exist [default: --data-dir with the suffix -recovered]
     #[arg(long, value_name = "DIR")]
     pub(crate) to: Option<PathBuf>,
-    /// The lineage of the new cluster, above every one that gateways have met [default: the one after the old cluster's]
+    /// The new cluster's lineage; must be higher than any that gateways have seen [default: the old cluster's lineage + 1]
     #[arg(long, value_name = "N")]
     pub(crate) lineage: Option<u64>,
     #[command(flatten)]
@@ -67,14 +67,14 @@ pub(crate) struct RecoverArgs {
 /// Options of `twind restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// The backup
+    /// The backup file
     #[arg(long, value_name = "FILE")]
     pub(crate) from: PathBuf,
-    /// Where the node is to be: an empty directory, or none
+    /// The new data directory, which must be empty or not exist
     #[arg(long, value_name = "DIR", env = "TWIND_DATA_DIR", default_value = DATA_DIR_DEFAULT)]
     pub(crate) data_dir: PathBuf,
-    /// The lineage of what is restored. Above every one that gateways have met: where a backup as old as this one was restored before,
-    /// one more than that restore said. [default: the one after the backup's]
+    /// The restored cluster's lineage; must be higher than any that gateways have seen. If a backup of the same lineage was restored
+    /// before, use the lineage printed by that restore, plus 1 [default: the backup's lineage + 1]
     #[arg(long, value_name = "N")]
     pub(crate) lineage: Option<u64>,
     #[command(flatten)]
@@ -84,10 +84,10 @@ pub(crate) struct RestoreArgs {
 /// Options of `twind health`: as they were given to `twind serve`.
 #[derive(Debug, Args)]
 pub(crate) struct HealthArgs {
-    /// The node's data directory, for its CA
+    /// The node's data directory, from which its CA certificate is read
     #[arg(long, value_name = "DIR", env = "TWIND_DATA_DIR", default_value = DATA_DIR_DEFAULT)]
     pub(crate) data_dir: PathBuf,
-    /// Where the node's admin REST listens
+    /// The node's admin REST API address
     #[arg(long, value_name = "ADDR", env = "TWIND_HTTP", default_value = HTTP_DEFAULT, value_parser = address)]
     pub(crate) http: SocketAddr,
 }
@@ -98,66 +98,66 @@ const HTTP_DEFAULT: &str = "127.0.0.1:8080";
 /// Options of `twind serve`.
 #[derive(Debug, Args)]
 pub(crate) struct ServeArgs {
-    /// Where everything durable is; made if absent
+    /// Directory for all persistent data; created if missing
     #[arg(long, value_name = "DIR", env = "TWIND_DATA_DIR", default_value = DATA_DIR_DEFAULT)]
     pub(crate) data_dir: PathBuf,
-    /// Stop when stdin ends: for a node that another program has started
+    /// Stop when stdin is closed, for nodes started by another program
     #[arg(long, hide = true)]
     pub(crate) until_stdin_ends: bool,
-    /// Begin with no state although the directory was a node's: its data files are lost and there is no backup. For one start
+    /// Start with empty state in a directory whose data files are lost, when there is no backup. Use for one start only
     #[arg(long)]
     pub(crate) begin_empty: bool,
-    /// Make a new CA although the directory was a node's and its ca.pem and ca.key are lost, or take another one that was put in their
-    /// place. Gateways that trust the old one then need new credentials. For one start
+    /// Create a new CA if ca.pem and ca.key are lost, or accept a CA that replaced them. Gateways that trust the old CA then need new
+    /// credentials. Use for one start only
     #[arg(long)]
     pub(crate) new_ca: bool,
-    /// Most that the audit log takes on the disk, in MiB, from 12 to 102400; its oldest lines go first
+    /// Maximum size of the audit log on disk, in MiB, from 12 to 102400. The oldest entries are deleted first
     #[arg(long, value_name = "MIB", env = "TWIND_AUDIT_LOG_MIB", default_value_t = twin_node::limits::AUDIT_BYTES_DEFAULT >> 20)]
     #[arg(value_parser = clap::value_parser!(u64).range(twin_node::limits::AUDIT_MIB))]
     pub(crate) audit_log_mib: u64,
     /// Hosts that sinks may connect to, separated by commas: HOST for the default port of a URL's scheme, or HOST:PORT. None by default
     #[arg(long, value_name = "HOSTS", env = "TWIND_SINK_HOSTS", value_delimiter = ',')]
     pub(crate) sink_hosts: Vec<twin_node::AllowedHost>,
-    /// Where the admin REST listens; beyond loopback it is served over TLS
+    /// Listen address of the admin REST API. Non-loopback addresses use TLS
     #[arg(long, value_name = "ADDR", env = "TWIND_HTTP", default_value = HTTP_DEFAULT, value_parser = address)]
     pub(crate) http: SocketAddr,
-    /// Where gateways connect: by QUIC, or by TCP where UDP is blocked
+    /// Listen address for gateways, which use QUIC, or TCP where UDP is blocked
     #[arg(long, value_name = "ADDR", env = "TWIND_QUIC", default_value = "127.0.0.1:8443", value_parser = address)]
     pub(crate) quic: SocketAddr,
-    /// Where devices connect that speak MQTT themselves, over TLS, such as 0.0.0.0:8883; without it there are none
+    /// Listen address for MQTT devices (over TLS), such as 0.0.0.0:8883. MQTT is off by default
     #[arg(long, value_name = "ADDR", env = "TWIND_MQTT", value_parser = address)]
     pub(crate) mqtt: Option<SocketAddr>,
-    /// A second port for them, also by WebSockets, which serves Azure's back offices as well, such as 0.0.0.0:443
+    /// Second MQTT listen address, such as 0.0.0.0:443. Also serves MQTT over WebSockets and Azure's service API
     #[arg(long, value_name = "ADDR", env = "TWIND_MQTT_HTTPS", value_parser = address, requires = "mqtt")]
     pub(crate) mqtt_https: Option<SocketAddr>,
-    /// Name of the node: unique in its cluster [default: the one that it has, of a new node node-1]
+    /// The node's name, unique within the cluster [default: the stored name, or node-1]
     #[arg(long, value_name = "NAME", env = "TWIND_NODE_NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) node_name: Option<String>,
-    /// Where the node stands, from the wide to the narrow, such as eu/berlin. The nodes of a new cell are chosen by it
+    /// The node's zone, from broad to specific, such as eu/berlin. Used to choose the nodes of a new cell
     #[arg(long, value_name = "ZONE", env = "TWIND_ZONE")]
     pub(crate) zone: Option<Zone>,
-    /// Where other nodes reach this one; without it the node stays by itself
+    /// Listen address for other nodes. Without it the node runs standalone
     #[arg(long, value_name = "ADDR", env = "TWIND_PEER", value_parser = address)]
     pub(crate) peer: Option<SocketAddr>,
-    /// Host at which REST clients and gateways reach this node, as the others are told; needed where it listens on all addresses
+    /// Host advertised to REST clients and gateways. Required when listening on all interfaces
     #[arg(long, value_name = "HOST", env = "TWIND_ADVERTISE", requires = "peer")]
     pub(crate) advertise: Option<String>,
-    /// Where other nodes reach this one, if not at --peer; needed where that is all addresses
+    /// Address advertised to other nodes, if different from --peer. Required when --peer listens on all interfaces
     #[arg(long, value_name = "HOST:PORT", env = "TWIND_ADVERTISE_PEER", requires = "peer")]
     pub(crate) advertise_peer: Option<String>,
-    /// Join the cluster of the node that has this --peer address. For the first start; a member ignores it
+    /// Join the cluster of the node with this --peer address. Needed on the first start only; an existing member ignores it
     #[arg(long, value_name = "HOST:PORT", env = "TWIND_JOIN", requires = "peer", requires = "join_token_file")]
     pub(crate) join: Option<String>,
-    /// File that `twinctl node invite` wrote
+    /// Join token file written by `twinctl node invite`
     #[arg(long, value_name = "FILE", env = "TWIND_JOIN_TOKEN_FILE")]
     pub(crate) join_token_file: Option<PathBuf>,
-    /// One more name or address for the node's certificate; may be repeated
+    /// Additional DNS name or IP address for the node's certificate. Repeatable
     #[arg(long, value_name = "NAME")]
     pub(crate) tls_name: Vec<String>,
-    /// PEM file of the certificate (and its chain) that REST clients are shown, instead of one of the node's own CA. SIGHUP reads it again
+    /// Certificate chain (PEM) to present to REST clients, instead of a certificate from the node's own CA. Reloaded on SIGHUP
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// PEM file of its key
+    /// Private key (PEM) for --tls-cert
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub(crate) tls_key: Option<PathBuf>,
     #[command(flatten)]
@@ -169,10 +169,10 @@ pub(crate) struct ServeArgs {
 /// Logs and traces.
 #[derive(Debug, Args)]
 pub(crate) struct TelemetryArgs {
-    /// What to log to stderr, e.g. `info` or `warn,twin_cluster=debug`
+    /// Log filter, such as `info` or `warn,twin_cluster=debug`. Logs go to stderr
     #[arg(long, value_name = "FILTER", env = "RUST_LOG", default_value = FILTER_DEFAULT)]
     log: String,
-    /// How to log
+    /// Log output format
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     log_format: LogFormat,
     #[command(flatten)]
@@ -182,11 +182,11 @@ pub(crate) struct TelemetryArgs {
 /// Where traces go. The library that exports them reads the environment, as it knows which variable comes before which.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TracesArgs {
-    /// OpenTelemetry collector (OTLP over HTTP or HTTPS) to export traces to, e.g. `http://127.0.0.1:4318`; none: off. The other
-    /// variables of OpenTelemetry's specification hold as well [env: OTEL_EXPORTER_OTLP_ENDPOINT=]
+    /// OpenTelemetry collector (OTLP over HTTP or HTTPS) to export traces to, such as `http://127.0.0.1:4318`. Tracing is off if unset. The
+    /// other standard OpenTelemetry variables also apply [env: OTEL_EXPORTER_OTLP_ENDPOINT=]
     #[arg(long, value_name = "URL")]
     pub(crate) otlp_endpoint: Option<String>,
-    /// Share of the traces begun here that are exported, 0 to 1 [env: OTEL_TRACES_SAMPLER_ARG=] [default: 0.01]
+    /// Fraction of locally started traces to export, 0 to 1 [env: OTEL_TRACES_SAMPLER_ARG=] [default: 0.01]
     #[arg(long, value_name = "RATIO")]
     pub(crate) trace_ratio: Option<f64>,
 }
@@ -210,8 +210,9 @@ impl From<TelemetryArgs> for TelemetryOptions {
 
 /// An address with a port; names are looked up once.
 fn address(text: &str) -> Result<SocketAddr, String> {
-    let mut found = text.to_socket_addrs().map_err(|error| format!("{error}; it looks like 127.0.0.1:8080"))?;
-    found.next().ok_or_else(|| format!("{text} has no address"))
+    let mut found =
+        text.to_socket_addrs().map_err(|error| format!("{error}; expected an address such as 127.0.0.1:8080"))?;
+    found.next().ok_or_else(|| format!("{text} does not resolve to an address"))
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub(crate) fn run(args: &HealthArgs) -> anyhow::Result<()> {
         Error::Unreachable { reason, .. } => anyhow!(reason),
         other => other.into(),
     });
-    let answer = answer.with_context(|| format!("the node does not answer at {url}"))?;
+    let answer = answer.with_context(|| format!("no response from the node at {url}"))?;
     match answer.status.as_u16() {
         200 => Ok(()),
         status => {
@@ -60,7 +60,7 @@ fn ca(data_dir: &Path) -> anyhow::Result<Ca> {
     let path = data_dir.join("ca.pem");
     let pem = read_small_file(&path, CA_BYTES_MAX)
         .with_context(|| format!("cannot read the node's CA {}", path.display()))?;
-    Ca::from_pem(&pem).with_context(|| format!("{} holds no certificate", path.display()))
+    Ca::from_pem(&pem).with_context(|| format!("{} contains no certificate", path.display()))
 }
 
 #[cfg(test)]

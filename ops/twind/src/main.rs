@@ -1,4 +1,4 @@
-//! The Twinmesh node.
+//! `twind`, the Twinmesh server. Runs a node or a demo, checks a node's health, and restores or recovers a data directory.
 
 mod cli;
 mod demo;

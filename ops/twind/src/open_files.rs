@@ -26,7 +26,7 @@ pub(crate) fn tell_of_low_limit(files: u64) {
         tracing::warn!(
             files,
             needed = FILES_OF_FULL_NODE,
-            "the process may have few files open: gateways and devices that find none are turned away. Raise the limit (LimitNOFILE, `ulimit -n`)"
+            "open file limit is low; gateways and devices are refused once it is reached. Raise the limit (LimitNOFILE, `ulimit -n`)"
         );
     }
 }

@@ -13,7 +13,7 @@ use crate::cli::RecoverArgs;
 pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
     let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
     let style = "recovering {bar:32} {pos}/{len} rows ({per_sec}, {eta} left)";
-    bar.set_style(ProgressStyle::with_template(style).context("the progress bar")?);
+    bar.set_style(ProgressStyle::with_template(style).context("failed to set up the progress bar")?);
     let to = args.to.unwrap_or_else(|| beside(&args.data_dir));
     let options = RecoverOptions {
         from: args.data_dir,
@@ -40,11 +40,11 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
         "sealed": recovered.sealed,
         "adminToken": options.to.join(TOKEN_FILE),
     });
-    writeln!(std::io::stdout(), "{line}").context("the result could not be written")?;
+    writeln!(std::io::stdout(), "{line}").context("failed to write the result")?;
     // Also where nobody watches: a script's log is read once something is wrong.
     eprintln!(
-        "start a node on {} and let new ones join it. From now on no node of the old cluster may run: its other members could still be a \
-         majority, and two clusters would take what the stores report. {} is as it was",
+        "start a node on {} and join new nodes to it. Never start a node of the old cluster again: its other members could still form a \
+         majority, and two clusters would accept the stores' reports. {} is unchanged",
         options.to.display(),
         options.from.display()
     );

@@ -13,7 +13,7 @@ use crate::cli::RestoreArgs;
 pub(crate) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
     let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
     let style = "restoring {bar:32} {pos}/{len} rows ({per_sec}, {eta} left)";
-    bar.set_style(ProgressStyle::with_template(style).context("the progress bar")?);
+    bar.set_style(ProgressStyle::with_template(style).context("failed to set up the progress bar")?);
     let options = RestoreOptions {
         from: args.from.clone(),
         data_dir: args.data_dir.clone(),
@@ -39,20 +39,25 @@ pub(crate) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
         "sealed": restored.sealed,
         "adminToken": args.data_dir.join(TOKEN_FILE),
     });
-    writeln!(std::io::stdout(), "{line}").context("the result could not be written")?;
+    writeln!(std::io::stdout(), "{line}").context("failed to write the result")?;
     if std::io::stderr().is_terminal() {
         let size = std::fs::metadata(&args.from).map_or(0, |file| file.len());
-        eprintln!("{} of {} restored as lineage {}", HumanBytes(size), manifest.created_at, restored.lineage);
         eprintln!(
-            "{} is the restored node's first token, in place of the backup's; other tokens, and gateways, are as they were when the backup was \
-             taken: revoke again what was revoked since",
+            "restored {} from the backup taken at {}, as lineage {}",
+            HumanBytes(size),
+            manifest.created_at,
+            restored.lineage
+        );
+        eprintln!(
+            "{} contains the restored node's new admin token, which replaces the initial token in the backup. Other tokens and gateways \
+             are as of the backup: repeat any revocations made since then",
             args.data_dir.join(TOKEN_FILE).display()
         );
     }
     if !manifest.keys {
         eprintln!(
-            "the backup has no keys: put the ca.pem and ca.key of its node into {} before the first start; if they are lost, start once with \
-             --new-ca, which makes new ones, and every gateway then needs new credentials",
+            "the backup has no keys: copy the original node's ca.pem and ca.key into {} before the first start. If they are lost, start \
+             once with --new-ca to create a new CA; every gateway then needs new credentials",
             args.data_dir.display()
         );
     }

@@ -57,7 +57,7 @@ impl StopSignals {
         tokio::select! {
             () = stdin => {
                 self.stdin = None;
-                "the end of stdin"
+                "stdin closed"
             }
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
@@ -79,7 +79,7 @@ impl StopSignals {
 
 /// Runs the node. `files`: as many may be open.
 pub(crate) async fn run(args: ServeArgs, files: u64) -> anyhow::Result<()> {
-    let mut stop = StopSignals::listen(args.until_stdin_ends).context("cannot listen for signals")?;
+    let mut stop = StopSignals::listen(args.until_stdin_ends).context("failed to install signal handlers")?;
     let peer = peer(&args)?;
     let telemetry = telemetry::start(&args.telemetry.into())?;
     open_files::tell_of_low_limit(files);
@@ -133,7 +133,7 @@ async fn serve(mut options: NodeOptions, stop: &mut StopSignals, supervisor: &Sy
         (options.http, options.quic, options.mqtt) = (http, quic, mqtt);
         tokio::select! {
             joined = twin_node::rejoin(&options, &peers, is_sealed) => joined?,
-            never = supervisor.waiting("joining the cluster anew") => match never {},
+            never = supervisor.waiting("rejoining the cluster") => match never {},
             _ = stop.wanted() => return Ok(()),
         }
         is_announced = true;
@@ -158,7 +158,7 @@ async fn serve_one_life(
     supervisor: &SystemdNotifier,
 ) -> anyhow::Result<Option<RejoinNeeded>> {
     // Listened for before the node is there: unheard, the signal would end the process.
-    let hangup = signal(SignalKind::hangup()).context("cannot listen for signals")?;
+    let hangup = signal(SignalKind::hangup()).context("failed to install signal handlers")?;
     let has_certificate = options.rest_certificate.is_some();
     let started = async {
         let node = Node::start(options).await?;
@@ -176,7 +176,7 @@ async fn serve_one_life(
         if has_certificate && node.http_url().starts_with("http:") {
             tracing::warn!(
                 http = node.http_url(),
-                "the REST is served in the clear, as it listens on loopback: --tls-cert is shown there only where --http has another address"
+                "serving the REST API without TLS because it listens on loopback; --tls-cert applies to it only with a non-loopback --http address"
             );
         }
     }
@@ -187,12 +187,12 @@ async fn serve_one_life(
             tracing::info!(signal, "stopping");
             Ok(())
         }
-        failure = node.failed() => Err(anyhow!("the storage failed, so the node stops: {failure}")),
+        failure = node.failed() => Err(anyhow!("storage failed, stopping the node: {failure}")),
         why = node.given_up() => {
             if let NodeStopReason::SetBack { peers } = why {
-                tracing::warn!("this disk lacks entries that the node has acknowledged, as it was set back: the node joins the cluster anew");
+                tracing::warn!("disk was rolled back and lacks entries that this node acknowledged; rejoining the cluster");
                 let (http, quic) = (node.http_url().rsplit('/').next().and_then(|addr| addr.parse().ok()), node.quic_addr());
-                let http = http.context("the REST has no address")?;
+                let http = http.context("cannot determine the REST API's address")?;
                 set_back = Some(RejoinNeeded { peers, is_sealed: node.is_sealed(), http, quic, mqtt: node.mqtt_addr() });
                 Ok(())
             } else {
@@ -210,12 +210,13 @@ async fn serve_one_life(
         stopped = tokio::time::timeout(STOP_TIMEOUT, node.shutdown()) => {
             stopped.map_err(|_| anyhow!("the node did not stop within {} s", STOP_TIMEOUT.as_secs()))?;
         }
-        signal = stop.wanted_again() => return Err(anyhow!("told to stop again ({signal}) while stopping; what was acknowledged is kept")),
+        signal = stop.wanted_again() => return Err(anyhow!("received a second stop signal ({signal}), exiting immediately; acknowledged \
+            writes are preserved")),
     }
     outcome?;
     // A full disk is no failure of a stop: the log has everything.
     match &*failure.borrow() {
-        Some(failure) if !failure.no_room => Err(anyhow!("the storage failed while the node stopped: {failure}")),
+        Some(failure) if !failure.no_room => Err(anyhow!("storage failed during shutdown: {failure}")),
         _ => Ok(set_back),
     }
 }
@@ -233,7 +234,7 @@ async fn reload_on_hangup(mut hangup: Signal, node: &Node) -> std::convert::Infa
                 ca_changed = now.ca_changed,
                 "certificates reloaded"
             ),
-            Err(error) => tracing::error!(%error, "the certificates were not reloaded"),
+            Err(error) => tracing::error!(%error, "failed to reload certificates"),
         }
     }
 }
@@ -251,6 +252,6 @@ fn announce(node: &Node) {
     let mut stdout = std::io::stdout().lock();
     if let Err(error) = writeln!(stdout, "{line}").and_then(|()| stdout.flush()) {
         // The program that started us does not listen; the node is of use all the same.
-        tracing::warn!(%error, "the ready line could not be written");
+        tracing::warn!(%error, "failed to write the ready line");
     }
 }

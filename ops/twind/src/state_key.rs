@@ -18,12 +18,12 @@ const FILE_BYTES_MAX: u64 = 4096;
 /// Sealing what is on the disk.
 #[derive(Debug, Args)]
 pub(crate) struct StateKeyArgs {
-    /// Seal all twin values and the log on the disk, not the CA's key alone: from the directory's first start on. Ids of twins, sites and
-    /// gateways stay readable. Needs a state key
+    /// Encrypt (seal) all twin values and the log on disk, not just the CA's key. Must be set from the data directory's first start. Ids of
+    /// twins, sites and gateways stay unencrypted. Requires a state key
     #[arg(long)]
     pub(crate) encrypt_state: bool,
-    /// File with the state key, which seals the CA's private key in the data directory: 64 hexadecimal digits, as `openssl rand -hex 32`
-    /// prints; readable by its owner only. Or the key itself in TWIND_STATE_KEY, or as the systemd credential `state.key`
+    /// File containing the state key, which encrypts the CA's private key in the data directory: 64 hexadecimal digits, as from `openssl
+    /// rand -hex 32`. Must be readable only by its owner. Alternatively, set TWIND_STATE_KEY or provide the systemd credential `state.key`
     #[arg(long, value_name = "FILE", env = "TWIND_STATE_KEY_FILE")]
     state_key_file: Option<PathBuf>,
     /// The key itself. Not as an option: other processes see those.
@@ -45,8 +45,8 @@ impl StateKeyArgs {
     pub(crate) fn key(&self) -> anyhow::Result<Option<StateKey>> {
         match self.found()? {
             None if self.encrypt_state => Err(anyhow!(
-                "--encrypt-state needs a key: --state-key-file FILE, TWIND_STATE_KEY in the environment, or the systemd credential \
-                 {CREDENTIAL}; `openssl rand -hex 32` makes one. Keep a copy elsewhere: without it nothing can be read again"
+                "--encrypt-state needs a key: pass --state-key-file FILE, set TWIND_STATE_KEY, or provide the systemd credential \
+                 {CREDENTIAL}. Generate a key with `openssl rand -hex 32` and keep a copy elsewhere: the data is unreadable without it"
             )),
             found => Ok(found),
         }
@@ -72,9 +72,7 @@ fn read(path: &Path, private: bool) -> anyhow::Result<StateKey> {
     let mode = std::fs::metadata(path).with_context(unreadable)?.permissions().mode() & 0o777;
     if private && mode & 0o077 != 0 {
         let path = path.display();
-        bail!(
-            "the state key {path} has mode {mode:03o}, so others on this machine can read it: run `chmod 600 {path}`"
-        );
+        bail!("the state key {path} has mode {mode:03o}, so other users can read it: run `chmod 600 {path}`");
     }
-    StateKey::from_text(&text).map_err(|why| anyhow!("the state key {}: {why}", path.display()))
+    StateKey::from_text(&text).map_err(|why| anyhow!("invalid state key {}: {why}", path.display()))
 }

@@ -36,7 +36,7 @@ impl SystemdNotifier {
                 Ok((socket, address))
             });
             opened
-                .inspect_err(|error| tracing::warn!(?name, %error, "NOTIFY_SOCKET cannot be used: nobody is told"))
+                .inspect_err(|error| tracing::warn!(?name, %error, "cannot use NOTIFY_SOCKET; systemd notifications are disabled"))
                 .ok()
         });
         let text = |name| variable(name).and_then(|value| value.into_string().ok());
@@ -97,7 +97,7 @@ impl SystemdNotifier {
                         if node.disk_is_full() {
                             break;
                         }
-                        tracing::error!(waited_ms = every.as_millis() as u64, "no commit: the watchdog is not pinged");
+                        tracing::error!(waited_ms = every.as_millis() as u64, "commits are stalled; not pinging the watchdog");
                     }
                 }
             }
@@ -108,7 +108,7 @@ impl SystemdNotifier {
     fn tell(&self, state: &str) {
         let Some((socket, address)) = &self.socket else { return };
         if let Err(error) = socket.send_to_addr(state.as_bytes(), address) {
-            tracing::warn!(%error, state, "the supervisor could not be told");
+            tracing::warn!(%error, state, "failed to notify systemd");
         }
     }
 }
@@ -121,7 +121,10 @@ fn address(name: &[u8]) -> io::Result<SocketAddr> {
         [b'@', rest @ ..] if !rest.is_empty() => {
             <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(rest)
         }
-        _ => Err(io::Error::new(io::ErrorKind::Unsupported, "it is neither an absolute path nor @ and a name")),
+        _ => Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "expected an absolute path or an abstract socket name starting with @",
+        )),
     }
 }
 

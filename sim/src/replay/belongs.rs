@@ -15,7 +15,7 @@ const NOTE: &str = "replay.json";
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     /// The folder.
-    #[error("state folder {}: {source}", path.display())]
+    #[error("state directory {}: {source}", path.display())]
     Folder {
         /// The folder's path.
         path: PathBuf,
@@ -23,7 +23,7 @@ pub enum StateError {
         source: io::Error,
     },
     /// The note in it.
-    #[error("{} is not what this program wrote: {message}; name another --state folder", path.display())]
+    #[error("invalid state file {}: {message}; use a different --state directory", path.display())]
     Note {
         /// The note.
         path: PathBuf,
@@ -32,7 +32,7 @@ pub enum StateError {
     },
     /// Another gateway's.
     #[error(
-        "state folder {} belongs to gateway {found} of {}; name another --state folder, or remove this one to start anew",
+        "state directory {} belongs to gateway {found} of {}; use a different --state directory, or remove this one to start over",
         path.display(), if *other_node { "another node" } else { "the same node" }
     )]
     AnotherGateway {
@@ -45,8 +45,8 @@ pub enum StateError {
     },
     /// From a release that knew a node by its CA, and the CA is another one.
     #[error(
-        "state folder {} is of an earlier release, and its node had another CA than the credentials have: if it is the same node with a new \
-         CA, remove {}, and what the folder holds is delivered; if it is another node, name another --state folder",
+        "state directory {} was written by an earlier release, for a node whose CA differs from the one in the credentials. If this is the \
+         same node with a new CA, remove {} to deliver the queued rows; if it is another node, use a different --state directory",
         path.display(), note.display()
     )]
     AnotherCa {
@@ -120,8 +120,8 @@ fn read(path: &Path, bytes: &[u8]) -> Result<StateFolderOwner, StateError> {
     let found: StateFolderOwner = serde_json::from_slice(bytes).map_err(|error| note(error.to_string()))?;
     match (found.version, &found.ca) {
         (1, Some(_)) | (VERSION, None) => Ok(found),
-        (1 | VERSION, _) => Err(note("it lacks a field, or has one too many".to_owned())),
-        (version, _) => Err(note(format!("version {version}, this release writes {VERSION}"))),
+        (1 | VERSION, _) => Err(note("missing or unexpected field".to_owned())),
+        (version, _) => Err(note(format!("unsupported version {version}, expected {VERSION}"))),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::handled::HandledError;
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
     /// The credentials are of another site.
-    #[error("the credentials are of site {found}, --site says {asked}; a gateway speaks for its own site only")]
+    #[error("the credentials are for site {found}, but --site is {asked}; a gateway can report only for its own site")]
     OtherSite {
         /// The site of the credentials.
         found: SiteId,
@@ -35,13 +35,13 @@ pub enum ReplayError {
     #[error(transparent)]
     Report(#[from] ReportError),
     /// The disk of the outbox failed.
-    #[error("the outbox cannot be written: {message}; mend the disk and run it again")]
+    #[error("failed to write the outbox: {message}; fix the disk and run the replay again")]
     Disk {
         /// Description of the disk error.
         message: String,
     },
     /// The node will not have this gateway, and only a person can mend that.
-    #[error("the node refuses this gateway ({code}): {message}")]
+    #[error("the node refused this gateway ({code}): {message}")]
     GatewayRefused {
         /// Stable code.
         code: String,
@@ -52,7 +52,7 @@ pub enum ReplayError {
     #[error(transparent)]
     RowsRefused(#[from] Refused),
     /// Stopped on request.
-    #[error("stopped at {acked} of {rows} rows acked ({reported} are in the outbox or further); run it again to go on")]
+    #[error("stopped at {acked} of {rows} rows acked ({reported} queued or sent); run the replay again to resume")]
     Stopped {
         /// Rows of all recordings.
         rows: u64,

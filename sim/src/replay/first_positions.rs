@@ -39,7 +39,7 @@ impl LegacyReplayPositions {
         };
         let written: LegacyPositionsFile = serde_json::from_slice(&bytes).map_err(|error| note(error.to_string()))?;
         if written.version != VERSION {
-            return Err(note(format!("version {}, this release writes {VERSION}", written.version)));
+            return Err(note(format!("unsupported version {}, expected {VERSION}", written.version)));
         }
         Ok(Self(written.positions))
     }

@@ -16,7 +16,7 @@ pub enum Rate {
 
 /// Not a rate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a rate: give rows per second, above 0 and up to {RATE_MAX}, or \"max\"")]
+#[error("{0:?} is not a valid rate: expected rows per second, above 0 and up to {RATE_MAX}, or \"max\"")]
 pub struct RateError(String);
 
 impl FromStr for Rate {

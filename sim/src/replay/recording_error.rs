@@ -40,13 +40,13 @@ impl RecordingError {
 #[derive(Debug, thiserror::Error)]
 pub enum Wrong {
     /// The file has no name that is valid text.
-    #[error("the file's name has no stem that is UTF-8; the stem names the device")]
+    #[error("the file name is used as the device id, so it must be valid UTF-8")]
     Stem,
     /// The file's stem is not a valid twin id.
-    #[error("the file's stem names the device: {0}")]
+    #[error("the file name is not a valid device id: {0}")]
     Name(IdError),
     /// Two files for one device.
-    #[error("{} already stands for device {device}; rename one, or replay one after the other from two --state folders", other.display())]
+    #[error("{} is also a recording of device {device}; rename one file, or replay them separately with different --state directories", other.display())]
     SameDevice {
         /// The other file.
         other: PathBuf,
@@ -54,7 +54,7 @@ pub enum Wrong {
         device: TwinId,
     },
     /// A folder, a pipe.
-    #[error("not a file; a recording is read twice (once to check it), so it must be one")]
+    #[error("not a regular file; a recording is read twice, to validate and to replay it")]
     NotAFile,
     /// The file cannot be read.
     #[error("cannot be read: {0}")]
@@ -63,7 +63,7 @@ pub enum Wrong {
     #[error("{0}")]
     Text(TextError),
     /// A row without an end.
-    #[error("line {line}: a row has more than {ROW_BYTES_MAX} bytes; is a quote left open?")]
+    #[error("line {line}: the row exceeds the limit of {ROW_BYTES_MAX} bytes; check for an unclosed quote")]
     TooLong {
         /// The line.
         line: u64,
@@ -85,7 +85,7 @@ pub enum Wrong {
         expected: usize,
     },
     /// Another complaint of the CSV reader.
-    #[error("line {line}: not CSV: {message}")]
+    #[error("line {line}: invalid CSV: {message}")]
     Csv {
         /// The line.
         line: u64,
@@ -93,13 +93,13 @@ pub enum Wrong {
         message: String,
     },
     /// No timestamp column.
-    #[error("no row names its columns, of which one must be {TIMESTAMP:?}; the first row reads {header:?}")]
+    #[error("no header row with a {TIMESTAMP:?} column; the first row is {header:?}")]
     NoTimestamp {
         /// The columns that it has, or their beginning.
         header: String,
     },
     /// A column twice.
-    #[error("the header names column {name:?} twice; each is a property of the twin, so rename one")]
+    #[error("column {name:?} appears twice in the header; each column becomes a twin property, so rename one")]
     ColumnTwice {
         /// The column.
         name: String,
@@ -120,7 +120,7 @@ pub enum Wrong {
     },
     /// A cell that is no number.
     #[error(
-        "line {line}, column {column:?}: {cell:?} is not a number, as others of its column are; leave the cell empty where nothing was measured"
+        "line {line}, column {column:?}: {cell:?} is not a number, but the column is numeric; leave the cell empty if nothing was measured"
     )]
     NotANumber {
         /// The line.
@@ -132,8 +132,8 @@ pub enum Wrong {
     },
     /// A number that can be read in two ways.
     #[error(
-        "line {line}, column {column:?}: nothing in the file says whether {cell:?} has a fraction or thousands; say it with --decimal point \
-         (as in 1,234.5) or --decimal comma (1.234,5)"
+        "line {line}, column {column:?}: the separator in {cell:?} could mark decimals or thousands; specify --decimal point (as in \
+         1,234.5) or --decimal comma (1.234,5)"
     )]
     Open {
         /// The line.
@@ -145,7 +145,7 @@ pub enum Wrong {
     },
     /// A row whose time is none.
     #[error(
-        "line {line}: its {TIMESTAMP} {time:?} does not read like {beside:?} in the row next to it; remove the row if it is a total or a note"
+        "line {line}: {TIMESTAMP} {time:?} has a different format from {beside:?} in the adjacent row; remove the row if it is a total or a note"
     )]
     Time {
         /// The line.
@@ -156,7 +156,7 @@ pub enum Wrong {
         beside: String,
     },
     /// More rows than can be counted.
-    #[error("has more than {ROWS_MAX} rows; split it")]
+    #[error("the file exceeds the limit of {ROWS_MAX} rows; split it")]
     TooManyRows,
     /// A row that no twin would take.
     #[error("line {line}: {rule}")]
@@ -168,8 +168,8 @@ pub enum Wrong {
     },
     /// Fewer rows than were reported of it, or of another one that begins alike.
     #[error(
-        "has {rows} rows, but {done} were reported before of a recording that begins like it: give the whole file, or, if it is another \
-         recording, another --state folder"
+        "the file has {rows} rows, but {done} were already reported from a recording with the same first rows: replay the complete file, \
+         or use a different --state directory if this is another recording"
     )]
     Shrunk {
         /// Rows now.
@@ -178,13 +178,13 @@ pub enum Wrong {
         done: u64,
     },
     /// The newest row comes first, and there are further ones.
-    #[error("line {line}: other rows stand there than when it was checked; leave the file alone during the replay")]
+    #[error("line {line}: the file changed after it was validated; do not modify it during the replay")]
     Rewritten {
         /// The line.
         line: u64,
     },
     /// The file was truncated while it was replayed.
-    #[error("had {rows} rows when it was checked and has fewer now; leave the file alone during the replay")]
+    #[error("the file had {rows} rows when it was validated and has fewer now; do not modify it during the replay")]
     Changed {
         /// Rows when checked.
         rows: u64,

@@ -98,7 +98,7 @@ impl std::error::Error for Refused {}
 
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {} rows were refused for good:", self.refused, self.rows)?;
+        write!(f, "{} of {} rows were permanently refused:", self.refused, self.rows)?;
         for ((twin, code, message), rows) in self.reasons.iter().take(REASONS_LISTED_MAX) {
             write!(f, "\n  {twin}: {rows} rows: {message} ({code})")?;
         }

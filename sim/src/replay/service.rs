@@ -62,13 +62,11 @@ impl Replay {
         };
         let rows: u64 = self.recordings.iter().map(Recording::skipped).sum();
         let skipped = of(|recording| recording.skipped() > 0)
-            .map(|files| format!("{rows} rows without a measurement are skipped, in {files}"));
-        let unnamed =
-            of(Recording::has_unnamed_column).map(|files| format!("the column without a name is left out, in {files}"));
+            .map(|files| format!("skipping {rows} rows without a measurement in {files}"));
+        let unnamed = of(Recording::has_unnamed_column).map(|files| format!("skipping an unnamed column in {files}"));
         let why = self.recordings.iter().find_map(Recording::left).unwrap_or_default();
-        let left = of(|recording| recording.left().is_some()).map(|files| {
-            format!("the last line has no line end and is no row yet, so it is left to the next run, in {files}: {why}")
-        });
+        let left = of(|recording| recording.left().is_some())
+            .map(|files| format!("leaving the incomplete last line of {files} for the next run: {why}"));
         let renamed: std::collections::BTreeSet<_> =
             self.recordings.iter().flat_map(Recording::renamed_columns).collect();
         let renamed =

@@ -130,7 +130,7 @@ impl SimulatedGateway {
             match told.await {
                 Ok(()) => self.hear_again(),
                 Err(error) => {
-                    tracing::warn!(%error, "the simulated gateway stops");
+                    tracing::warn!(%error, "stopping the simulated gateway");
                     return;
                 }
             }

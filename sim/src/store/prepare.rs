@@ -12,14 +12,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client of these nodes that tries each of them once: somebody waits at the terminal, and may want to stop.
 pub fn rest_client(urls: &[String], token: &str, ca_pem: Option<&str>) -> anyhow::Result<Client> {
-    let ca = ca_pem.map(|pem| Ca::from_pem(pem.as_bytes())).transpose().context("the node's CA cannot be read")?;
+    let ca = ca_pem.map(|pem| Ca::from_pem(pem.as_bytes())).transpose().context("cannot read the node's CA")?;
     let defaults = Options::new(urls.join(",").parse()?, token);
     Ok(Client::new(Options { ca, retry_for: Duration::ZERO, answer_timeout: ANSWER_TIMEOUT, ..defaults })?)
 }
 
 /// Makes gateways of a site with their credentials; those of an earlier run are used again.
 pub fn prepare(rest: &Client, site: &Site, folder: &Path, gateways: u16) -> anyhow::Result<Vec<Credentials>> {
-    std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     (1..=gateways)
         .map(|number| {
             let name = format!("gw-{number:02}");
@@ -29,9 +29,11 @@ pub fn prepare(rest: &Client, site: &Site, folder: &Path, gateways: u16) -> anyh
                     return Ok(credentials);
                 }
                 // Nobody has its secret any more.
-                rest.remove_gateway(&site.id, &name).context("removing a gateway without credentials")?;
+                rest.remove_gateway(&site.id, &name)
+                    .context("failed to remove a gateway whose credentials are lost")?;
             }
-            let credentials = Credentials::from_json(&rest.add_gateway(&site.id, &name).context("making a gateway")?)?;
+            let credentials =
+                Credentials::from_json(&rest.add_gateway(&site.id, &name).context("failed to create a gateway")?)?;
             credentials.save(&file)?;
             Ok(credentials)
         })

@@ -17,7 +17,7 @@ use super::stats::{Latencies, StoreCounters, StoreView};
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// No gateway.
-    #[error("a store needs a gateway; give the credentials of one")]
+    #[error("a store needs the credentials of at least one gateway")]
     NoGateway,
     /// An outbox.
     #[error("gateway {gateway}: {source}")]
@@ -28,7 +28,7 @@ pub enum StoreError {
         source: OpenError,
     },
     /// A device.
-    #[error("gateway {gateway} does not take its devices: {source}")]
+    #[error("gateway {gateway} failed to attach its devices: {source}")]
     Attach {
         /// The gateway that could not attach a device.
         gateway: GatewayName,

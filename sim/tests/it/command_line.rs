@@ -68,8 +68,8 @@ fn what_cannot_be_replayed_exits_2_before_anything_is_written() {
     for (extra, expected) in [
         (&["s.csv"][..], "line 3, column \"value\""),
         (&["none.csv"], "none.csv"),
-        (&["good.csv", "./good.csv"], "already stands for device good"),
-        (&["--rate", "0", "good.csv"], "is not a rate"),
+        (&["good.csv", "./good.csv"], "is also a recording of device good"),
+        (&["--rate", "0", "good.csv"], "is not a valid rate"),
         (&["--site", "store-2", "good.csv"], "cannot be used multiple times"),
         (&["--outbox-bytes", "10", "good.csv"], "10 is not in"),
         (&[], "CSV"),
@@ -93,7 +93,7 @@ fn a_gateway_speaks_for_its_own_site_only() {
     let output = twin_sim(&folder, &arguments);
     assert_eq!(output.status.code(), Some(2));
     assert!(
-        stderr(&output).contains("the credentials are of site store-1, --site says store-2"),
+        stderr(&output).contains("the credentials are for site store-1, but --site is store-2"),
         "{}",
         stderr(&output)
     );

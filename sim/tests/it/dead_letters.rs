@@ -76,7 +76,7 @@ async fn the_owner_lists_replays_and_discards_them() {
     assert!(!useless.status.success() && stderr(&useless).contains("discard it"), "{}", stderr(&useless));
     let replayed = dead_letters(state, &["replay", "--all"]);
     assert_eq!(stdout(&replayed), "replayed=2 outdated=0 useless=1\n");
-    assert!(stderr(&replayed).contains("2 messages") && stderr(&replayed).contains("when the gateway runs again"));
+    assert!(stderr(&replayed).contains("2 messages") && stderr(&replayed).contains("when the gateway next runs"));
     let again = dead_letters(state, &["replay", "1"]);
     assert!(!again.status.success() && stderr(&again).contains("there is no dead letter 1"), "{}", stderr(&again));
     assert_eq!(stdout(&dead_letters(state, &["discard", "--all"])), "discarded=1\n");
@@ -123,11 +123,7 @@ fn a_file_that_is_no_outbox_is_refused_by_name_and_not_a_byte_of_it_changes() {
 fn a_folder_without_an_outbox_is_told_and_none_is_made() {
     let folder = tempfile::tempdir().unwrap();
     let output = dead_letters(folder.path(), &["list"]);
-    assert!(
-        !output.status.success() && stderr(&output).contains("state directory of a gateway"),
-        "{}",
-        stderr(&output)
-    );
+    assert!(!output.status.success() && stderr(&output).contains("a gateway's state directory"), "{}", stderr(&output));
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     for wrong in [&["replay"][..], &["discard", "--all", "7"], &["replay", "seven"]] {
         assert_eq!(dead_letters(folder.path(), wrong).status.code(), Some(2), "{wrong:?}");

@@ -170,7 +170,7 @@ fn a_row_whose_time_is_none_is_refused_by_its_line() {
     let text = "timestamp,speed\r\n2026-01-01T00:00:00Z,12.5\r\n\r\n2026-01-01T00:01:00Z,13\r\n";
     for time in ["Total", "", "Mean of 2", "3", "24:00"] {
         let error = refused("s.csv", format!("{text}{time},25.5\r\n"));
-        let said = format!("its timestamp {time:?}");
+        let said = format!(": timestamp {time:?}");
         assert!(matches!(error.wrong(), Wrong::Time { line: 5, .. }) && error.to_string().contains(&said), "{error}");
     }
     let first = refused("s.csv", text.replace("2026-01-01T00:00:00Z", ""));
@@ -193,7 +193,7 @@ fn a_header_must_have_a_timestamp_and_names_that_can_be_properties() {
     assert!(matches!(refused("s.csv", "").wrong(), Wrong::NoTimestamp { .. }));
     assert!(matches!(refused("s.csv", "time,value\nt,1\n").wrong(), Wrong::NoTimestamp { .. }));
     let nameless = refused("s.csv", "\r\nt;v;1,5\r\n").to_string();
-    assert!(nameless.contains("one must be \"timestamp\"; the first row reads \"t,v,1,5\""), "{nameless}");
+    assert!(nameless.contains("no header row with a \"timestamp\" column; the first row is \"t,v,1,5\""), "{nameless}");
     assert!(matches!(refused("s.csv", "t1,1\nt2,2\n").wrong(), Wrong::NoTimestamp { .. }));
     assert!(matches!(refused("s.csv", "timestamp,a,a\nt,1,2\n").wrong(), Wrong::ColumnTwice { .. }));
     for name in ["a.b", "a b", "$version", "$x", "a\tb"] {

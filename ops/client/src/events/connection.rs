@@ -14,8 +14,7 @@ use crate::response::Stream;
 /// Bytes read at once.
 const READ_BYTES: usize = 16 * 1024;
 
-/// The events of a single connection, for a caller that chooses by itself where and when to go on. Others take
-/// [`Client::events`].
+/// The events of a single connection, for callers that handle reconnection themselves. Most callers should use [`Client::events`].
 #[derive(Debug)]
 pub struct EventConnection {
     stream: Stream,
@@ -28,13 +27,13 @@ pub struct EventConnection {
     pub(super) has_carried: bool,
 }
 
-/// Why a connection has no more events.
+/// Why an event connection ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Disconnected(pub String);
 
 impl EventConnection {
-    /// Connects to a route of events. All that is committed after the call is heard, and with an id also what came after that id.
+    /// Connects to an event route. Delivers every event committed after the call and, if `after` is given, the events since that id.
     pub fn open(client: &Client, route: ApiPath, after: Option<&str>) -> Result<Self, Error> {
         let mut request = Request::get(route);
         if let Some(id) = after {
@@ -50,7 +49,7 @@ impl EventConnection {
         })
     }
 
-    /// Waits for the next event, `reset` and `lagged` among them.
+    /// Waits for the next event, including `reset` and `lagged`.
     pub fn next_event(&mut self) -> Result<Event, Disconnected> {
         loop {
             if let Some(event) = self.ready.pop_front() {
@@ -67,7 +66,7 @@ impl EventConnection {
                 Ok(0) => return Err(Disconnected("the stream ended".to_owned())),
                 Ok(read) => read,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(error) => return Err(Disconnected(format!("the stream broke off: {error}"))),
+                Err(error) => return Err(Disconnected(format!("the stream was interrupted: {error}"))),
             };
             self.has_carried = true;
             self.ready =
@@ -75,7 +74,7 @@ impl EventConnection {
         }
     }
 
-    /// The id to go on after. **Invariant:** it is never past an event that was not handed out.
+    /// The id to resume after. **Invariant:** it never passes an event that has not been returned yet.
     pub fn last_id(&self) -> Option<&str> {
         self.last_id.as_deref()
     }

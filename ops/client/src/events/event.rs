@@ -1,4 +1,4 @@
-//! The things that an observer asks for and is told.
+//! Event filters and the items of an event stream.
 
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use serde_json::Value;
 use crate::api_path::ApiPath;
 use crate::problem::Problem;
 
-/// The choice of events. The default is all of them.
+/// Selects events. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventFilter {
     /// Selects the events of this site.
     pub site: Option<String>,
-    /// Only of twins whose id begins so.
+    /// Selects twins whose id starts with this prefix.
     pub prefix: Option<String>,
-    /// Only changes at this place of a twin: `/desired/price`.
+    /// Selects changes at this path in a twin, such as `/desired/price`.
     pub path: Option<String>,
-    /// Only of twins for which this condition of `deviceId`, `site`, `gateway` and `tags` holds.
+    /// Selects twins that match this condition on `deviceId`, `site`, `gateway` and `tags`.
     pub condition: Option<String>,
 }
 
@@ -27,7 +27,7 @@ impl EventFilter {
         Self { site: Some(site.to_owned()), ..Self::default() }
     }
 
-    /// The route of these events.
+    /// The API path that streams the selected events.
     pub fn route(&self) -> ApiPath {
         ApiPath::new("events")
             .query_if("site", self.site.as_deref())
@@ -40,16 +40,16 @@ impl EventFilter {
 /// An event of a server-sent event stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Event {
-    /// The kind, such as `reported` or `alarm`; empty where the stream named none.
+    /// The event type, such as `reported` or `alarm`; empty if the stream gave none.
     pub name: String,
-    /// The connection's last id, up to and with this event.
+    /// The last event id seen on the connection, including this event's.
     pub id: Option<String>,
-    /// The JSON text, as it came.
+    /// The unparsed JSON data.
     pub data: String,
 }
 
 impl Event {
-    /// The data, read as a `T`.
+    /// Deserializes the data as a `T`.
     pub fn json<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
         serde_json::from_str(&self.data)
     }
@@ -58,30 +58,30 @@ impl Event {
 /// An item of [`Events`](crate::Events).
 #[derive(Clone, Debug, PartialEq)]
 pub enum Notice {
-    /// Something happened to a twin or a gateway.
+    /// An event of a twin or a gateway.
     Event(Event),
-    /// Events were missed: read anew what you follow.
+    /// Events were missed. Re-read the state that you track.
     Gap(Gap),
-    /// The connection is lost or could not be made. Asking for the next item waits, and connects again. Nothing is missed unless a gap follows.
+    /// The connection was lost or could not be established. The next call waits and reconnects. No events are missed unless a gap follows.
     Reconnecting {
-        /// The reason, for people.
+        /// A human-readable reason.
         reason: String,
-        /// The refusal, where that is the reason.
+        /// The problem details, if the server refused the request.
         problem: Option<Box<Problem>>,
-        /// The wait before the next try.
+        /// The delay before the next attempt.
         after: Duration,
     },
 }
 
-/// A place in a stream at which events are missing.
+/// A point in a stream where events are missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The node's reason (`restarted`, `too-old`, `unknown`), `lagged` for an observer that was too slow, or `no-position` where a connection
-    /// ended before it said an id.
+    /// The node's reason (`restarted`, `too-old`, `unknown`), `lagged` if the observer was too slow, or `no-position` if a connection ended
+    /// before it sent an id.
     pub reason: String,
-    /// The missed events of the kinds `event` and `alarm` follow, all of them.
+    /// Whether all missed events of the types `event` and `alarm` follow.
     pub events_follow: bool,
-    /// The `reset` or `lagged` by which the node said so.
+    /// The `reset` or `lagged` event that reported the gap.
     pub event: Option<Event>,
 }
 

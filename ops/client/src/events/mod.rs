@@ -1,4 +1,4 @@
-//! Server-sent events: [`EventConnection`] reads one connection, and [`Events`] makes one stream of many.
+//! Server-sent events: [`EventConnection`] reads one connection, and [`Events`] reconnects to form a continuous stream.
 
 mod connection;
 mod event;

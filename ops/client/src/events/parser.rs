@@ -5,7 +5,7 @@ use crate::limits::EVENT_BYTES_MAX;
 
 /// An event grew past [`EVENT_BYTES_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an event has more than {EVENT_BYTES_MAX} bytes")]
+#[error("an event exceeds the limit of {EVENT_BYTES_MAX} bytes")]
 pub(super) struct EventTooLong;
 
 /// Takes the stream apart. A new connection needs a new parser.

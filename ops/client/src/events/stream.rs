@@ -1,4 +1,4 @@
-//! A stream of events over as many connections as it takes.
+//! An event stream that reconnects automatically.
 
 use std::thread;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use crate::limits::{RETRY_DELAY_FIRST, RETRY_DELAY_MAX};
 use crate::problem::Problem;
 use crate::retry::may_pass;
 
-/// An endless stream of events, which connects again to any node and goes on after its last id.
+/// An endless event stream that reconnects to any node and resumes after its last id.
 ///
-/// An error is its last item: a refusal that will not pass, such as of a token that was revoked, or no node at the very first try.
+/// The stream ends after an error: a permanent refusal, such as for a revoked token, or no reachable node on the first attempt.
 #[derive(Debug)]
 pub struct Events {
     /// The client, which has no retries of its own: each failure is a [`Notice::Reconnecting`].
@@ -35,8 +35,8 @@ enum EventStreamState {
 }
 
 impl Client {
-    /// Opens a stream of events: all that is committed after the call is heard, or a [`Notice::Gap`] says that some is missing.
-    /// `after`: an earlier stream's [`Events::last_id`], to go on from there.
+    /// Opens an event stream. Every event committed after the call is delivered, or a [`Notice::Gap`] reports the loss. To resume an
+    /// earlier stream, pass its [`Events::last_id`] as `after`.
     pub fn events(&self, filter: &EventFilter, after: Option<&str>) -> Result<Events, Error> {
         let state = EventStreamState::Connected(Box::new(EventConnection::open(self, filter.route(), after)?));
         Ok(Events { state, was_connected: true, ..Events::lazy(self, filter.route(), after) })
@@ -44,7 +44,7 @@ impl Client {
 }
 
 impl Events {
-    /// A stream of any route of events, which connects when its first item is asked for.
+    /// Creates a stream for any event route. It connects when the first item is requested.
     pub fn lazy(client: &Client, route: ApiPath, after: Option<&str>) -> Self {
         Self {
             client: client.retrying_for(Duration::ZERO),
@@ -56,7 +56,7 @@ impl Events {
         }
     }
 
-    /// The position behind the last item. Store it once that is handled, to go on from there after a restart.
+    /// The position after the last item. Store it once the item is handled, to resume after a restart.
     pub fn last_id(&self) -> Option<&str> {
         match &self.state {
             EventStreamState::Connected(connection) => connection.last_id(),

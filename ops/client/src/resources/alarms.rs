@@ -25,15 +25,15 @@ pub struct Alarm {
     pub severity: String,
     /// When the alarm opened, in RFC 3339.
     pub opened_at: String,
-    /// The alarm was found in a backlog of reports.
+    /// Whether the alarm was detected in a backlog of reports.
     pub late: bool,
     /// How often the alarm was raised.
     pub count: u64,
     /// The device's payload, or the values that the rule read.
     pub details: Value,
-    /// The acknowledgement.
+    /// When and by whom the alarm was acknowledged, if it was.
     pub acknowledged: Option<AlarmStamp>,
-    /// The clearing; `None`: the alarm is open.
+    /// When and by whom the alarm was cleared; `None` while it is open.
     pub cleared: Option<AlarmStamp>,
 }
 
@@ -43,7 +43,7 @@ pub struct Alarm {
 pub struct AlarmStamp {
     /// The time, in RFC 3339.
     pub at: String,
-    /// The operator's token; `None`: the alarm's source.
+    /// The name of the operator's token; `None` if the alarm's source did it.
     pub by: Option<String>,
 }
 
@@ -52,13 +52,13 @@ pub struct AlarmStamp {
 pub struct AlarmFilter {
     /// Lists the recently cleared alarms instead of the open ones.
     pub cleared: bool,
-    /// Only those of this site.
+    /// Selects alarms of this site.
     pub site: Option<String>,
-    /// Only those of this twin.
+    /// Selects alarms of this twin.
     pub twin: Option<String>,
-    /// Only those of at least this severity.
+    /// Selects alarms of at least this severity.
     pub severity: Option<String>,
-    /// Only those that are, or are not, acknowledged.
+    /// Selects only acknowledged, or only unacknowledged, alarms.
     pub acknowledged: Option<bool>,
 }
 

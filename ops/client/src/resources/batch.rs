@@ -1,4 +1,4 @@
-//! Reading and changing many twins, each with a result of its own.
+//! Batch reads and updates, with a separate result for each twin.
 //!
 //! Items go in slices, each a request that is small enough to be sent before its results are read. Results come in the order of the items, so
 //! after a broken answer it is known which ones lack theirs.
@@ -24,7 +24,7 @@ use crate::{ApiPath, Client, Error, Problem, Request, Response, Stream};
 
 const NDJSON: &str = "application/x-ndjson";
 
-/// The outcome of an update of a batch.
+/// The result of one update in a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -35,13 +35,13 @@ pub struct Updated {
     pub desired_version: u64,
     /// The twin's etag after the change.
     pub etag: String,
-    /// An earlier try, or an earlier call with the same key, had made the change.
+    /// Whether an earlier attempt, or an earlier call with the same key, had already applied the update.
     #[serde(default)]
     pub replayed: bool,
 }
 
-/// The results of a batch: each item's id and outcome, in the order of the items. Items are sent as their results are asked for, so memory is
-/// bounded. A refused item does not end the batch, nor does a cluster that is gone: stop at an error that you do not expect.
+/// An iterator over each item's id and result, in input order. Items are sent lazily, so memory use is bounded. Iteration continues after a
+/// refused item and even if the cluster is unreachable, so stop at any unexpected error.
 #[must_use = "nothing is sent until the results are read"]
 pub struct Batch<'a, T> {
     client: Client,
@@ -74,7 +74,7 @@ impl PendingBatchItem {
 }
 
 impl Client {
-    /// Merges a patch into each of many twins. Each item has its own key and its own retries, as in [`Self::patch_twin`].
+    /// Applies a merge patch to each of many twins. Each item has its own idempotency key and retries, as in [`Self::patch_twin`].
     pub fn batch_update<'a>(&self, updates: impl IntoIterator<Item = (String, Update)> + 'a) -> Batch<'a, Updated> {
         let items = updates.into_iter().map(|(id, update)| {
             let mut members = update.sections();
@@ -84,7 +84,7 @@ impl Client {
         Batch::new(self, "twins:batchUpdate", BATCH_UPDATES_MAX, serde_json::from_value, Box::new(items))
     }
 
-    /// Reads many twins. One that is not there is refused with `twin-not-found`.
+    /// Reads many twins. A missing twin is refused with `twin-not-found`.
     pub fn batch_get<'a>(&self, ids: impl IntoIterator<Item = String> + 'a) -> Batch<'a, Twin> {
         let items = ids.into_iter().map(|id| PendingBatchItem::new(id, Map::new(), RetrySafety::Reads));
         let read = |mut result: Value| serde_json::from_value(result["twin"].take());
@@ -194,7 +194,7 @@ impl<'a, T> Batch<'a, T> {
             match read.map_err(|error| broken_off(url.clone(), error, ""))? as u64 {
                 _ if line.ends_with(b"\n") => {}
                 BATCH_LINE_BYTES_MAX => {
-                    return Err(odd(format!("a result has more than {BATCH_LINE_BYTES_MAX} bytes")));
+                    return Err(odd(format!("a result exceeds the limit of {BATCH_LINE_BYTES_MAX} bytes")));
                 }
                 _ => return Err(broken_off(url, io::ErrorKind::UnexpectedEof.into(), "")),
             }

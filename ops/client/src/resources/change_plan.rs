@@ -5,32 +5,34 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// The plan of a change of many twins. `None` leaves the node's default.
+/// The plan for a change of many twins. Fields that are `None` use the node's default.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ChangePlan {
-    /// The change's name, of 1 to 64 letters, digits, `.`, `_` and `-`. The same plan under the same id takes effect once.
+    /// The change's id: 1 to 64 letters, digits, `.`, `_` and `-`. Repeating a plan with the same id starts it only once.
     pub id: String,
-    /// The condition that chooses the twins: `tags.sku = '4711'`.
+    /// The condition that selects the twins, such as `tags.sku = '4711'`.
     pub condition: Option<String>,
-    /// The twins and their values follow by [`Client::put_change_list`](crate::Client::put_change_list), in place of a condition.
+    /// Whether the twins and their values are sent with [`Client::put_change_list`](crate::Client::put_change_list), instead of selected by
+    /// a condition.
     pub list: bool,
     /// A merge patch of `desired`.
     pub desired: Option<Value>,
     /// A merge patch of `tags`.
     pub tags: Option<Value>,
-    /// A method to call, in place of patches.
+    /// A method to call instead of applying patches.
     pub method: Option<ChangeMethod>,
-    /// The time at which it begins, in RFC 3339.
+    /// The start time, in RFC 3339.
     pub start_at: Option<String>,
-    /// The waves in their order. Empty: one wave has all.
+    /// The waves, in order. If empty, all twins are in one wave.
     pub waves: Vec<Wave>,
-    /// Percent of a wave's answers and silent connected devices that must be `applied` for the next wave to begin.
+    /// The percentage of a wave's devices that must be `applied` before the next wave starts. Counts devices that responded or are
+    /// connected.
     pub next_applied_percent: Option<f64>,
-    /// Percent of a wave's answers that may be `rejected` before the change pauses.
+    /// The percentage of a wave's responses that may be `rejected` before the change pauses.
     pub halt_rejected_percent: Option<f64>,
-    /// Answers that both rules need.
+    /// The minimum number of responses before either percentage is evaluated.
     pub at_least: Option<u64>,
-    /// Longest wait for a wave's answers, in whole seconds.
+    /// How long to wait for a wave's responses, in whole seconds.
     pub settle: Option<Duration>,
 }
 
@@ -41,17 +43,17 @@ pub struct ChangeMethod {
     pub name: String,
     /// The payload of each call.
     pub payload: Value,
-    /// Longest wait for each device, 1 to 300 seconds.
+    /// The timeout for each device, 1 to 300 seconds.
     pub timeout: Duration,
 }
 
-/// A wave of a change, which takes whole sites.
+/// One wave of a change. A wave consists of whole sites.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Wave {
-    /// The sites of these ids.
+    /// The sites with these ids.
     Sites(Vec<String>),
-    /// As many more sites as bring the twins of all waves so far to this percentage.
+    /// Enough additional sites for the waves so far to cover this percentage of the twins.
     Percent(f64),
 }
 

@@ -1,4 +1,4 @@
-//! Changes of many twins: beginning, following and steering them.
+//! Starting, monitoring and controlling changes of many twins.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -14,22 +14,22 @@ use crate::{ApiPath, Client, Error, Request};
 pub struct Change {
     /// The change's id.
     pub id: String,
-    /// The present state.
+    /// The current state.
     pub state: ChangeState,
     /// The reason why the change is paused.
     pub why: Option<String>,
-    /// The name of the token that began it.
+    /// The name of the token that started the change.
     pub by: String,
-    /// The number of the present wave.
+    /// The number of the current wave.
     pub wave: u32,
-    /// The number of the change's twins.
+    /// The number of twins in the change.
     pub twins: u64,
-    /// The counts over all sites. Only [`Client::change`] gives them, and the next two.
+    /// The counts over all sites. Only [`Client::change`] returns `counts`, `sites` and `late`.
     pub counts: Option<Counts>,
     /// The counts of each site.
     #[serde(default)]
     pub sites: Vec<SiteCounts>,
-    /// The first hundred devices that are late.
+    /// The first 100 late devices.
     #[serde(default)]
     pub late: Vec<LateDevice>,
 }
@@ -38,45 +38,45 @@ pub struct Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ChangeState {
-    /// The change waits for its list.
+    /// The change is waiting for its list.
     Listing,
-    /// The change waits for its time.
+    /// The change is waiting for its start time.
     Scheduled,
-    /// The change is finding its twins.
+    /// The change is selecting its twins.
     Preparing,
-    /// The change is changing twins, or waits for their devices.
+    /// The change is updating twins or waiting for their devices.
     Running,
-    /// The change was stopped by its rule or by an operator.
+    /// The change was paused by its thresholds or by an operator.
     Paused,
-    /// The change is through all waves.
+    /// All waves have finished.
     Completed,
-    /// Ended by somebody.
+    /// The change was cancelled.
     Cancelled,
     /// A state that this version does not know.
     #[serde(other)]
     Other,
 }
 
-/// Twins of a change, by their progress.
+/// The number of a change's twins in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Twins that are not changed yet.
+    /// Twins that have not been updated yet.
     pub waiting: u64,
-    /// Changed; the device's gateway lacks it.
+    /// Updated twins whose gateway has not received the change.
     pub pending: u64,
-    /// Twins whose gateway has the change.
+    /// Twins whose gateway has received the change.
     pub delivered: u64,
-    /// Twins whose device has the change.
+    /// Twins whose device has applied the change.
     pub applied: u64,
-    /// Twins whose device refuses the change.
+    /// Twins whose device rejected the change.
     pub rejected: u64,
-    /// Twins in which others have since replaced all of the change.
+    /// Twins in which later writes have overwritten the whole change.
     pub superseded: u64,
-    /// Deleted, or at another site.
+    /// Twins that were deleted or are now in another site.
     pub gone: u64,
-    /// Pending and delivered twins whose device no connected gateway serves.
+    /// Pending and delivered twins whose device is offline: no connected gateway serves it.
     pub away: u64,
     /// Calls that reached no handler.
     pub failed: u64,
@@ -84,7 +84,7 @@ pub struct Counts {
     pub unknown: u64,
 }
 
-/// A site's part of a change.
+/// The progress of a change in one site.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct SiteCounts {
@@ -92,7 +92,7 @@ pub struct SiteCounts {
     pub site: String,
     /// The number of the site's wave.
     pub wave: u32,
-    /// The number of its twins in the change.
+    /// The number of the site's twins in the change.
     pub twins: u64,
     /// The progress of these twins.
     pub counts: Counts,
@@ -109,21 +109,21 @@ pub struct LateDevice {
     pub site: String,
     /// The gateway that serves the device.
     pub gateway: Option<String>,
-    /// The device's state, named as a member of [`Counts`].
+    /// The device's state, named like a field of [`Counts`].
     pub state: String,
     /// The reason for a rejection.
     pub reason: Option<String>,
 }
 
-/// The answer to a change's list.
+/// The response to a change's list.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Listed {
-    /// The change. With refused lines it waits for a better list, or to be resumed without them.
+    /// The change. If any lines were refused, it waits for a corrected list or to be resumed without them.
     pub change: Change,
     /// The number of refused lines.
     pub refused: u64,
-    /// The first of these lines.
+    /// The first refused lines.
     pub faults: Vec<ListFault>,
 }
 
@@ -136,20 +136,20 @@ pub struct ListFault {
     pub line: u64,
     /// The twin that the line names.
     pub device_id: Option<String>,
-    /// The kind of fault, for programs.
+    /// The machine-readable error code.
     pub code: String,
-    /// The explanation, for people.
+    /// A human-readable explanation.
     pub detail: String,
 }
 
 impl Client {
-    /// Begins a change, which then goes on by itself. Another plan under an id that exists is refused with `change-exists`.
+    /// Starts a change, which then runs in the background. A different plan with an existing id is refused with `change-exists`.
     pub fn start_change(&self, plan: &ChangePlan) -> Result<Change, Error> {
         self.send(&Request::new(Method::POST, ApiPath::new("changes")).json(plan.body()).repeatable())?.json()
     }
 
-    /// Sends the twins of a plan with [`ChangePlan::list`], each with its `desired` and `tags`; conditions and keys do not apply. The change begins
-    /// if no line is refused. The list is held in memory.
+    /// Sends the twins of a plan with [`ChangePlan::list`], each with its `desired` and `tags`; preconditions and keys are ignored. The
+    /// change starts if no line is refused. The list is held in memory.
     pub fn put_change_list(&self, id: &str, list: impl IntoIterator<Item = (String, Update)>) -> Result<Listed, Error> {
         let mut body = String::new();
         for (twin, update) in list {
@@ -161,13 +161,13 @@ impl Client {
         self.send(&request.wait_longer(QUESTION_TIMEOUT))?.json()
     }
 
-    /// Reads a change with its counts, also those of each site. `None`: there is none of this id.
+    /// Reads a change with its total and per-site counts. Returns `None` if it does not exist.
     pub fn change(&self, id: &str) -> Result<Option<Change>, Error> {
         let request = Request::get(path(id)?.query("by", "site")).wait_longer(QUESTION_TIMEOUT);
         found(self.send(&request).and_then(|response| response.json()), "change-not-found")
     }
 
-    /// Lists the changes that have not ended and the last hundred that have, the newest first.
+    /// Lists all unfinished changes and the last 100 finished ones, newest first.
     pub fn changes(&self) -> Result<Vec<Change>, Error> {
         #[derive(Deserialize)]
         struct ChangeListBody {
@@ -176,22 +176,22 @@ impl Client {
         Ok(self.send(&Request::get(ApiPath::new("changes")))?.json::<ChangeListBody>()?.changes)
     }
 
-    /// Has a change wait.
+    /// Pauses a change.
     pub fn pause_change(&self, id: &str) -> Result<Change, Error> {
         self.send(&action(id, "pause")?.repeatable())?.json()
     }
 
-    /// Has a change go on, also in spite of its rule. Not sent again after a lost answer: a repeat could overrule the next stop as well.
+    /// Resumes a change, overriding its thresholds. Not retried after a lost response, because a retry could also override the next pause.
     pub fn resume_change(&self, id: &str) -> Result<Change, Error> {
         self.send(&action(id, "resume")?)?.json()
     }
 
-    /// Ends a change where it is.
+    /// Cancels a change. Twins that were already updated keep their new values.
     pub fn cancel_change(&self, id: &str) -> Result<Change, Error> {
         self.send(&action(id, "cancel")?.repeatable())?.json()
     }
 
-    /// Ends a change, and gives the new one that sets back what nobody else has changed since.
+    /// Stops a change and returns a new change that reverts it, except for values that were modified since.
     pub fn revert_change(&self, id: &str) -> Result<Change, Error> {
         self.send(&action(id, "revert")?.repeatable())?.json()
     }

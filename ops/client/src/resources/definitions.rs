@@ -19,7 +19,7 @@ pub enum DefinitionKind {
     Rule,
     /// Refuses invalid `tags` and `desired`.
     Filter,
-    /// Keeps a reported number for a chart.
+    /// Keeps the recent values of a reported number, for charts.
     Series,
     /// Delivers alarms, events, reminders and readings.
     Sink,
@@ -49,11 +49,11 @@ pub struct Definition {
     pub endpoint: Option<String>,
     /// Why a sink is paused.
     pub paused: Option<String>,
-    /// The key that signs a webhook's requests. Only the put that generated it returns it.
+    /// The key that signs a webhook's requests. Returned only by the request that generated it.
     pub secret: Option<String>,
-    /// The state in each cell; `None` for a cell that did not answer.
+    /// The state in each cell; `None` for a cell that did not respond.
     pub cells: BTreeMap<String, Option<DefinitionInCell>>,
-    /// The members that it was put with, except `url` and `token`.
+    /// The definition's fields as submitted, except `url` and `token`.
     #[serde(flatten)]
     pub body: Map<String, Value>,
 }
@@ -76,15 +76,15 @@ pub struct DefinitionInCell {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct SinkQueue {
-    /// Items that wait for delivery.
+    /// The number of items awaiting delivery.
     pub items: u64,
-    /// Their size in bytes.
+    /// The size of those items, in bytes.
     pub bytes: u64,
     /// Dropped items that no `gap` has reported yet.
     pub dropped: u64,
     /// The latest error, while deliveries are failing.
     pub error: Option<String>,
-    /// Since when they have been failing, in RFC 3339.
+    /// When deliveries started failing, in RFC 3339.
     pub failing_since: Option<String>,
 }
 
@@ -93,15 +93,15 @@ pub struct SinkQueue {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct RuleTest {
-    /// Twins that `where` selects.
+    /// The number of twins that `where` selects.
     pub matches: u64,
-    /// Those for which the condition holds now.
+    /// The number of selected twins for which the condition currently holds.
     pub holds_now: u64,
-    /// Those for which a value is missing or has another type.
+    /// The number of selected twins in which a value is missing or has a different type.
     pub unknown: u64,
     /// Some twins for which the condition holds.
     pub examples: Vec<String>,
-    /// Other rules that write one of the same properties of one of the same twins.
+    /// Other rules that write the same property of any of the same twins.
     pub conflicts: Vec<String>,
 }
 
@@ -123,14 +123,14 @@ impl Client {
         Ok(self.send(&Request::get(kind.path()))?.json::<Items<_>>()?.items)
     }
 
-    /// Reads a definition; `None`: there is none.
+    /// Reads a definition. Returns `None` if it does not exist.
     pub fn definition(&self, kind: DefinitionKind, name: &str) -> Result<Option<Definition>, Error> {
         found(self.send(&Request::get(kind.path().segment(name)?)), NOT_FOUND)?
             .map(|response| response.json())
             .transpose()
     }
 
-    /// Creates or replaces a definition. A sink is not put again after a lost response, as that would hide the loss of its secret.
+    /// Creates or replaces a definition. A sink is not retried after a lost response, because that would hide the loss of its secret.
     pub fn put_definition(&self, kind: DefinitionKind, name: &str, body: &Value) -> Result<Definition, Error> {
         let request = Request::new(Method::PUT, kind.path().segment(name)?).json(body);
         self.send(&if kind == DefinitionKind::Sink { request } else { request.repeatable() })?.json()

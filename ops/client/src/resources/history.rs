@@ -28,15 +28,15 @@ pub struct HistoryEntry {
 pub struct Author {
     /// The admin token's name.
     pub token: Option<String>,
-    /// The admin token behind a console's token.
+    /// The admin token that issued the console token.
     pub parent: Option<String>,
     /// The id of a change of many twins.
     pub change: Option<String>,
     /// The name of a rule.
     pub rule: Option<String>,
-    /// The name of the policy, for Azure's service REST.
+    /// The access policy's name, for writes through Azure's service API.
     pub policy: Option<String>,
-    /// The id that a client of AWS's shadows chose.
+    /// The client id of an AWS shadow client.
     pub client: Option<String>,
     /// The SHA-256 of that client's public key.
     pub certificate: Option<String>,
@@ -50,18 +50,18 @@ pub struct SectionDiff {
     pub version: u64,
     /// A merge patch of what changed.
     pub patch: Value,
-    /// The merge patch that leads back.
+    /// The merge patch that undoes the change.
     pub before: Value,
-    /// The change was too large to be kept whole.
+    /// Whether the entry was truncated because the change was too large.
     #[serde(default)]
     pub shortened: bool,
-    /// Names of top-level properties that a shortened change lacks.
+    /// The top-level properties omitted from a truncated entry.
     #[serde(default)]
     pub omitted: Vec<String>,
 }
 
 impl Client {
-    /// Reads the last 32 changes of a twin at most, the oldest first.
+    /// Reads up to the last 32 changes of a twin, oldest first.
     pub fn history(&self, id: &str) -> Result<Vec<HistoryEntry>, Error> {
         #[derive(Deserialize)]
         struct TwinHistoryBody {

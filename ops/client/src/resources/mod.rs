@@ -1,4 +1,4 @@
-//! The typed calls, each beside the bodies that it takes and gives. Members that a later release adds to an answer are passed over.
+//! The typed calls, with their request and response types. Unknown response fields from later releases are ignored.
 
 mod alarms;
 mod batch;

@@ -1,4 +1,4 @@
-//! Lists and questions, which come in pages.
+//! Paginated lists and queries.
 
 use std::{fmt, vec};
 
@@ -10,21 +10,21 @@ use super::Twin;
 use crate::limits::QUESTION_TIMEOUT;
 use crate::{ApiPath, Client, Error, Request};
 
-/// The choice of twins of a list. The default is all of them.
+/// Selects the twins to list. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TwinFilter {
     /// Selects the twins of this site.
     pub site: Option<String>,
-    /// Only those for which this condition holds: `tags.kind = 'label'`.
+    /// Selects twins that match this condition, such as `tags.kind = 'label'`.
     pub condition: Option<String>,
-    /// Twins asked for at once, 1 to 1,000. The node's default is 100.
+    /// Twins per page, 1 to 1,000. The node's default is 100.
     pub page_size: Option<u32>,
 }
 
 /// Makes the request for the page at a cursor.
 type PageRequest = Box<dyn Fn(Option<&str>) -> Request + Send>;
 
-/// The items of all pages of a list, each page asked for when it is needed. An error is the last item.
+/// An iterator over a paginated list that fetches pages on demand. It ends after an error.
 pub struct Pages<T> {
     client: Client,
     request: PageRequest,
@@ -50,7 +50,7 @@ impl<T: DeserializeOwned> Pages<T> {
         let mut body: Value = response.json()?;
         let next = body["next"].as_str().map(str::to_owned);
         if next.is_some() && next == self.cursor {
-            return Err(response.not_understood("its next page is itself"));
+            return Err(response.not_understood("the next-page cursor points to the same page"));
         }
         let items = body.get_mut(self.member).map(Value::take).unwrap_or_default();
         let items: Vec<T> = serde_json::from_value(items).map_err(|error| response.not_understood(error))?;
@@ -92,7 +92,7 @@ impl Client {
         })
     }
 
-    /// Asks a question of the fleet. Each row is read as a `T`: a struct of the columns, a `serde_json::Value`, or for `SELECT *` a [`Twin`].
+    /// Runs a query. Each row is deserialized as a `T`: a struct of the columns, a `serde_json::Value`, or a [`Twin`] for `SELECT *`.
     pub fn query<T: DeserializeOwned>(&self, question: &str) -> Pages<T> {
         let question = question.to_owned();
         Pages::new(self, "items", move |cursor| {

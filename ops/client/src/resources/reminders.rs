@@ -20,7 +20,7 @@ pub struct NewReminder {
 }
 
 impl NewReminder {
-    /// The request that sets the reminder. It is not sent twice: the reminder may have fired in between.
+    /// Builds the request that sets the reminder. The request is never sent twice, because the reminder may have fired in between.
     pub fn request(&self, id: &str, name: &str) -> Result<Request, Error> {
         let mut body = json!({ "payload": self.payload });
         for (member, duration) in [("in", self.first), ("every", self.every)] {
@@ -32,7 +32,7 @@ impl NewReminder {
     }
 }
 
-/// A reminder that is set.
+/// A scheduled reminder.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]

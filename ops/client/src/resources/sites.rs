@@ -13,17 +13,17 @@ use crate::{ApiPath, Client, Error, Key, Request};
 pub struct Site {
     /// The site's id.
     pub id: String,
-    /// The name for people.
+    /// The display name.
     pub title: Option<String>,
-    /// The rule by which devices get a twin.
+    /// Which devices may have a twin in the site.
     pub enrolment: Enrolment,
-    /// The site is being deleted.
+    /// Whether the site is being deleted.
     pub deleting: bool,
     /// The site's gateways.
     pub gateways: Vec<SiteGateway>,
 }
 
-/// The rule by which a device without a twin is admitted.
+/// A site's policy for admitting devices that have no twin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Enrolment {
@@ -33,7 +33,7 @@ pub enum Enrolment {
     Open,
     /// A device on the site's list is admitted.
     List,
-    /// A rule that this version does not know. A node refuses it.
+    /// A policy that this version does not know. Nodes refuse this value.
     #[serde(other)]
     Other,
 }
@@ -45,29 +45,29 @@ pub enum Enrolment {
 pub struct SiteGateway {
     /// The name within its site.
     pub name: String,
-    /// The name for people.
+    /// The display name.
     pub title: Option<String>,
-    /// Whether the gateway has a session; `None` where the node cannot know.
+    /// Whether the gateway has a session; `None` if the node cannot tell.
     pub connected: Option<bool>,
-    /// The way to the cluster: `direct`, `tcp` or `via NAME`.
+    /// How the gateway connects to the cluster: `direct`, `tcp` or `via NAME`.
     pub link: Option<String>,
-    /// The time at which it was last heard of, in RFC 3339.
+    /// When the gateway was last seen, in RFC 3339.
     pub last_seen: Option<String>,
 }
 
-/// The settings of a site. `None` is not sent.
+/// The settings of a site. Fields that are `None` are not sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct SiteSettings {
-    /// The name for people.
+    /// The display name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub title: Option<String>,
-    /// The rule by which devices get a twin.
+    /// Which devices may have a twin in the site.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enrolment: Option<Enrolment>,
 }
 
 impl Client {
-    /// Reads a site. `None`: there is none of this id.
+    /// Reads a site. Returns `None` if it does not exist.
     pub fn site(&self, id: &str) -> Result<Option<Site>, Error> {
         found(self.send(&Request::get(path(id)?)).and_then(|response| response.json()), "site-not-found")
     }
@@ -78,25 +78,26 @@ impl Client {
         Pages::new(self, "sites", move |cursor| Request::get(path.clone().query_if("cursor", cursor)))
     }
 
-    /// Makes a site, or changes its settings.
+    /// Creates a site or updates its settings.
     pub fn put_site(&self, id: &str, settings: &SiteSettings) -> Result<Site, Error> {
         self.send(&Request::new(Method::PUT, path(id)?).json(json!(settings)).key(&Key::Generated))?.json()
     }
 
-    /// Deletes a site, with `cascade` also its gateways and twins; one that is not there counts as deleted. `false`: the deletion goes on by itself.
+    /// Deletes a site and, with `cascade`, its gateways and twins. Succeeds if the site does not exist. Returns `false` if the deletion is
+    /// still running in the background.
     pub fn delete_site(&self, id: &str, cascade: bool) -> Result<bool, Error> {
         let request = Request::new(Method::DELETE, path(id)?.query_if("cascade", cascade.then_some("true")));
         Ok(found(self.send(&request), "site-not-found")?.is_none_or(|response| response.status != StatusCode::ACCEPTED))
     }
 
-    /// Makes a gateway, and gives the contents of its file of credentials. They are shown once: where that answer is lost the call is
-    /// refused with `idempotency-key-spent`. Then remove the gateway and make it again.
+    /// Creates a gateway and returns the contents of its credentials file. Credentials are returned only once: if that response is lost,
+    /// the call fails with `idempotency-key-spent`. In that case, remove the gateway and add it again.
     pub fn add_gateway(&self, site: &str, name: &str) -> Result<String, Error> {
         let request = Request::new(Method::POST, path(site)?.segment("gateways")?).json(json!({ "name": name }));
         Ok(self.send(&request.key(&Key::Generated))?.json::<serde_json::Value>()?.to_string())
     }
 
-    /// Revokes a gateway's credentials; one that is not there counts as removed. Its twins stay.
+    /// Revokes a gateway's credentials and keeps its twins. Succeeds if the gateway does not exist.
     pub fn remove_gateway(&self, site: &str, name: &str) -> Result<(), Error> {
         let request = Request::new(Method::DELETE, path(site)?.segment("gateways")?.segment(name)?);
         found(self.send(&request), "gateway-not-found").map(drop)

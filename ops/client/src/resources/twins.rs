@@ -17,23 +17,23 @@ use crate::{ApiPath, Client, Error, Key, Request};
 pub struct Twin {
     /// The twin's id.
     pub device_id: String,
-    /// The state of `tags` and `desired`, for [`Update::if_match`].
+    /// The entity tag of `tags` and `desired`, for [`Update::if_match`].
     pub etag: String,
-    /// Rises with every change, reports among them.
+    /// Increases with every change, including reports.
     pub version: u64,
-    /// Tells apart twins that had the same id one after the other.
+    /// Distinguishes successive twins with the same id.
     pub incarnation: u64,
     /// The site's id.
     pub site: String,
     /// `Connected`, `Disconnected` or `Unknown`.
     pub connection_state: String,
-    /// The time at which the device was last heard of, in RFC 3339.
+    /// When the device was last active, in RFC 3339.
     pub last_activity_time: Option<String>,
-    /// The back office's notes, which the device does not see.
+    /// Back-office metadata, hidden from the device.
     pub tags: Value,
     /// The desired and the reported properties.
     pub properties: Properties,
-    /// The progress of each desired property, by its JSON pointer: `/price`.
+    /// The convergence of each desired property, keyed by JSON pointer, such as `/price`.
     pub convergence: BTreeMap<String, Convergence>,
 }
 
@@ -47,11 +47,11 @@ pub struct Properties {
     pub reported: Value,
 }
 
-/// The progress of a desired property.
+/// The convergence of a desired property.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Convergence {
-    /// The step that the property has reached.
+    /// The property's current state.
     pub state: ConvergenceState,
     /// The version of `desired` that set the property.
     pub version: u64,
@@ -59,17 +59,17 @@ pub struct Convergence {
     pub reason: Option<String>,
 }
 
-/// The steps of a desired value on its way to the device.
+/// How far a desired value has progressed towards the device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ConvergenceState {
-    /// The device's gateway lacks the value.
+    /// The device's gateway has not received the value.
     Pending,
-    /// The gateway has the value.
+    /// The gateway has received the value.
     Delivered,
-    /// The device has taken the value over.
+    /// The device has applied the value.
     Applied,
-    /// The device refuses the value.
+    /// The device rejected the value.
     Rejected,
     /// Another change has replaced the value.
     Superseded,
@@ -81,9 +81,9 @@ pub enum ConvergenceState {
 /// A change of a twin's `tags` and `desired`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Update {
-    /// A merge patch of `desired`; for [`Client::put_twin`] all of it.
+    /// A merge patch of `desired`; for [`Client::put_twin`], the whole section.
     pub desired: Option<Value>,
-    /// A merge patch of `tags`; for [`Client::put_twin`] all of them.
+    /// A merge patch of `tags`; for [`Client::put_twin`], the whole section.
     pub tags: Option<Value>,
     /// A [`Twin::etag`]: the change is refused with `precondition-failed` if `tags` or `desired` have changed since.
     pub if_match: Option<String>,
@@ -92,12 +92,12 @@ pub struct Update {
 }
 
 impl Update {
-    /// A change of `desired` alone.
+    /// Creates an update of only `desired`.
     pub fn desired(desired: Value) -> Self {
         Self { desired: Some(desired), ..Self::default() }
     }
 
-    /// A change of `tags` alone.
+    /// Creates an update of only `tags`.
     pub fn tags(tags: Value) -> Self {
         Self { tags: Some(tags), ..Self::default() }
     }
@@ -113,34 +113,34 @@ impl Update {
     }
 }
 
-/// The step of a change that [`Client::patch_twin_and_wait`] waits for.
+/// The convergence state that [`Client::patch_twin_and_wait`] waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitFor {
-    /// The device's gateway has the change.
+    /// The device's gateway has received the change.
     Delivered,
-    /// The device has taken the change over.
+    /// The device has applied the change.
     Applied,
 }
 
-/// The outcome of a change of a twin.
+/// The result of a write to a twin.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Written {
-    /// The twin after the change. Later changes may show in it, too.
+    /// The twin after the write. It may also reflect later writes.
     pub twin: Twin,
-    /// An earlier try, or an earlier call with the same key, had made the change.
+    /// Whether an earlier attempt, or an earlier call with the same key, had already applied the write.
     pub replayed: bool,
-    /// The step that a change reached which was waited for: `Pending` at the timeout.
+    /// The state reached, if the call waited for the device; `Pending` on timeout.
     pub reached: Option<ConvergenceState>,
 }
 
 impl Client {
-    /// Reads a twin. `None`: there is none of this id.
+    /// Reads a twin. Returns `None` if it does not exist.
     pub fn twin(&self, id: &str) -> Result<Option<Twin>, Error> {
         found(self.send(&Request::get(path(id)?)).and_then(|response| response.json()), "twin-not-found")
     }
 
-    /// Registers a twin, in the default site unless one is named, or replaces its `tags` and `desired`.
+    /// Creates a twin in `site` or the default site, or replaces its `tags` and `desired`.
     pub fn put_twin(&self, id: &str, site: Option<&str>, update: &Update) -> Result<Written, Error> {
         let mut body = update.sections();
         body.extend(site.map(|site| ("site".to_owned(), site.into())));
@@ -152,8 +152,8 @@ impl Client {
         self.write(&update.request(Method::PATCH, path(id)?, update.sections()))
     }
 
-    /// Patches a twin like [`Self::patch_twin`], and waits 1 to 120 whole seconds for the device. The change is made also where it does
-    /// not get that far.
+    /// Patches a twin like [`Self::patch_twin`], and waits 1 to 120 whole seconds for the device. The write is committed even if the wait
+    /// times out.
     pub fn patch_twin_and_wait(
         &self,
         id: &str,
@@ -169,8 +169,8 @@ impl Client {
         self.write(&update.request(Method::PATCH, path, update.sections()).wait_longer(timeout))
     }
 
-    /// Deletes a twin; one that is not there counts as deleted. Only with its `etag` is the request sent again after a lost answer: without,
-    /// a repeat could delete a later twin of this id.
+    /// Deletes a twin, and succeeds if it does not exist. Retried after a lost response only if `etag` is given, because a retry could
+    /// otherwise delete a newer twin with the same id.
     pub fn delete_twin(&self, id: &str, etag: Option<&str>) -> Result<(), Error> {
         let request = if_match(Request::new(Method::DELETE, path(id)?), etag);
         let request = if etag.is_some_and(|etag| etag != "*") { request.repeatable() } else { request };
