@@ -74,7 +74,7 @@ impl Client {
         let ca = connection.ca.as_deref().map(read_ca).transpose()?;
         if ca.is_none() && urls.any_https() {
             return Err(CommandError::Usage(
-                "https needs --ca FILE (or TWINMESH_CA): `ca.pem` in the node's data directory".to_owned(),
+                "https requires --ca FILE (or TWINMESH_CA): use `ca.pem` from the node's data directory".to_owned(),
             ));
         }
         let user_agent = concat!("twinctl/", env!("CARGO_PKG_VERSION")).to_owned();
@@ -163,19 +163,20 @@ impl Client {
 }
 
 fn missing(option: &str, variable: &str) -> CommandError {
-    CommandError::Usage(format!("{option} is missing (or {variable} in the environment)"))
+    CommandError::Usage(format!("{option} is required (or set {variable})"))
 }
 
 /// Reads `--url`: one address, or several with commas between them.
 fn read_urls(text: &str) -> Result<Urls, CommandError> {
-    let wrong = |url: &str, what: &str| format!("--url {url:?} {what}; it looks like http://127.0.0.1:8080");
+    let wrong = |url: &str, what: &str| format!("--url {url:?} {what}; expected a URL such as http://127.0.0.1:8080");
     text.parse().map_err(|error| {
         CommandError::Usage(match error {
-            UrlError::TooMany(count) => format!("--url names {count} nodes: {NODES_MAX} are enough to find one"),
+            UrlError::TooMany(count) => format!("--url lists {count} nodes, which exceeds the limit of {NODES_MAX}"),
             UrlError::Malformed { url, reason } => wrong(&url, &reason),
-            UrlError::Plain(url) => {
-                wrong(&url, "would send the token in the clear: plain http is for loopback, use https and --ca")
-            }
+            UrlError::Plain(url) => wrong(
+                &url,
+                "would send the token unencrypted: plain http is allowed only on loopback, so use https and --ca",
+            ),
         })
     })
 }
@@ -186,7 +187,7 @@ fn read_token(file: &Path) -> Result<String, CommandError> {
     let token = token.trim();
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         // What it holds instead is not shown: it may be another secret.
-        return Err(wrong("it doesn't hold a token (one line of visible ASCII)".to_owned()));
+        return Err(wrong("not a valid token (expected one line of visible ASCII)".to_owned()));
     }
     Ok(token.to_owned())
 }
@@ -205,9 +206,9 @@ mod tests {
     fn a_wrong_address_is_named_as_a_fault_of_the_command() {
         let many = vec!["http://127.0.0.1:1"; NODES_MAX + 1].join(",");
         for (list, said) in [
-            ("https://n1:1,http://n2:1", "--url \"http://n2:1\" would send the token in the clear"),
-            ("http://127.0.0.1/api", "--url \"http://127.0.0.1/api\" has a path; it looks like"),
-            (&many, "--url names 17 nodes"),
+            ("https://n1:1,http://n2:1", "--url \"http://n2:1\" would send the token unencrypted"),
+            ("http://127.0.0.1/api", "--url \"http://127.0.0.1/api\" has a path; expected a URL"),
+            (&many, "--url lists 17 nodes"),
         ] {
             let failure = read_urls(list).unwrap_err();
             assert!(failure.exit_code() == 2 && failure.to_string().starts_with(said), "{failure}");

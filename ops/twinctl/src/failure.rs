@@ -13,7 +13,7 @@ pub(crate) enum CommandError {
     #[error("{0}")]
     Refused(Box<Problem>),
     /// The server said yes in a form that this version doesn't know. Use a `twinctl` of the node's version.
-    #[error("the answer of {url} is not understood: {reason}")]
+    #[error("unexpected response from {url}: {reason}")]
     Answer {
         /// The requested URL.
         url: String,
@@ -53,8 +53,8 @@ pub(crate) enum CommandError {
     },
     /// A file of items was not sent to its end. What became of those before stands on standard output.
     #[error(
-        "{why}; stopped there: of the {items} items before line {line}, {done} were {word}, and of those from there on none is known to be. \
-         When it is mended, go on with: {on}"
+        "{why}; stopped: {done} of the {items} items before line {line} were {word}, and no later items are confirmed. After fixing the \
+         problem, resume with: {on}"
     )]
     Stopped {
         /// The failure that stopped the run.
@@ -77,7 +77,7 @@ pub(crate) enum CommandError {
         change: String,
     },
     /// The doctor found something. What it is stands on standard output.
-    #[error("{wrong} wrong, {warnings} to look at")]
+    #[error("checks: {wrong} failed, {warnings} with warnings")]
     Unwell {
         /// How many findings are wrong.
         wrong: usize,

@@ -23,18 +23,18 @@ impl InputReader {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         if path == Path::new("-") {
             let stdin = io::stdin();
-            let notice = stdin.is_terminal().then(|| SlowInputNotice::begin("standard input, up to Ctrl-D".to_owned()));
+            let notice =
+                stdin.is_terminal().then(|| SlowInputNotice::begin("standard input (end with Ctrl-D)".to_owned()));
             return Ok(Self { source: Box::new(stdin.lock()), notice, length: None });
         }
         let file_type = fs::metadata(path)?.file_type();
         if file_type.is_dir() {
             // Opened, it would fail as a line that cannot be read.
-            let told = "it is a directory; give a file, or - for standard input";
+            let told = "is a directory; specify a file, or - for standard input";
             return Err(io::Error::new(io::ErrorKind::IsADirectory, told));
         }
         let is_pipe = file_type.is_fifo();
-        let notice =
-            is_pipe.then(|| SlowInputNotice::begin(format!("whoever writes into {}, which is a pipe", path.display())));
+        let notice = is_pipe.then(|| SlowInputNotice::begin(format!("a writer on the pipe {}", path.display())));
         let file = File::open(path)?;
         let length = file.metadata().ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len());
         Ok(Self { source: Box::new(file), notice, length })

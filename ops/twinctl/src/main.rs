@@ -1,6 +1,6 @@
-//! The command line of a Twinmesh operator, over the admin REST.
+//! Command-line client for the Twinmesh admin REST API.
 //!
-//! Exit codes: 0 done, 1 refused by the server, 2 the command itself is wrong, 3 the node can't be reached.
+//! Exit codes: 0 success, 1 refused by the server, 2 usage error, 3 node unreachable.
 
 mod cli;
 mod client;

@@ -98,12 +98,12 @@ fn judge(struck: Option<(NodeFault, usize)>, findings: &[DoctorFinding]) -> Resu
     let node = name(at);
     let says = |text: &str| of_cluster().any(|finding| finding.found.contains(text));
     let is_named = match fault {
-        NodeFault::Disk(DiskCondition::Full) => says(&format!("node {node} has no room on its disk")),
-        NodeFault::Disk(_) => says(&format!("a write to the disk of node {node} does not end")),
+        NodeFault::Disk(DiskCondition::Full) => says(&format!("node {node} has a full disk")),
+        NodeFault::Disk(_) => says(&format!("node {node} has a hung disk write")),
         NodeFault::Pause => says(&format!("node {node} ")),
         // Starting it again would not help.
         NodeFault::Cut(PartitionKind::BothWays | PartitionKind::Deaf | PartitionKind::Mute) => {
-            says(&format!("node {node} runs, and does not answer"))
+            says(&format!("node {node} is running, but not responding"))
         }
         _ => true,
     };
@@ -131,11 +131,11 @@ mod tests {
     #[test]
     fn the_doctor_is_right_if_it_names_the_node_and_the_trouble_and_no_other_node() {
         let full = Some((NodeFault::Disk(DiskCondition::Full), 1));
-        let says = [finding("node n2 has no room on its disk", "make room"), finding("writes stop with one more", "")];
+        let says = [finding("node n2 has a full disk", "make room"), finding("writes stop with one more", "")];
         assert_eq!(judge(full, &says), Ok(()));
         assert!(judge(Some((NodeFault::Disk(DiskCondition::Full), 2)), &says).is_err() && judge(None, &says).is_err());
         assert!(judge(full, &[]).is_err() && judge(None, &[]).is_ok());
-        let recovers = [finding("node n2 has no room on its disk", "make a cluster of one by `twind recover`")];
+        let recovers = [finding("node n2 has a full disk", "make a cluster of one by `twind recover`")];
         assert!(judge(full, &recovers).unwrap_err().contains("a cluster that works"));
     }
 }

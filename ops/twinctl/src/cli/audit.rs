@@ -5,16 +5,16 @@ use clap::{Args, ValueEnum};
 /// `twinctl audit ...`
 #[derive(Args, Debug)]
 pub(crate) struct AuditArgs {
-    /// At most this many entries.
+    /// Maximum number of entries to show.
     #[arg(long, value_name = "N", default_value_t = 50)]
     pub(crate) limit: u64,
-    /// Only entries of this kind.
+    /// Show only entries of this kind.
     #[arg(long)]
     pub(crate) kind: Option<AuditKind>,
-    /// Only the log of this node.
+    /// Show only this node's log.
     #[arg(long, value_name = "NAME")]
     pub(crate) node: Option<String>,
-    /// Only entries before this number, of one node: the active one unless --node names it.
+    /// Show only entries before this entry number, from one node: the active node, or the one given by --node.
     #[arg(long, value_name = "N")]
     pub(crate) before: Option<u64>,
 }
@@ -22,10 +22,10 @@ pub(crate) struct AuditArgs {
 /// Part of the audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AuditKind {
-    /// Of sites, gateways, tokens.
+    /// Changes to sites, gateways and tokens.
     Changes,
-    /// Of twins.
+    /// Changes to twins.
     Steering,
-    /// Who was turned away.
+    /// Refused connections and requests.
     Security,
 }

@@ -12,19 +12,19 @@ pub(crate) enum DefinitionCommand {
     List,
     /// Show a definition as JSON, which `put` accepts.
     Get {
-        /// Its name.
+        /// The definition's name.
         name: String,
     },
     /// Create or replace a definition.
     Put {
-        /// Its name.
+        /// The definition's name.
         name: String,
         /// JSON, @FILE, or - for standard input.
         body: String,
     },
     /// Delete a definition.
     Delete {
-        /// Its name.
+        /// The definition's name.
         name: String,
     },
 }
@@ -36,9 +36,9 @@ pub(crate) enum RuleCommand {
     Definition(DefinitionCommand),
     /// Show what a rule would do now. Changes nothing.
     Test {
-        /// Its name.
+        /// The rule's name.
         name: String,
-        /// JSON, @FILE, or - for standard input; the stored rule by default.
+        /// JSON, @FILE, or - for standard input. Defaults to the stored rule.
         body: Option<String>,
     },
 }
@@ -48,7 +48,7 @@ pub(crate) enum RuleCommand {
 pub(crate) enum SeriesCommand {
     #[command(flatten)]
     Definition(DefinitionCommand),
-    /// Show the points of a twin's series.
+    /// Show the data points of a twin's series.
     Show {
         /// The twin's id.
         twin: String,
@@ -60,12 +60,12 @@ pub(crate) enum SeriesCommand {
 pub(crate) enum SinkCommand {
     #[command(flatten)]
     Definition(DefinitionCommand),
-    /// Send a sample now. Exits with 1 unless the receiver accepts it.
+    /// Send a test message now. Exits with 1 unless the receiver accepts it.
     Test {
         /// The sink's name.
         name: String,
     },
-    /// Resume a sink that was paused by a restore or by status 410.
+    /// Resume a sink that was paused by a restore or by an HTTP 410 response.
     Resume {
         /// The sink's name.
         name: String,
@@ -81,23 +81,23 @@ pub(crate) enum AlarmCommand {
         /// List the recently cleared alarms instead.
         #[arg(long)]
         cleared: bool,
-        /// Only those of this site.
+        /// Show only alarms of this site.
         #[arg(long)]
         site: Option<String>,
-        /// Only those of this twin.
+        /// Show only alarms of this twin.
         #[arg(long, value_name = "ID")]
         twin: Option<String>,
-        /// Only those of at least this severity.
+        /// Show only alarms of at least this severity.
         #[arg(long, value_parser = ["warning", "major", "critical"])]
         severity: Option<String>,
-        /// Only those that nobody has acknowledged.
+        /// Show only unacknowledged alarms.
         #[arg(long)]
         unacknowledged: bool,
     },
-    /// Mark an alarm as seen. It stays open.
+    /// Acknowledge an alarm. The alarm stays open.
     #[command(visible_alias = "ack")]
     Acknowledge(AlarmArgs),
-    /// Clear an alarm. A rule that is still active opens it again.
+    /// Clear an alarm. If its rule is still active, the alarm reopens.
     Clear(AlarmArgs),
 }
 
@@ -113,7 +113,7 @@ pub(crate) struct AlarmArgs {
     /// The site that has the alarm, for an offline gateway.
     #[arg(long, group = "owner")]
     pub(crate) site: Option<String>,
-    /// Needed if several sources have an open alarm of this name.
+    /// The alarm's source; required if several sources have an open alarm of this name.
     #[arg(long, value_parser = ["device", "rule", "system"])]
     pub(crate) source: Option<String>,
 }
@@ -133,10 +133,10 @@ pub(crate) enum ReminderCommand {
         twin: String,
         /// The reminder's name.
         name: String,
-        /// Time until it first fires: 90s, 15m, 6h, 7d.
+        /// Delay until the reminder first fires, such as 90s, 15m, 6h or 7d.
         #[arg(long = "in", value_name = "TIME", value_parser = seconds, required_unless_present = "every")]
         first: Option<u64>,
-        /// Fire again at this interval, at least 10s.
+        /// Repeat at this interval, at least 10s.
         #[arg(long, value_name = "TIME", value_parser = period)]
         every: Option<u64>,
         /// JSON, @FILE, or - for standard input.
@@ -155,5 +155,5 @@ pub(crate) enum ReminderCommand {
 /// Checked here, as the node's message would be in ISO 8601.
 fn period(text: &str) -> Result<u64, String> {
     seconds(text)
-        .and_then(|seconds| if seconds < 10 { Err("the shortest period is 10s".to_owned()) } else { Ok(seconds) })
+        .and_then(|seconds| if seconds < 10 { Err("the minimum interval is 10s".to_owned()) } else { Ok(seconds) })
 }

@@ -7,26 +7,27 @@ use clap::Subcommand;
 /// `twinctl aws ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum AwsCommand {
-    /// Register a thing, and let the holder of a certificate read and change its shadow. Prints the SHA-256 by which the certificate can be
-    /// revoked. Done again it changes nothing.
+    /// Register a thing and allow a client certificate to read and update its shadow.
+    ///
+    /// Prints the certificate's SHA-256, which `twinctl aws revoke` takes. Safe to repeat.
     Thing {
         /// The thing's name.
         id: String,
-        /// The certificate with which the client signs in (PEM or DER); the node keeps the SHA-256 of its public key.
+        /// The client's certificate (PEM or DER). The node stores the SHA-256 of its public key.
         #[arg(long, value_name = "FILE")]
         certificate: PathBuf,
-        /// The thing's site. A certificate has one.
+        /// The thing's site. A certificate belongs to one site.
         #[arg(long, default_value = "default")]
         site: String,
-        /// The client may touch all things of the site, also those that are made later.
+        /// Allow the client to access all things of the site, including those created later.
         #[arg(long)]
         all_things: bool,
     },
-    /// Let the holder of a certificate touch no shadow any more.
+    /// Revoke a certificate's access to all shadows.
     Revoke {
-        /// The SHA-256 that `aws thing` printed.
+        /// The SHA-256 printed by `twinctl aws thing`.
         sha256: String,
-        /// The site of its things.
+        /// The site that the certificate belongs to.
         #[arg(long, default_value = "default")]
         site: String,
     },

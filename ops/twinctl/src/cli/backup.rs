@@ -9,13 +9,17 @@ use crate::store::{BackupLocation, ObjectStoreLocation};
 /// `twinctl backup`
 #[derive(Args, Debug)]
 pub(crate) struct BackupArgs {
-    /// Directory to put it in; made if absent. The file gets a name of its own and mode 0600. Or s3://bucket/prefix, where it becomes
-    /// one object; who and where is read from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.
-    /// Without keys a cloud's metadata service is asked only if AWS_EC2_METADATA_DISABLED is false.
+    /// Destination: a directory, or s3://bucket/prefix.
+    ///
+    /// A directory is created if missing; the backup file gets a generated name and mode 0600. On S3 the backup is one object, and the
+    /// credentials and endpoint are read from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL. Without keys, the
+    /// instance metadata service is used only if AWS_EC2_METADATA_DISABLED is false.
     #[arg(value_name = "DIR|S3")]
     pub(crate) target: BackupLocation,
-    /// Leave out all secrets: the CA and its key, and the keys of MQTT devices and policies, which then need new ones. A node restored from it
-    /// starts once its `ca.pem` and `ca.key` are put into its directory, as gateways trust no other, or with `twind serve --new-ca`.
+    /// Omit all secrets: the CA and its key, and the keys of MQTT devices and policies.
+    ///
+    /// After a restore, these devices and policies need new keys. Because gateways trust only the original CA, the restored node starts
+    /// only after you copy `ca.pem` and `ca.key` into its data directory, or with `twind serve --new-ca`.
     #[arg(long)]
     pub(crate) without_keys: bool,
 }
@@ -23,15 +27,16 @@ pub(crate) struct BackupArgs {
 /// `twinctl backup-fetch`
 #[derive(Args, Debug)]
 pub(crate) struct BackupFetchArgs {
-    /// Which one, as `backup` said it: s3://bucket/prefix/twinmesh-....twinbackup. Who and where is read from the environment, as there.
+    /// The backup's URL, as printed by `twinctl backup`: s3://bucket/prefix/twinmesh-....twinbackup. Credentials and endpoint are read from
+    /// the same environment variables as for `twinctl backup`.
     #[arg(value_name = "S3", value_parser = object)]
     pub(crate) from: ObjectStoreLocation,
-    /// Directory to put it in; made if absent. The file has the object's name and mode 0600.
+    /// Destination directory; created if missing. The file gets the object's name and mode 0600.
     #[arg(value_name = "DIR")]
     pub(crate) directory: PathBuf,
 }
 
 fn object(text: &str) -> Result<ObjectStoreLocation, String> {
     ObjectStoreLocation::read(text)
-        .unwrap_or_else(|| Err(format!("{text:?} is no object; it looks like s3://bucket/prefix/NAME")))
+        .unwrap_or_else(|| Err(format!("{text:?} is not an S3 object URL; expected s3://bucket/prefix/NAME")))
 }

@@ -9,44 +9,48 @@ use super::time::seconds;
 /// `twinctl change ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum ChangeCommand {
-    /// Change many twins. The node goes on by itself; sent again with the same id and the same change, it is begun once.
+    /// Start a change of many twins.
+    ///
+    /// The change runs in the background on the node. Repeating the command with the same id and options starts it only once.
     Start(Box<ChangeStartArgs>),
-    /// List changes, the newest first.
+    /// List changes, newest first.
     Ls,
-    /// Say how far a change is, and whose devices are late.
+    /// Show a change's progress and its late devices.
     Show {
-        /// The change.
+        /// The change's id.
         id: String,
-        /// A line for each site.
+        /// Show one row per site.
         #[arg(long)]
         by_site: bool,
     },
-    /// Follow a change until it has ended. Exits with 1 if it was paused or cancelled.
+    /// Watch a change until it ends. Exits with 1 if it is paused or cancelled.
     Watch {
-        /// The change.
+        /// The change's id.
         id: String,
     },
-    /// Have a change wait.
+    /// Pause a change.
     Pause {
-        /// The change.
+        /// The change's id.
         id: String,
     },
-    /// Resume a paused change, overriding its rule for the waves so far, or start a held list without its faulty lines.
+    /// Resume a paused change, or start a held price list without its invalid lines.
+    ///
+    /// Resuming overrides the --next and --halt thresholds for the waves so far.
     Resume {
-        /// The change.
+        /// The change's id.
         id: String,
-        /// Ask before resuming.
+        /// Ask for confirmation before resuming.
         #[arg(long)]
         confirm: bool,
     },
-    /// End a change where it is. What it has changed stays so.
+    /// Cancel a change. Twins that were already updated keep their new values.
     Cancel {
-        /// The change.
+        /// The change's id.
         id: String,
     },
-    /// Set back what a change has set, where nobody else has changed it since. This is a change itself, called ID-revert.
+    /// Revert a change, except for values that were modified since. Starts a new change named ID-revert.
     Revert {
-        /// The change.
+        /// The change's id.
         id: String,
     },
 }
@@ -54,73 +58,75 @@ pub(crate) enum ChangeCommand {
 /// `twinctl change start ...`
 #[derive(Args, Debug)]
 pub(crate) struct ChangeStartArgs {
-    /// A name for it, such as prices-1223.
+    /// An id for the change, such as prices-1223.
     pub(crate) id: String,
-    /// Condition for the twins, such as `tags.sku = '4711'`.
+    /// Condition that selects the twins, such as `tags.sku = '4711'`.
     #[arg(long = "where", value_name = "CONDITION", required_unless_present = "from")]
     pub(crate) condition: Option<String>,
-    /// Price list, as CSV or xlsx. The column `id`, or `site` and tags such as `tags.sku`, select the twins. The others, such as `price`, are
-    /// desired properties.
+    /// Price list, as CSV or xlsx. The column `id`, or `site` and tag columns such as `tags.sku`, select the twins. The other columns, such
+    /// as `price`, are desired properties.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["condition", "desired", "tags"])]
     pub(crate) from: Option<PathBuf>,
     /// How to read a column of the list: id, site, ignore, text, number, decimal-point, decimal-comma, boolean, desired.NAME or tags.NAME.
     /// Repeatable; '*=ignore' ignores all other value columns.
     #[arg(long = "column", value_name = "HEADER=SETTING", requires = "from", conflicts_with = "condition")]
     pub(crate) columns: Vec<String>,
-    /// The sheet of an xlsx file.
+    /// The sheet to read from an xlsx file.
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "condition")]
     pub(crate) sheet: Option<String>,
     /// The encoding of a CSV file, such as windows-1250.
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "condition")]
     pub(crate) encoding: Option<String>,
-    /// The decimal mark of columns in which 1.250 could also mean 1250.
+    /// The decimal separator of ambiguous columns, in which 1.250 could also mean 1250.
     #[arg(long, value_name = "MARK", requires = "from", conflicts_with = "condition")]
     pub(crate) decimal: Option<DecimalMark>,
     /// The cell text that removes a property, such as DELETE.
     #[arg(long, value_name = "TEXT", requires = "from", conflicts_with = "condition", allow_hyphen_values = true)]
     pub(crate) remove_marker: Option<String>,
-    /// Merge patch of `desired`: JSON, or - for standard input, or @FILE.
+    /// Merge patch for `desired`: JSON, @FILE, or - for standard input.
     #[arg(long, value_name = "JSON", required_unless_present_any = ["tags", "from", "method"])]
     pub(crate) desired: Option<String>,
-    /// Merge patch of `tags`, likewise.
+    /// Merge patch for `tags`: JSON, @FILE, or - for standard input.
     #[arg(long, value_name = "JSON")]
     pub(crate) tags: Option<String>,
-    /// Call this method of each device, at most once, in place of a patch.
+    /// Call this method on each device, at most once, instead of applying a patch.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["desired", "tags", "from", "settle"])]
     pub(crate) method: Option<String>,
-    /// Payload of the method: JSON, or - for standard input, or @FILE.
+    /// The method's payload: JSON, @FILE, or - for standard input.
     #[arg(long, value_name = "JSON", requires = "method", conflicts_with_all = ["desired", "tags", "from"])]
     pub(crate) payload: Option<String>,
-    /// How long each device may take to answer the call, such as 10s or 5m.
+    /// Timeout for each device's response to the call, such as 10s or 5m.
     #[arg(long, value_name = "TIME", value_parser = seconds, requires = "method", conflicts_with_all = ["desired", "tags", "from"])]
     pub(crate) method_timeout: Option<u64>,
-    /// Show the twins of each wave, how a list is read, and old and new values. Changes nothing.
+    /// Preview the twins of each wave, how a price list is parsed, and the old and new values. Changes nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Show the same as --dry-run, and ask before starting.
+    /// Show the --dry-run preview and ask for confirmation before starting.
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) confirm: bool,
-    /// Not before this time, such as 2026-12-24T00:00:00+01:00. A time without a zone is UTC.
+    /// Start no earlier than this time, such as 2026-12-24T00:00:00+01:00. A time without a zone is UTC.
     #[arg(long, value_name = "TIME")]
     pub(crate) at: Option<String>,
-    /// Sites with commas between them, or a part of all twins such as 10%: changed together, in the order given. What is left comes last.
+    /// One wave: comma-separated sites, or a percentage of all twins such as 10%. Repeatable; waves run in the order given, and the
+    /// remaining twins form the last wave.
     #[arg(long = "wave", value_name = "WAVE")]
     pub(crate) waves: Vec<String>,
-    /// Begin the next wave only if so many percent of the devices have applied it. Offline devices that have not answered do not count.
+    /// Start the next wave only if at least this percentage of devices has applied the change. Offline devices that have not responded do
+    /// not count.
     #[arg(long, value_name = "PERCENT")]
     pub(crate) next: Option<f64>,
-    /// Stop if more than so many percent of the devices that answered refuse it.
+    /// Pause the change if more than this percentage of the responding devices reject it.
     #[arg(long, value_name = "PERCENT")]
     pub(crate) halt: Option<f64>,
-    /// Devices of a wave that must have answered before either is decided, or all of a smaller wave.
+    /// Number of a wave's devices that must respond before --next or --halt is evaluated; all of them in a smaller wave.
     #[arg(long, value_name = "N")]
     pub(crate) at_least: Option<u64>,
-    /// How long the devices of a wave may take to answer, such as 90s, 30m or 12h.
+    /// How long to wait for a wave's devices to respond, such as 90s, 30m or 12h.
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) settle: Option<u64>,
 }
 
-/// The mark before the fraction of a number.
+/// The decimal separator.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum DecimalMark {
     /// As in 1,234.5

@@ -9,13 +9,14 @@ use super::time::seconds;
 /// A gateway's own certificate in place of a secret.
 #[derive(Args, Debug)]
 pub(crate) struct GatewayCertificate {
-    /// Register this certificate (PEM) instead of making a secret; the node keeps the SHA-256 of its public key.
+    /// Register this certificate (PEM) instead of generating a secret. The node stores the SHA-256 of its public key.
     #[arg(long, value_name = "FILE")]
     pub(crate) certificate: Option<PathBuf>,
-    /// Where the gateway finds the certificate, as seen from its credentials file; the name of --certificate unless given.
+    /// Path of the certificate on the gateway, relative to the credentials file. Defaults to the file name of --certificate.
     #[arg(long, value_name = "PATH", requires = "certificate")]
     pub(crate) certificate_at: Option<PathBuf>,
-    /// Where the gateway finds the certificate's private key, likewise; with the ending `.key` unless given. It is not read here.
+    /// Path of the private key on the gateway, relative to the credentials file. Defaults to the certificate's path with the extension
+    /// `.key`. This command does not read the key.
     #[arg(long, value_name = "PATH", requires = "certificate")]
     pub(crate) key_at: Option<PathBuf>,
 }
@@ -23,76 +24,78 @@ pub(crate) struct GatewayCertificate {
 /// `twinctl gateway ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum GatewayCommand {
-    /// Make a gateway's credentials. They are shown once, and only to the file.
+    /// Add a gateway and write its credentials to a file. They cannot be retrieved later.
     Add {
-        /// Its site, which must exist.
+        /// The gateway's site, which must exist.
         #[arg(long)]
         site: String,
-        /// Its name within the site.
+        /// The gateway's name within the site.
         #[arg(long)]
         name: String,
-        /// Title for people, such as "above aisle 6".
+        /// Display name, such as "above aisle 6".
         #[arg(long)]
         title: Option<String>,
-        /// File to create (mode 0600); an existing file is never overwritten.
+        /// Write the credentials to this new file (mode 0600); an existing file is never overwritten.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
         #[command(flatten)]
         certificate: GatewayCertificate,
     },
-    /// Give a gateway a title for people.
+    /// Set a gateway's display name.
     Set {
-        /// Its site.
+        /// The gateway's site.
         #[arg(long)]
         site: String,
-        /// Its name within the site.
+        /// The gateway's name within the site.
         #[arg(long)]
         name: String,
-        /// Title for people, such as "above aisle 6"; "" for none.
+        /// Display name, such as "above aisle 6"; "" removes it.
         #[arg(long)]
         title: String,
     },
-    /// Revoke a gateway's credentials; its session ends at once.
+    /// Remove a gateway: revoke its credentials and close its session immediately.
     Rm {
-        /// Its site.
+        /// The gateway's site.
         #[arg(long)]
         site: String,
-        /// Its name within the site.
+        /// The gateway's name within the site.
         #[arg(long)]
         name: String,
-        /// Also delete the twins that it was the last gateway to serve. Nothing takes that back.
+        /// Also delete the twins that were last served by this gateway. This cannot be undone.
         #[arg(long)]
         cascade: bool,
     },
-    /// List the gateways of a site: link, backlog, last seen.
+    /// List a site's gateways with their connection, backlog and last-seen time.
     Ls {
-        /// The site.
+        /// The site's id.
         #[arg(long)]
         site: String,
     },
-    /// Make new credentials; the old ones work a while longer. They are shown once, and only to the file.
+    /// Rotate a gateway's credentials and write the new ones to a file.
+    ///
+    /// The new credentials cannot be retrieved later. The old ones remain valid for the --overlap period.
     Rotate {
-        /// Its site.
+        /// The gateway's site.
         #[arg(long)]
         site: String,
-        /// Its name within the site.
+        /// The gateway's name within the site.
         #[arg(long)]
         name: String,
-        /// File to create (mode 0600); an existing file is never overwritten.
+        /// Write the credentials to this new file (mode 0600); an existing file is never overwritten.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
-        /// How long the old credentials still work: 90s, 30m, 12h, 7d; 0s ends them now.
+        /// How long the old credentials remain valid, such as 90s, 30m, 12h or 7d; 0s revokes them immediately.
         #[arg(long, value_name = "TIME", default_value = "1d", value_parser = seconds)]
         overlap: u64,
         #[command(flatten)]
         certificate: GatewayCertificate,
     },
-    /// End the old credentials before their time; a session that was opened with them is closed.
+    /// Revoke a gateway's old credentials before the overlap ends, and close any session that uses them.
     EndOldKey {
-        /// Its site.
+        /// The gateway's site.
         #[arg(long)]
         site: String,
-        /// Its name within the site.
+        /// The gateway's name within the site.
         #[arg(long)]
         name: String,
     },

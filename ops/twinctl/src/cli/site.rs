@@ -9,58 +9,58 @@ pub(crate) enum SiteCommand {
     Ls,
     /// Show a site and its gateways.
     Show {
-        /// The site.
+        /// The site's id.
         id: String,
     },
-    /// Create a site, or change it.
+    /// Create a site or update its settings.
     Set {
-        /// The site.
+        /// The site's id.
         id: String,
-        /// Title for people, such as "Kassel Harbour"; "" for none.
+        /// Display name, such as "Kassel Harbour"; "" removes it.
         #[arg(long)]
         title: Option<String>,
-        /// Who may have a twin in it: as it was unless given, of a new site registered.
+        /// Which devices may have a twin in the site. Unchanged if omitted; `registered` for a new site.
         #[arg(long)]
         enrolment: Option<EnrolmentMode>,
-        /// What becomes of two gateways with one credential: as it was unless given, of a new site replace.
+        /// What happens when two gateways use the same credentials. Unchanged if omitted; `replace` for a new site.
         #[arg(long)]
         on_conflict: Option<GatewayConflictPolicy>,
-        /// How its gateways reach the cluster: as it was unless given, of a new site each.
+        /// How the site's gateways connect to the cluster. Unchanged if omitted; `each` for a new site.
         #[arg(long)]
         uplink: Option<UplinkMode>,
-        /// The gateway that holds the uplink whenever it can.
+        /// Pin the shared uplink to this gateway whenever it is available.
         #[arg(long, value_name = "GATEWAY")]
         proxy: Option<String>,
-        /// Any gateway may hold it.
+        /// Unpin the shared uplink, so that any gateway may hold it.
         #[arg(long, conflicts_with = "proxy")]
         any_proxy: bool,
-        /// The cell that the site is to be in: `twinctl cell ls` lists them.
+        /// The cell that stores the site. List cells with `twinctl cell ls`.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
     },
     /// Move a site to another cell, with its twins and gateways.
     Move(SiteMoveArgs),
-    /// Say why a site is in its cell: its distance to each cell, and the rule that decides.
+    /// Explain a site's placement: its round-trip time to each cell, and the placement rule that applies.
     Explain {
-        /// The site.
+        /// The site's id.
         id: String,
     },
-    /// The ids that may be attached where the site's enrolment is list.
+    /// Show or edit the device ids that a site admits when its enrolment is `list`.
     Devices {
-        /// The site.
+        /// The site's id.
         id: String,
-        /// File of ids to add, one a line, or a CSV whose first line names a column id; - for standard input.
+        /// File of ids to add: one per line, or a CSV with an `id` column; - for standard input.
         #[arg(long, value_name = "FILE")]
         add: Option<String>,
-        /// File of ids to remove, as with --add; - for standard input.
+        /// File of ids to remove, in the same format as --add; - for standard input.
         #[arg(long, value_name = "FILE")]
         remove: Option<String>,
     },
     /// Delete a site.
     Rm {
-        /// The site.
+        /// The site's id.
         id: String,
-        /// Also delete all its twins and gateways. Nothing takes that back.
+        /// Also delete all of the site's twins and gateways. This cannot be undone.
         #[arg(long)]
         cascade: bool,
     },
@@ -69,19 +69,20 @@ pub(crate) enum SiteCommand {
 /// `twinctl site move ...`
 #[derive(Debug, Args)]
 pub(crate) struct SiteMoveArgs {
-    /// The site.
+    /// The site's id.
     #[arg(required_unless_present = "all_from")]
     pub(crate) id: Option<String>,
-    /// The cell to which it goes, and in which it stays: `twinctl cell ls` lists them.
+    /// Move the site to this cell and pin it there. List cells with `twinctl cell ls`.
     #[arg(long, value_name = "CELL")]
     pub(crate) cell: Option<String>,
-    /// Leave it to the rule, which moves it to the nearest cell.
+    /// Unpin the site, so that automatic placement moves it to the nearest cell.
     #[arg(long)]
     pub(crate) auto: bool,
-    /// Move all sites out of this cell, one after the other: without --cell each to the one with the fewest, and on by the rule.
+    /// Move all sites out of this cell, one at a time. Without --cell, each goes to the cell with the fewest sites and is then placed
+    /// automatically.
     #[arg(long, value_name = "CELL", conflicts_with = "id")]
     pub(crate) all_from: Option<String>,
-    /// Why, for people.
+    /// Reason for the move, shown to operators.
     #[arg(long)]
     pub(crate) reason: Option<String>,
 }
@@ -89,28 +90,28 @@ pub(crate) struct SiteMoveArgs {
 /// Who may have a twin in a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum EnrolmentMode {
-    /// Any device: its first attach registers it.
+    /// Any device; it is registered when it first attaches.
     Open,
     /// Only devices that were registered with `twin put`.
     Registered,
-    /// Also devices whose ids are on the site's list: see `site devices`.
+    /// Registered devices, and those on the site's list (see `site devices`).
     List,
 }
 
 /// What becomes of two gateways with one credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum GatewayConflictPolicy {
-    /// The newer one is let in, and the older session ends.
+    /// Accept the new connection and close the old session.
     Replace,
-    /// The newer one is refused while the older has a session.
+    /// Refuse the new connection while the old session is open.
     DenyNew,
 }
 
 /// How the gateways of a site reach the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum UplinkMode {
-    /// Each has its own link.
+    /// Each gateway has its own connection.
     Each,
-    /// One holds the uplink, and those that take part in the LAN go through it.
+    /// One gateway holds the uplink, and the other gateways on the LAN connect through it.
     One,
 }

@@ -8,9 +8,10 @@ pub(super) fn seconds(text: &str) -> Result<u64, String> {
         "m" => 60,
         "h" => 3_600,
         "d" => 86_400,
-        _ => return Err(format!("{text:?} is not a time; it looks like 90s, 30m, 12h or 7d")),
+        _ => return Err(format!("{text:?} is not a duration; expected a value such as 90s, 30m, 12h or 7d")),
     };
-    let number: u64 =
-        number.parse().map_err(|_| format!("{text:?} is not a time; it looks like 90s, 30m, 12h or 7d"))?;
-    number.checked_mul(unit_s).ok_or_else(|| format!("{text:?} is too long"))
+    let number: u64 = number
+        .parse()
+        .map_err(|_| format!("{text:?} is not a duration; expected a value such as 90s, 30m, 12h or 7d"))?;
+    number.checked_mul(unit_s).ok_or_else(|| format!("duration {text:?} is too long"))
 }

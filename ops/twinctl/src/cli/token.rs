@@ -10,29 +10,29 @@ use crate::limits::TOKEN_LIFE_S_MAX;
 /// `twinctl token ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Make a token. It is shown once, and only to the file, which then is a --token-file.
+    /// Create a token and write it to a file for use with --token-file. It cannot be retrieved later.
     Add {
-        /// Its name, for people and the audit log.
+        /// The token's name, shown in listings and the audit log.
         name: String,
-        /// What it may do; with --site steer unless given.
+        /// The token's permissions. With --site, defaults to `steer`.
         #[arg(long, required_unless_present = "site")]
         scope: Option<TokenScope>,
-        /// Limit it to the twins of this site; it ends with the site.
+        /// Restrict the token to this site's twins. Deleting the site revokes the token.
         #[arg(long)]
         site: Option<String>,
-        /// When it ends: 30m, 12h, 90d; never unless given.
+        /// The token's lifetime, such as 30m, 12h or 90d. By default it never expires.
         #[arg(long, value_name = "TIME", value_parser = life, allow_hyphen_values = true)]
         expires_in: Option<u64>,
-        /// File to create (mode 0600); an existing file is never overwritten.
+        /// Write the token to this new file (mode 0600); an existing file is never overwritten.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// List the tokens: scope, made, ends.
+    /// List the tokens with their scope, creation time and expiry.
     #[command(visible_alias = "ls")]
     List,
-    /// Revoke a token: whoever shows it is refused from then on.
+    /// Revoke a token. Further requests with it are refused.
     Revoke {
-        /// Its name.
+        /// The token's name.
         name: String,
     },
 }
@@ -40,11 +40,11 @@ pub(crate) enum TokenCommand {
 /// What a token may do; each includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum TokenScope {
-    /// Look at twins and sites.
+    /// Read twins and sites.
     Read,
-    /// Also change twins and call their devices.
+    /// Also update twins and call device methods.
     Steer,
-    /// Also change sites, gateways and tokens, and look at nodes and the audit log.
+    /// Also manage sites, gateways and tokens, and view nodes and the audit log.
     Operate,
 }
 
@@ -64,7 +64,7 @@ pub(super) fn life(text: &str) -> Result<u64, String> {
     match seconds(text)? {
         life @ 1..=TOKEN_LIFE_S_MAX => Ok(life),
         _ => Err(format!(
-            "{text:?} is not from 1s to {}d; leave --expires-in out for a token that never ends",
+            "{text:?} is outside the range 1s to {}d; omit --expires-in for a token that never expires",
             TOKEN_LIFE_S_MAX / 86_400
         )),
     }

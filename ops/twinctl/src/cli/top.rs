@@ -1,4 +1,4 @@
-//! The command line as a whole: where to ask, and what.
+//! The top-level command line: connection options and commands.
 
 use std::path::PathBuf;
 
@@ -10,151 +10,167 @@ use super::aws::AwsCommand;
 use super::azure::AzureCommand;
 use super::backup::{BackupArgs, BackupFetchArgs};
 use super::change::ChangeCommand;
+use super::device::DeviceArgs;
 use super::gateway::GatewayCommand;
 use super::site::SiteCommand;
 use super::token::TokenCommand;
 use super::twin::TwinCommand;
 use crate::commands::ApplyRunId;
 
-/// The command line of a Twinmesh operator, over the admin REST.
+/// Command-line client for the Twinmesh admin REST API.
 #[derive(Debug, Parser)]
 #[command(
     name = "twinctl",
     version,
     about,
-    after_help = "Exit codes: 0 done, 1 refused by the server, \
-    2 the command is wrong, 3 the node can't be reached."
+    after_help = "Exit codes: 0 success, 1 refused by the server, 2 usage error, 3 node unreachable."
 )]
 pub(crate) struct Cli {
-    /// Where and how to ask.
+    /// Connection and output options.
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
-    /// Advice.
+    /// The command to run.
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// Where and how to ask.
+/// Connection and output options.
 #[derive(Args, Debug)]
 pub(crate) struct ConnectionArgs {
-    /// The node's REST address: http://127.0.0.1:8080 (plain HTTP on loopback only) or https://host:port. Of a cluster several, with commas
-    /// between them: the next one is asked where one can't be reached, or knows of no active node.
+    /// The node's REST URL: http://127.0.0.1:8080 (plain HTTP on loopback only) or https://host:port. For a cluster, give several,
+    /// separated by commas; the next is tried if a node is unreachable or knows of no active node.
     #[arg(long, env = "TWINMESH_URL", value_name = "URL", global = true)]
     pub(crate) url: Option<String>,
-    /// File that holds the admin token: `admin.token` in the node's data directory.
+    /// File containing the admin token, such as `admin.token` in the node's data directory.
     #[arg(long, env = "TWINMESH_TOKEN_FILE", value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
-    /// For https: PEM file of the CA to trust, `ca.pem` in the node's data directory.
+    /// CA certificate (PEM) to trust for https: `ca.pem` in the node's data directory.
     #[arg(long, env = "TWINMESH_CA", value_name = "FILE", global = true)]
     pub(crate) ca: Option<PathBuf>,
-    /// Raw JSON, one document or item a line.
+    /// Print raw JSON, one document or item per line.
     #[arg(long, global = true)]
     pub(crate) json: bool,
 }
 
-/// Advice.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Gateways of a site and their credentials.
+    /// Manage gateways and their credentials.
     #[command(subcommand)]
     Gateway(GatewayCommand),
-    /// Twins: read, steer, follow.
+    /// Read, update and watch twins.
     #[command(subcommand)]
     Twin(TwinCommand),
-    /// Sites and who may have a twin in them.
+    /// Manage sites and device enrolment.
     #[command(subcommand)]
     Site(SiteCommand),
-    /// Rules: set desired properties and open alarms while a condition holds.
+    /// Manage rules, which set desired properties and open alarms while a condition holds.
     #[command(subcommand)]
     Rule(RuleCommand),
-    /// Alarms of devices and rules: list, acknowledge, clear.
+    /// List, acknowledge and clear alarms.
     #[command(subcommand)]
     Alarm(AlarmCommand),
-    /// Reminders: durable timers of a twin.
+    /// Manage reminders, the durable timers of a twin.
     #[command(subcommand)]
     Reminder(ReminderCommand),
-    /// Filters: refuse invalid tags and desired properties from any writer.
+    /// Manage filters, which refuse writes of invalid tags and desired properties.
     #[command(subcommand)]
     Filter(DefinitionCommand),
-    /// Series: the recent values of a reported number.
+    /// Manage series, which keep the recent values of a reported number.
     #[command(subcommand)]
     Series(SeriesCommand),
-    /// Sinks: deliver alarms, events and readings to other systems.
+    /// Manage sinks, which deliver alarms, events and readings to other systems.
     #[command(subcommand)]
     Sink(SinkCommand),
-    /// Devices that use the SDKs of Azure IoT.
+    /// Register an MQTT device and print its connection string, which contains its key.
+    ///
+    /// For a device that is already registered, prints its current connection string.
+    Device(DeviceArgs),
+    /// Manage devices and back offices that use the Azure IoT SDKs.
     #[command(subcommand)]
     Azure(AzureCommand),
-    /// Clients that use the SDKs of AWS IoT's device shadows.
+    /// Manage clients of AWS IoT device shadows.
     #[command(subcommand)]
     Aws(AwsCommand),
-    /// Nodes of the cluster.
+    /// Manage the cluster's nodes.
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Cells: the groups of nodes that store the twins of sites.
+    /// Manage cells, the groups of nodes that store the twins of sites.
     #[command(subcommand)]
     Cell(CellCommand),
-    /// Admin tokens: who may ask what.
+    /// Manage admin tokens.
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Print a link that opens the console in a browser and signs it in, once and within a minute, with the scope of this token.
+    /// Print a sign-in link for the web console.
+    ///
+    /// The link works once, expires after a minute, and grants the scope of the current token.
     Console,
-    /// Who changed what, and who was turned away: the audit logs of all nodes, newest first.
+    /// Show changes and refused access from the audit logs of all nodes, newest first.
     Audit(AuditArgs),
-    /// Have the node read its certificate files again; open connections go on.
+    /// Reload the node's certificate files without closing open connections.
     ReloadCertificates,
-    /// Ask the fleet a question, such as `SELECT site, COUNT() AS late FROM devices WHERE convergence./price != 'applied' GROUP BY site`.
+    /// Run a query over the fleet's twins.
+    ///
+    /// Example: `SELECT site, COUNT() AS late FROM devices WHERE convergence./price != 'applied' GROUP BY site`
     Query {
-        /// The question, in single or double quotes.
+        /// The query, in single or double quotes.
+        #[arg(value_name = "QUERY")]
         question: String,
-        /// Comma-separated values with a heading, for a spreadsheet. Texts that one would take for a formula get an apostrophe before them.
+        /// Print CSV with a header row. Text that a spreadsheet would read as a formula is prefixed with an apostrophe.
         #[arg(long, conflicts_with = "json")]
         csv: bool,
     },
-    /// Change many twins at once, wave by wave.
+    /// Roll out a change to many twins, in waves.
     #[command(subcommand)]
     Change(ChangeCommand),
-    /// Write twins to a file or standard output, one JSON object a line. Goes on by itself after a broken connection.
+    /// Export twins to a file or standard output, one JSON object per line.
+    ///
+    /// Resumes automatically after a lost connection.
     Export(ExportArgs),
-    /// Make or replace twins from a file that `export` wrote, or one like it, a JSON array as well: tags and desired, never reported. Goes
-    /// on by itself after a broken connection; done twice it changes nothing. Exits with 1 if an item is refused.
+    /// Create or replace twins from a file.
+    ///
+    /// The file is in the format that `export` writes, or a JSON array of the same objects. Imports tags and desired properties, never
+    /// reported ones. Resumes automatically after a lost connection, and is safe to repeat. Exits with 1 if any item is refused.
     Import {
-        /// The file, or - for standard input.
+        /// The input file, or - for standard input.
         file: PathBuf,
-        /// Send all items to this cell; without it each goes to the cell of its twin.
+        /// Send all items to this cell. By default each item goes to its twin's cell.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
     },
-    /// Apply desired changes from a file, one `{"id", "desired", "tags", "ifMatch"}` a line or in a JSON array, each a merge patch of its
-    /// twin. Goes on by itself after a broken connection: items whose results were lost are sent again, and those with `ifMatch` have an
-    /// `idempotencyKey` (their own, or one of this run), so that they are not refused for what they did themselves. Exits with 1 if an
-    /// item is refused.
+    /// Apply merge patches from a file to many twins.
+    ///
+    /// Each item is `{"id", "desired", "tags", "ifMatch"}`, one per line or in a JSON array. Resumes automatically after a lost connection,
+    /// and retries items whose results were lost. Items with `ifMatch` carry an `idempotencyKey` (their own, or one generated for this
+    /// run), so that a retry does not fail its own precondition. Exits with 1 if any item is refused.
     Apply {
-        /// The file, or - for standard input.
+        /// The input file, or - for standard input.
         file: PathBuf,
-        /// Go on with a run that stopped, which said its name: the file given now begins with that line of the whole one,
-        /// or that byte if it is no file of lines.
-        #[arg(long, value_name = "NAME:PLACE")]
+        /// Resume an interrupted run, using the value that it printed. The input must start at line POSITION of the original file, or at
+        /// that byte if the file does not have one item per line.
+        #[arg(long, value_name = "NAME:POSITION")]
         run: Option<ApplyRunId>,
-        /// Send all items to this cell; without it each goes to the cell of its twin.
+        /// Send all items to this cell. By default each item goes to its twin's cell.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
     },
-    /// Say what is wrong with a node, and what to do: a line for each thing looked at. Exits with 1 if something is wrong.
+    /// Diagnose a node or cluster and suggest fixes.
+    ///
+    /// Prints one line per check. Exits with 1 if a check fails.
     Doctor,
-    /// Take a backup of the node while it works, into a directory or an S3 bucket. `twind restore` makes a data directory of it.
+    /// Back up a running node to a directory or an S3 bucket. Restore with `twind restore`.
     Backup(BackupArgs),
-    /// Fetch a backup from an S3 bucket and check it. `twind restore` makes a data directory of the file.
+    /// Download a backup from an S3 bucket and verify it. Restore with `twind restore`.
     BackupFetch(BackupFetchArgs),
-    /// Print a script with which a shell completes commands and flags: `source <(twinctl completions bash)`.
+    /// Print a shell completion script: `source <(twinctl completions bash)`.
     Completions {
-        /// The shell.
+        /// The shell to generate completions for.
         shell: clap_complete::Shell,
     },
-    /// Write manual pages, one for each command.
+    /// Write a man page for each command.
     #[command(hide = true)]
     Manual {
-        /// Folder that takes them.
+        /// Output directory.
         folder: PathBuf,
     },
 }
@@ -162,22 +178,22 @@ pub(crate) enum Command {
 /// `twinctl export ...`
 #[derive(Args, Debug)]
 pub(crate) struct ExportArgs {
-    /// Only twins of this site.
+    /// Export only twins of this site.
     #[arg(long)]
     pub(crate) site: Option<String>,
-    /// Only twins whose ids begin so.
+    /// Export only twins whose id starts with this prefix.
     #[arg(long)]
     pub(crate) prefix: Option<String>,
-    /// Only twins for which this condition holds, such as `tags.kind = 'label'`.
+    /// Export only twins that match this condition, such as `tags.kind = 'label'`.
     #[arg(long = "where", value_name = "CONDITION")]
     pub(crate) condition: Option<String>,
-    /// Add each twin's history, which an import passes over.
+    /// Include each twin's history. `twinctl import` ignores it.
     #[arg(long)]
     pub(crate) history: bool,
-    /// File to create; an existing file is never overwritten. Without it, standard output.
+    /// Write to this new file instead of standard output; an existing file is never overwritten.
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
-    /// Go on with a file that an export began (the same --site, --prefix and --where).
+    /// Resume an interrupted export into the --out file. Give the same --site, --prefix and --where.
     #[arg(long, requires = "out")]
     pub(crate) resume: bool,
 }
@@ -185,28 +201,30 @@ pub(crate) struct ExportArgs {
 /// `twinctl cell ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum CellCommand {
-    /// List the cells, and which node leads each.
+    /// List the cells and their leaders.
     Ls,
-    /// Add a cell on three nodes. From then on no earlier release opens the files of any node.
+    /// Add a cell on three nodes. Afterwards, earlier releases cannot open any node's data files.
     Add {
-        /// Its name.
+        /// The cell's name.
         name: String,
-        /// The node that leads it at first, and whose zone it gets; one that leads no other cell unless given.
+        /// The cell's initial leader, which also sets its zone. Defaults to a node that leads no other cell.
         #[arg(long, value_name = "NODE")]
         near: Option<String>,
     },
-    /// Recover a cell that has lost its majority for good, from one node's copy. Writes that only the lost nodes had are lost.
+    /// Recover a cell that has permanently lost its majority, from one node's replica.
+    ///
+    /// Writes that only the lost nodes had are lost.
     Recover {
-        /// Its name.
+        /// The cell's name.
         name: String,
-        /// The node whose copy counts.
+        /// The node whose replica to recover from.
         #[arg(long, value_name = "NODE")]
         from: String,
     },
-    /// Remove a cell that has no sites. Each node deletes its files of it.
+    /// Remove a cell that has no sites. Each node deletes the cell's files.
     #[command(alias = "rm")]
     Remove {
-        /// Its name.
+        /// The cell's name.
         name: String,
     },
 }
@@ -214,47 +232,51 @@ pub(crate) enum CellCommand {
 /// `twinctl node ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
-    /// List the nodes: who is active, how far the others' copies are, and their Raft groups.
+    /// List the nodes with their roles, replication lag and Raft groups.
     Ls,
-    /// Make a token with which one new node can join, within an hour: `twind serve --join HOST:PORT --join-token-file FILE`.
+    /// Create a join token for one new node, valid for an hour.
+    ///
+    /// Use it with `twind serve --join HOST:PORT --join-token-file FILE`.
     Invite {
-        /// File to create (mode 0600); an existing file is never overwritten.
+        /// Write the join token to this new file (mode 0600); an existing file is never overwritten.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
-        /// The new node takes the place of this one, which is lost: refused while it answers.
+        /// Replace this lost node with the new one. Refused while the node still responds.
         #[arg(long, value_name = "NAME")]
         replace: Option<String>,
-        /// Only if there is no node of this name, so that a script may ask again. A join token that is in the file is replaced.
+        /// Invite only if no node of this name exists, so that scripts can repeat the command. Replaces a join token in the --out file.
         #[arg(long = "for", value_name = "NAME", conflicts_with = "replace")]
         newcomer: Option<String>,
     },
-    /// Have a node leave the lead to the others, so that it can be restarted without a pause in writes. Ends at its next start, and after
-    /// an hour.
+    /// Transfer leadership away from a node, so that it can be restarted without pausing writes.
+    ///
+    /// The drain ends when the node restarts, or after an hour.
     Drain {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// End the drain of a node: it may lead again.
+    /// End a node's drain, so that it can become leader again.
     Resume {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// Say what a restart of a node would break now; exits with 1 if anything.
+    /// Check whether a node is safe to restart now. Exits with 1 if it is not.
     Check {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// Make a node the active one, now.
+    /// Make a node the active node now.
     Prefer {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// Remove a node from the cluster for good. Of three only with --leave-two; a lost one is better swapped for a new one, by `invite
-    /// --replace`.
+    /// Permanently remove a node from the cluster.
+    ///
+    /// Removing one of three nodes requires --leave-two. To replace a lost node, use `twinctl node invite --replace` instead.
     Remove {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// Also if two nodes are left: only one of them votes, and writes stop with its loss.
+        /// Allow leaving only two nodes. Only one of them votes, and writes stop if it fails.
         #[arg(long)]
         leave_two: bool,
     },

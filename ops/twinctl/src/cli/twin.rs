@@ -5,19 +5,19 @@ use clap::{Args, Subcommand, ValueEnum};
 /// `twinctl twin ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum TwinCommand {
-    /// Show a twin, or a place in it.
+    /// Show a twin, or the value at a path in it.
     Get {
         #[command(flatten)]
         target: TwinPathArgs,
     },
-    /// Register a twin or replace its tags and desired; with --at, replace one place.
+    /// Create a twin or replace its tags and desired properties; with --at, replace the value at one path.
     Put {
         #[command(flatten)]
         target: TwinPathArgs,
-        /// JSON, or - for standard input, or @FILE.
+        /// JSON, @FILE, or - for standard input.
         #[arg(default_value = "{}", allow_negative_numbers = true)]
         body: String,
-        /// Site of a new twin (short for "site" in the body).
+        /// The site of a new twin (shorthand for "site" in the body).
         #[arg(long, conflicts_with = "at")]
         site: Option<String>,
         #[command(flatten)]
@@ -25,11 +25,11 @@ pub(crate) enum TwinCommand {
         #[command(flatten)]
         how: TwinWriteArgs,
     },
-    /// Merge a patch (RFC 7396: null removes) into tags and desired, or into one place.
+    /// Apply a merge patch (RFC 7396: null removes a property) to tags and desired properties, or at one path.
     Patch {
         #[command(flatten)]
         target: TwinPathArgs,
-        /// JSON, or - for standard input, or @FILE.
+        /// JSON, @FILE, or - for standard input.
         #[arg(allow_negative_numbers = true)]
         body: String,
         #[command(flatten)]
@@ -37,106 +37,107 @@ pub(crate) enum TwinCommand {
         #[command(flatten)]
         how: TwinWriteArgs,
     },
-    /// Delete a twin; with --at, one place.
+    /// Delete a twin; with --at, delete the value at one path.
     Delete {
         #[command(flatten)]
         target: TwinPathArgs,
         #[command(flatten)]
         conditions: PreconditionArgs,
     },
-    /// Follow events, one line each, until interrupted: of a twin, of a site, or all.
+    /// Stream the events of a twin, a site or the whole fleet, one per line, until interrupted.
     Watch {
-        /// The twin.
+        /// The twin's id.
         #[arg(conflicts_with_all = ["site", "prefix", "cell"])]
         id: Option<String>,
-        /// All twins of this site.
+        /// Watch all twins of this site.
         #[arg(long)]
         site: Option<String>,
-        /// All twins whose id begins so.
+        /// Watch all twins whose id starts with this prefix.
         #[arg(long)]
         prefix: Option<String>,
-        /// Only events of this cell; without it those of all.
+        /// Show only events from this cell, instead of all cells.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
-        /// Only what concerns this place of a twin, e.g. `desired/price` or `reported`.
-        #[arg(long, value_name = "PLACE")]
+        /// Show only events that affect this path, such as `desired/price` or `reported`.
+        #[arg(long, value_name = "PATH")]
         at: Option<String>,
-        /// End after this many events.
+        /// Exit after this many events.
         #[arg(long, value_name = "N")]
         count: Option<u64>,
     },
-    /// Show who changed tags and desired, and from what to what: the last 32 changes, oldest first.
+    /// Show the last 32 changes to tags and desired properties, oldest first, with author and old and new values.
     History {
-        /// The twin.
+        /// The twin's id.
         id: String,
     },
     /// List twins.
     Ls {
-        /// Only of this site.
+        /// List only twins of this site.
         #[arg(long)]
         site: Option<String>,
-        /// At most this many.
+        /// Maximum number of twins to list.
         #[arg(long, value_name = "N")]
         limit: Option<u64>,
     },
-    /// Call a method of the device. Sent at most once.
+    /// Call a method on a device. The call is delivered at most once.
     Call {
-        /// The twin.
+        /// The twin's id.
         id: String,
-        /// The method.
+        /// The method's name.
         method: String,
-        /// JSON, or - for standard input, or @FILE.
+        /// JSON, @FILE, or - for standard input.
         #[arg(default_value = "null", allow_negative_numbers = true)]
         payload: String,
-        /// Longest wait for the device, in seconds.
+        /// How long to wait for the device, in seconds.
         #[arg(long, value_name = "SECONDS", default_value_t = 30)]
         timeout: u64,
-        /// A name for this call, such as a UUID: however often it is sent there is one call, and a repeat hears its answer.
+        /// A unique key for this call, such as a UUID. Repeating the command with the same key returns the first call's response without
+        /// calling again.
         #[arg(long, value_name = "KEY")]
         idempotency_key: Option<String>,
     },
 }
 
-/// A twin, or a place in it.
+/// A twin, or a path in it.
 #[derive(Args, Debug)]
 pub(crate) struct TwinPathArgs {
-    /// The twin.
+    /// The twin's id.
     pub(crate) id: String,
-    /// A place in it: `desired`, `tags` or `reported`, and further down as in a JSON pointer, e.g. `desired/price`.
-    #[arg(long, value_name = "PLACE")]
+    /// A path in the twin: `desired`, `tags` or `reported`, optionally followed by a JSON pointer, such as `desired/price`.
+    #[arg(long, value_name = "PATH")]
     pub(crate) at: Option<String>,
 }
 
-/// What must hold for a change.
+/// The preconditions of a write.
 #[derive(Args, Debug)]
 pub(crate) struct PreconditionArgs {
-    /// Change only if tags and desired are still as they were at this etag; * for any existing twin.
+    /// Write only if the twin's etag still matches; * matches any existing twin.
     #[arg(long, value_name = "ETAG")]
     pub(crate) if_match: Option<String>,
-    /// * to change only what doesn't exist yet.
+    /// With *, write only if the target does not exist yet.
     #[arg(long, value_name = "ETAG", conflicts_with = "if_match")]
     pub(crate) if_none_match: Option<String>,
 }
 
-/// How a change is to be carried out.
+/// The options of a write.
 #[derive(Args, Debug)]
 pub(crate) struct TwinWriteArgs {
-    /// A name for this change of this twin, such as a UUID: however often it is sent, it takes effect once.
+    /// A unique key for this write to this twin, such as a UUID. Repeating the command with the same key applies the write only once.
     #[arg(long, value_name = "KEY")]
     pub(crate) idempotency_key: Option<String>,
-    /// Wait until the device's gateway has the change, or the device follows or rejects it.
+    /// Wait until the change is delivered to the gateway, or until the device applies or rejects it.
     #[arg(long, value_name = "GOAL")]
     pub(crate) wait: Option<WaitCondition>,
-    /// Longest wait for the device, in seconds.
+    /// How long to wait for the device, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 30, requires = "wait", value_parser = clap::value_parser!(u64).range(1..=120))]
     pub(crate) timeout: u64,
 }
 
-/// What a change is waited for.
+/// The convergence state to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum WaitCondition {
-    /// The device's gateway has it.
+    /// The device's gateway has received the change.
     Delivered,
-    /// The device follows it, or rejects it.
+    /// The device has applied or rejected the change.
     Applied,
 }

@@ -95,7 +95,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: &AuditArgs) -
         output::text(&table.render())?;
     }
     for node in unreached {
-        eprintln!("twinctl: node {} does not answer: what its log has is missing here", printable(&node));
+        eprintln!("twinctl: node {} is not responding, so its audit entries are missing", printable(&node));
     }
     Ok(())
 }
@@ -139,7 +139,7 @@ fn row(entry: AuditLogEntry) -> [String; 8] {
         (Some(status), None, _) => status.to_string(),
         (None, _, Some(count)) => format!("{count} times"),
         // It was begun; its end was not seen.
-        (None, _, None) if entry.kind == "changes" => "not known".to_owned(),
+        (None, _, None) if entry.kind == "changes" => "unknown".to_owned(),
         (None, _, None) => "-".to_owned(),
     };
     [

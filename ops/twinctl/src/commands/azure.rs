@@ -1,4 +1,4 @@
-//! `twinctl azure`: devices that use the SDKs of Azure IoT.
+//! `twinctl azure` and `twinctl device`: MQTT devices, and back offices that use the Azure IoT SDKs.
 
 use serde::Deserialize;
 use serde_json::json;
@@ -8,7 +8,7 @@ use twin_client::{ApiPath, Method, Request};
 use super::certificate_file;
 use super::credentials_file::CredentialsFile;
 use super::token::NewToken;
-use crate::cli::AzureCommand;
+use crate::cli::{AzureCommand, DeviceArgs};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
@@ -30,9 +30,9 @@ struct KeyRotationResponse {
 /// Carries out `twinctl azure ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand) -> Result<(), CommandError> {
     match command {
-        AzureCommand::Device { id, site, x509, derived_key, status, host, out } => {
+        AzureCommand::Device(DeviceArgs { id, site, x509, derived_key, status, host, out }) => {
             if id.contains(';') {
-                let why = format!("{id:?} has a semicolon, which ends a member of a connection string");
+                let why = format!("device id {id:?} contains a semicolon, which is not allowed in a connection string");
                 return Err(CommandError::Usage(why));
             }
             let path = ApiPath::new("sites").segment(&site)?.segment("mqtt-devices")?;
@@ -53,15 +53,17 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
             let by = key.as_ref().map_or_else(|| "x509=true".to_owned(), |key| format!("SharedAccessKey={key}"));
             let connection = format!("HostName={host};DeviceId={id};{by}");
             if status.as_deref() == Some("disabled") && !output.json {
-                eprintln!("{id} is disabled: `--status enabled` lets it in again");
+                eprintln!("device {id} is disabled; enable it with `--status enabled`");
             }
             if let Some((file, path)) = file.zip(out) {
                 let path = path.display();
                 file.keep(&format!("{connection}\n")).map_err(|error| {
-                    CommandError::Usage(format!("can't write {path}: {error}; done again it prints the same"))
+                    CommandError::Usage(format!(
+                        "can't write {path}: {error}; run the command again to get the same connection string"
+                    ))
                 })?;
                 let line = json!({ "id": id, "site": site, "host": host, "status": status, "file": path.to_string() });
-                let text = format!("device {id}: its connection string is in {path}");
+                let text = format!("device {id}: connection string written to {path}");
                 return output::line(&if output.json { line.to_string() } else { text });
             }
             let line = json!({
@@ -77,18 +79,19 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
             let answer = client.ask(Request::new(Method::POST, ApiPath::new("tokens")).json(body.to_string()))?;
             // The answer holds a secret, which goes into no message.
             let Some(NewToken { token: key }) = serde_json::from_str(&answer.body).ok() else {
-                return Err(answer.not_understood(format!("it holds no key; revoke {name} and try again")));
+                return Err(answer.not_understood(format!("no key in the response; revoke {name} and try again")));
             };
             let connection = format!("HostName={host};SharedAccessKeyName={name};SharedAccessKey={key}");
             if let Some((file, path)) = file.zip(out) {
                 let path = path.display();
                 file.keep(&format!("{connection}\n")).map_err(|error| {
-                    let why = format!("can't write {path}: {error}; the key is lost: revoke {name} and make it again");
+                    let why =
+                        format!("can't write {path}: {error}; the key is lost: revoke {name} and create it again");
                     CommandError::Usage(why)
                 })?;
                 let line =
                     json!({ "name": name, "scope": scope, "site": site, "host": host, "file": path.to_string() });
-                let text = format!("policy {name}: scope {scope}, its connection string is in {path}");
+                let text = format!("policy {name}: scope {scope}, connection string written to {path}");
                 return output::line(&if output.json { line.to_string() } else { text });
             }
             let line = json!({
@@ -101,7 +104,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
             let answer =
                 client.ask(Request::new(Method::POST, ApiPath::new("device-keys:rotate")).json(body.to_string()))?;
             let KeyRotationResponse { old_keys_end_at } = answer.read()?;
-            let text = format!("devices have new keys; the old ones work until {old_keys_end_at}");
+            let text = format!("device keys rotated; the old keys are valid until {old_keys_end_at}");
             output::line(if output.json { &answer.body } else { &text })
         }
     }
@@ -112,5 +115,5 @@ fn host_of(client: &Client, given: Option<String>) -> Result<String, CommandErro
     let of_url = || client.base().parse::<Uri>().ok()?.host().map(str::to_owned);
     given
         .or_else(of_url)
-        .ok_or_else(|| CommandError::Usage("the node's address has no host: give one by --host".to_owned()))
+        .ok_or_else(|| CommandError::Usage("the node's URL has no host; specify one with --host".to_owned()))
 }

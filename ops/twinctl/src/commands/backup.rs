@@ -49,7 +49,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: &BackupArgs) 
 pub(crate) fn fetch(output: ResultPrinter, command: &BackupFetchArgs) -> Result<(), CommandError> {
     let name = command.from.name().filter(|name| name.ends_with(FILE_EXTENSION)).ok_or_else(|| {
         CommandError::Usage(format!(
-            "{} is no backup; it looks like s3://bucket/prefix/NAME.{FILE_EXTENSION}",
+            "{} is not a backup URL; expected s3://bucket/prefix/NAME.{FILE_EXTENSION}",
             command.from
         ))
     })?;
@@ -59,7 +59,7 @@ pub(crate) fn fetch(output: ResultPrinter, command: &BackupFetchArgs) -> Result<
     let url = download.at().to_string();
     let taken = receive(download, &mut file, |_| (), "fetching").map_err(|error| match error {
         BackupReceiveError::Bad(BackupReadError::Io(error)) => {
-            CommandError::Store { url, reason: format!("{error}; nothing was kept") }
+            CommandError::Store { url, reason: format!("{error}; no backup was saved") }
         }
         error => broken(error, &url),
     })?;
@@ -72,10 +72,10 @@ fn broken(error: BackupReceiveError, url: &str) -> CommandError {
     match error {
         BackupReceiveError::Bad(BackupReadError::Io(error)) => CommandError::Unreachable {
             url,
-            reason: format!("the backup broke off: {error}; nothing was kept"),
+            reason: format!("the backup stream was interrupted: {error}; no backup was saved"),
             was_sent: true,
         },
-        BackupReceiveError::Bad(error) => CommandError::Answer { url, reason: format!("{error}; nothing was kept") },
+        BackupReceiveError::Bad(error) => CommandError::Answer { url, reason: format!("{error}; no backup was saved") },
         BackupReceiveError::Unwritten(failure) => failure,
     }
 }
@@ -119,7 +119,7 @@ impl BackupSink for ObjectUpload {
     }
 
     fn failed(&self, error: &io::Error) -> CommandError {
-        CommandError::Store { url: self.at().to_string(), reason: format!("{error}; nothing was kept") }
+        CommandError::Store { url: self.at().to_string(), reason: format!("{error}; no backup was saved") }
     }
 }
 
@@ -258,7 +258,7 @@ impl PartialBackupFile {
     }
 
     fn unwritten(&self, error: &io::Error) -> CommandError {
-        CommandError::Usage(format!("can't write {}: {error}; nothing was kept", self.directory.display()))
+        CommandError::Usage(format!("can't write {}: {error}; no backup was saved", self.directory.display()))
     }
 
     /// All of it is there: gives it its name, for good.

@@ -39,7 +39,7 @@ pub(super) fn read_given_bytes(path: &str, bytes_max: u64) -> Result<Vec<u8>, Co
     let mut bytes = Vec::new();
     given.take(bytes_max + 1).read_to_end(&mut bytes).map_err(|error| wrong(error.to_string()))?;
     if bytes.len() as u64 > bytes_max {
-        return Err(wrong(format!("it has more than {bytes_max} bytes")));
+        return Err(wrong(format!("input exceeds the limit of {bytes_max} bytes")));
     }
     Ok(bytes)
 }

@@ -49,7 +49,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) 
             }
             let leader = added.leader.as_deref().map_or_else(|| "no node yet".to_owned(), printable);
             output::line(&format!(
-                "cell {name}: led by {leader}; `twinctl site set SITE --cell {name}` makes a site in it"
+                "cell {name}: led by {leader}; create a site in it with `twinctl site set SITE --cell {name}`"
             ))
         }
     }
@@ -59,13 +59,13 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) 
 fn recover(client: &Client, output: ResultPrinter, name: &str, from: &str) -> Result<(), CommandError> {
     let path = ApiPath::new("cells").segment(name)?.segment("recover")?;
     client.ask(Request::new(Method::POST, path).json(json!({ "from": from }).to_string()))?;
-    eprintln!("cell {name} is being recovered from {from}; this goes on also if you stop waiting");
+    eprintln!("cell {name} is being recovered from {from}; recovery continues if you interrupt this command");
     loop {
         let answer = client.get(ApiPath::new("cells"))?;
         let CellListResponse { cells } = answer.read()?;
         let read = cells.iter().filter_map(|sent| Some((sent, serde_json::from_str::<CellView>(sent.get()).ok()?)));
         let Some((sent, cell)) = read.into_iter().find(|(_, cell)| cell.name == name) else {
-            return Err(CommandError::Usage(format!("cell {name} was removed meanwhile")));
+            return Err(CommandError::Usage(format!("cell {name} was removed during recovery")));
         };
         if let (Some(leader), None) = (&cell.leader, &cell.recovering_from) {
             let line = format!("cell {name}: recovered, and led by {}; take a backup now", printable(leader));
@@ -73,7 +73,7 @@ fn recover(client: &Client, output: ResultPrinter, name: &str, from: &str) -> Re
         }
         if cell.away.iter().any(|node| node == from) {
             return Err(CommandError::Usage(format!(
-                "node {from} does not answer any more: the recovery goes on when it is back"
+                "node {from} stopped responding; recovery continues when it is back online"
             )));
         }
         std::thread::sleep(RECOVERY_LOOK_INTERVAL);

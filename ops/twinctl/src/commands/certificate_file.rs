@@ -22,14 +22,14 @@ pub(crate) fn read(path: &Path) -> Result<String, CommandError> {
     if bytes.first() == Some(&SEQUENCE) {
         let certificate = CertificateDer::from(&*bytes);
         if let Err(error) = ParsedCertificate::try_from(&certificate) {
-            return Err(failed(format!("it is DER, but no certificate: {error}; nothing was asked of the node")));
+            return Err(failed(format!("the file is DER but not a certificate: {error}; no request was sent")));
         }
         return Ok(format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(&bytes)));
     }
     let text =
-        String::from_utf8(bytes).map_err(|_| failed("it is neither PEM nor DER: is it the right file?".into()))?;
+        String::from_utf8(bytes).map_err(|_| failed("the file is neither PEM nor DER; check the path".into()))?;
     if text.contains("PRIVATE KEY-----") {
-        return Err(failed("a private key is in it: give the certificate alone; nothing was asked of the node".into()));
+        return Err(failed("the file contains a private key: pass only the certificate; no request was sent".into()));
     }
     Ok(text)
 }

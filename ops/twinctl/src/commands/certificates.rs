@@ -23,10 +23,10 @@ pub(crate) fn reload(client: &Client, output: ResultPrinter) -> Result<(), Comma
         return output.document(&answer.body);
     }
     let now: CertificateReloadResponse = answer.read()?;
-    output::line(&format!("gateways see  sha256 {}", printable(&now.quic_sha256)))?;
-    output::line(&format!("REST clients  sha256 {}", printable(&now.rest_sha256)))?;
+    output::line(&format!("gateway listener  sha256 {}", printable(&now.quic_sha256)))?;
+    output::line(&format!("REST listener     sha256 {}", printable(&now.rest_sha256)))?;
     if now.ca_changed {
-        output::line("the CA is another one than before: gateways need new credentials that carry it")?;
+        output::line("the CA has changed: gateways need new credentials that include the new CA")?;
     }
     Ok(())
 }

@@ -20,12 +20,12 @@ pub(crate) fn run(client: &Client, output: ResultPrinter) -> Result<(), CommandE
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("console:invite")))?;
     // The answer holds a secret, and goes into no message.
     let Ok(ConsoleSignInCode { code, expires_in_seconds }) = serde_json::from_str(&answer.body) else {
-        return Err(answer.not_understood("it holds no code".to_owned()));
+        return Err(answer.not_understood("no sign-in code in the response".to_owned()));
     };
     let link = format!("{}/#code={code}", client.base());
     if output.json {
         return output::line(&json!({ "url": link, "expiresInSeconds": expires_in_seconds }).to_string());
     }
-    eprintln!("twinctl: good once, within {expires_in_seconds} s");
+    eprintln!("twinctl: this link works once and expires in {expires_in_seconds} s");
     output::line(&link)
 }

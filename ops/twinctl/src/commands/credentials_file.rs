@@ -24,7 +24,7 @@ impl CredentialsFile {
         match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
             Ok(file) => Ok(Self { file, path: path.to_owned(), kept: false }),
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(CommandError::Usage(format!(
-                "{} exists and is not overwritten: it may hold the only copy of a secret; nothing was asked of the node",
+                "{} already exists and was not overwritten, as it may hold the only copy of a secret; no request was sent",
                 path.display()
             ))),
             Err(error) => Err(CommandError::Usage(format!("can't create {}: {error}", path.display()))),

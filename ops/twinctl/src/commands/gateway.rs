@@ -64,7 +64,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: GatewayComman
         GatewayCommand::EndOldKey { site, name } => {
             let gateway = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
             client.ask(Request::new(Method::DELETE, gateway.segment("keys")?.segment("old")?))?;
-            if output.json { Ok(()) } else { output::line(&format!("gateway {site}/{name}: its old key has ended")) }
+            if output.json { Ok(()) } else { output::line(&format!("gateway {site}/{name}: old credentials revoked")) }
         }
         GatewayCommand::Rm { site, name, cascade } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
@@ -118,17 +118,19 @@ fn keep(
         });
     let text = named(&answer.body, certificate).filter(|_| whole);
     let Some(text) = text else {
-        return Err(answer.not_understood(format!("it holds no credentials; remove gateway {name} and try again")));
+        return Err(
+            answer.not_understood(format!("no credentials in the response; remove gateway {name} and try again"))
+        );
     };
     file.keep(&text).map_err(|error| {
         CommandError::Usage(format!(
-            "can't write {}: {error}; its secret is lost: remove gateway {name} and add it again",
+            "can't write {}: {error}; the secret is lost: remove gateway {name} and add it again",
             out.display()
         ))
     })?;
     if output.json {
         output::line(&json!({ "site": site, "name": name, "file": out.display().to_string() }).to_string())
     } else {
-        output::line(&format!("gateway {site}/{name}: credentials in {}", out.display()))
+        output::line(&format!("gateway {site}/{name}: credentials written to {}", out.display()))
     }
 }

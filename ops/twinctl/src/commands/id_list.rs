@@ -27,8 +27,8 @@ const ONLY_COLUMNS: [&str; 13] = [
 pub(super) enum IdListError {
     /// A table of which no column, or more than one, is named as ids are.
     #[error(
-        "its first line {first:?} has several columns, and {found} of them is named \"id\": name the column of ids so, or give one id a line \
-         (in quotes if there is a comma in it)"
+        "the first line {first:?} has several columns, and {found} of them is named \"id\": name exactly one column \"id\", or list one id \
+         per line (quoted if it contains a comma)"
     )]
     Columns {
         /// The first line, or its beginning.
@@ -37,7 +37,7 @@ pub(super) enum IdListError {
         found: &'static str,
     },
     /// A row of another form than the first.
-    #[error("line {line} has {found} columns, the first one {expected}")]
+    #[error("line {line} has {found} columns, but the first line has {expected}")]
     Uneven {
         /// Counted from 1.
         line: u64,
@@ -54,8 +54,8 @@ pub(super) enum IdListError {
     },
     /// A spreadsheet's form of a long number.
     #[error(
-        "line {line}: a spreadsheet rounded the id {id:?}, and its last digits are lost: format the column as text there, enter the ids again, \
-         and save anew"
+        "line {line}: a spreadsheet rounded the id {id:?}, and its last digits are lost: format the column as text, re-enter the ids, and \
+         save the file again"
     )]
     Rounded {
         /// Counted from 1.
@@ -64,7 +64,7 @@ pub(super) enum IdListError {
         id: String,
     },
     /// A row that stands for no device.
-    #[error("line {line}: {text:?} is no id of a device, but a total or a note: remove the row")]
+    #[error("line {line}: {text:?} looks like a total or a note, not a device id: remove the row")]
     Note {
         /// Counted from 1.
         line: u64,
@@ -72,7 +72,7 @@ pub(super) enum IdListError {
         text: String,
     },
     /// The file is no text.
-    #[error("it {0}")]
+    #[error("the file {0}")]
     Text(#[from] TextError),
     /// A row that cannot be read.
     #[error("{0}")]

@@ -32,7 +32,7 @@ mod watch;
 pub(crate) use bulk::ApplyRunId;
 use clap::CommandFactory as _;
 
-use crate::cli::{Cli, Command};
+use crate::cli::{AzureCommand, Cli, Command};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{ResultPrinter, text};
@@ -62,6 +62,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Filter(command) => automation::filter(&client, output, command),
         Command::Series(command) => automation::series(&client, output, command),
         Command::Sink(command) => automation::sink(&client, output, command),
+        Command::Device(device) => azure::run(&client, output, AzureCommand::Device(device)),
         Command::Azure(command) => azure::run(&client, output, command),
         Command::Aws(command) => aws::run(&client, output, command),
         Command::Node(command) => node::run(&client, output, command),

@@ -76,13 +76,17 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: NodeCommand) 
                 Ok(())
             } else {
                 output::line(&format!(
-                    "node {name}: does not lead; `twinctl node check {name}` says when it may be restarted"
+                    "node {name}: drained; run `twinctl node check {name}` to see when it is safe to restart"
                 ))
             }
         }
         NodeCommand::Resume { name } => {
             client.ask(Request::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("resume")?))?;
-            if output.json { Ok(()) } else { output::line(&format!("node {name}: may lead again")) }
+            if output.json {
+                Ok(())
+            } else {
+                output::line(&format!("node {name}: resumed, and can become leader again"))
+            }
         }
         NodeCommand::Check { name } => {
             let ClusterListing { is_copy, losses_survived, nodes, .. } = ClusterListing::of_any_node(client)?;
@@ -91,21 +95,21 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: NodeCommand) 
             if output.json {
                 output::line(&json!({ "node": name, "breaks": broken }).to_string())?;
             } else if broken.is_none() {
-                output::line(&format!("node {name}: may be restarted"))?;
+                output::line(&format!("node {name}: safe to restart"))?;
             }
             broken.map_or(Ok(()), |breaks| Err(CommandError::Needed { name, breaks }))
         }
         NodeCommand::Prefer { name } => {
             client.ask(Request::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("prefer")?))?;
-            if output.json { Ok(()) } else { output::line(&format!("node {name}: is the active one")) }
+            if output.json { Ok(()) } else { output::line(&format!("node {name}: is now the active node")) }
         }
         NodeCommand::Remove { name, leave_two } => {
             // Before it is done: nobody can take the place of a node that is gone.
             if !leave_two && leaves_two(&ClusterListing::of_active_node(client)?.nodes, &name) {
                 return Err(CommandError::Usage(format!(
-                    "node {name} is one of three, and was not removed: of the two that are left only one would vote, and writes stop with its \
-                     loss. A lost node is better swapped for a new one, by `twinctl node invite --replace {name} --out FILE`. \
-                     To remove it all the same, add --leave-two"
+                    "node {name} was not removed because it is one of three: only one of the remaining two would vote, and writes would \
+                     stop if it failed. To replace a lost node, use `twinctl node invite --replace {name} --out FILE`. To remove it \
+                     anyway, add --leave-two"
                 )));
             }
             client.ask(Request::new(Method::DELETE, ApiPath::new("nodes").segment(&name)?))?;
@@ -128,13 +132,13 @@ fn invite(
     if let Some(name) = newcomer {
         if nodes.iter().any(|node| node.name == name) {
             let is_member = json!({ "node": name, "member": true }).to_string();
-            return output::line(&if output.json { is_member } else { format!("node {name}: is a member") });
+            return output::line(&if output.json { is_member } else { format!("node {name}: is already a member") });
         }
         remove_join_token(out);
     }
     if replace.is_none() && !has_peers {
         return Err(CommandError::Usage(
-            "the node does not listen for others, so none could join: start it again with --peer HOST:PORT first, and invite then".to_owned(),
+            "the node has no peer address, so other nodes cannot join: restart it with --peer HOST:PORT, then invite again".to_owned(),
         ));
     }
     let file = CredentialsFile::create(out)?;
@@ -143,19 +147,22 @@ fn invite(
     // The answer holds a secret: it goes to the file, and into no message.
     let Some(made) = serde_json::from_str::<NodeInvitation>(&answer.body).ok().filter(|made| !made.token.is_empty())
     else {
-        return Err(answer.not_understood("it holds no token".to_owned()));
+        return Err(answer.not_understood("no token in the response".to_owned()));
     };
     file.keep(&format!("{}\n", made.token))
         .map_err(|error| CommandError::Usage(format!("can't write {}: {error}; invite again", out.display())))?;
     if output.json {
         output::line(&json!({ "file": out.display().to_string() }).to_string())
     } else {
-        output::line(&format!("one node may join within an hour, with --join-token-file {}", out.display()))
+        output::line(&format!(
+            "join token created, valid for one node and one hour: use --join-token-file {}",
+            out.display()
+        ))
     }
 }
 
 /// The reason against restarting any node while none leads.
-const NO_NODE_LEADS: &str = "no node leads at the moment: first start those that are away (`twinctl node ls`)";
+const NO_NODE_LEADS: &str = "the cluster has no leader: start the offline nodes first (see `twinctl node ls`)";
 
 /// The cluster, and each of its nodes.
 struct ClusterListing {
@@ -198,22 +205,22 @@ impl ClusterListing {
             let age = self.answer.staleness_ms.map(|ms| format!("{} s old", ms.div_ceil(1000)));
             let lead = match self.nodes.iter().find(|node| node.state.as_deref() == Some("active")) {
                 Some(active) => format!(
-                    "{} says that it leads, but the node that was asked does not follow it",
+                    "{} claims to be the leader, but the queried node does not follow it",
                     printable(&active.name)
                 ),
-                None => "NO NODE LEADS, so writes wait".to_owned(),
+                None => "NO LEADER, so writes are blocked".to_owned(),
             };
             return Some(format!(
-                "{lead}. This is the copy of the node at {base}, {}, with the nodes that answer it",
+                "{lead}. Showing the replica at {base} ({}) and the nodes that it can reach",
                 age.as_deref().unwrap_or("of unknown age")
             ));
         }
         let outlook = match self.losses_survived {
             None if self.nodes.iter().all(|node| node.state.is_none()) => return None,
-            None => "no node leads at the moment",
-            Some(0) => "writes stop with the loss of one voting node",
-            Some(1) => "writes go on after the loss of any one node",
-            Some(_) => "writes go on after the loss of any two nodes",
+            None => "the cluster has no leader",
+            Some(0) => "writes will stop if one voting node fails",
+            Some(1) => "writes continue if any one node fails",
+            Some(_) => "writes continue if any two nodes fail",
         };
         Some(outlook.to_owned())
     }
@@ -294,17 +301,17 @@ fn broken_by_restart(
     name: &str,
 ) -> Result<Option<&'static str>, CommandError> {
     let Some(node) = nodes.iter().find(|node| node.name == name) else {
-        return Err(CommandError::Usage(format!("there is no node {name}; `twinctl node ls` shows those there are")));
+        return Err(CommandError::Usage(format!("node {name} not found; list nodes with `twinctl node ls`")));
     };
     let is_needed = node.needed.unwrap_or(node.voter != Some(false) && losses_survived == 0);
     Ok(match node.state.as_deref() {
-        _ if nodes.len() == 1 => Some("it is the only node: everybody waits until it is back"),
+        _ if nodes.len() == 1 => Some("this is the only node, so the service is unavailable while it restarts"),
         Some("away") if node.needed == Some(true) => Some(
-            "the active node does not hear it, but a cell may rely on it: start it if it is down, and else leave it running",
+            "the active node cannot reach this node, but a cell may depend on it: start it if it is down, otherwise leave it running",
         ),
         Some("away") => None,
-        _ if is_needed => Some("without it the voting nodes are no majority: writes stop until it is back"),
-        Some("active") => Some("it is the active node: move the lead first, with `twinctl node drain`"),
+        _ if is_needed => Some("the voters have no majority without this node, so writes stop while it restarts"),
+        Some("active") => Some("this is the active node: transfer leadership first with `twinctl node drain`"),
         _ => None,
     })
 }

@@ -52,7 +52,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, question: &str, csv: b
             None if output.json => sink.insert(QueryRowWriter::Json),
             None if csv => {
                 if is_whole {
-                    let why = "--csv needs columns: name what you want of each twin, as in SELECT deviceId, site FROM devices";
+                    let why = "--csv requires explicit columns, as in SELECT deviceId, site FROM devices";
                     return Err(CommandError::Usage(why.to_owned()));
                 }
                 let mut writer = io::BufWriter::new(io::stdout());

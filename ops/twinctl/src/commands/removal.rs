@@ -13,7 +13,7 @@ pub(super) fn remove(client: &Client, path: ApiPath, cascade: bool, what: &str) 
         match client.ask(Request::new(Method::DELETE, path.clone())) {
             Ok(answer) if answer.status == 202 => {
                 if !std::mem::replace(&mut was_deleting, true) {
-                    eprintln!("{what} is being deleted; this goes on also if you stop waiting");
+                    eprintln!("{what} is being deleted; deletion continues if you interrupt this command");
                 }
             }
             Ok(_) => return Ok(()),

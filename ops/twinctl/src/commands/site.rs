@@ -86,17 +86,17 @@ impl SiteView {
     /// Describes which gateway holds the uplink and which should, if one holds it for all.
     fn uplink_in_words(&self) -> String {
         let Some(uplink) = self.uplink.as_ref().filter(|uplink| uplink.mode == "one") else { return String::new() };
-        let nobody = || "nobody yet (a connected gateway with a LAN address takes it)".to_owned();
+        let nobody = || "no gateway yet (needs a connected gateway with a LAN address)".to_owned();
         let holder = uplink.holder.as_deref().map_or_else(nobody, printable);
         let is_held_by_other = uplink.holder.is_some() && uplink.holder != uplink.proxy;
         let is_proxy = |gateway: &GatewayView| uplink.proxy.as_ref() == Some(&gateway.name);
         let is_connected = self.gateways.iter().any(|gateway| gateway.connected && is_proxy(gateway));
         let lack = match uplink.proxy_lacks.as_deref() {
-            None if is_held_by_other && is_connected => ", which takes it over within a minute".to_owned(),
+            None if is_held_by_other && is_connected => ", which will take over within a minute".to_owned(),
             None => String::new(),
             Some("session") => ", which is not connected".to_owned(),
             Some("lan-address") => ", which has no LAN address".to_owned(),
-            Some("reached-by-fewer") => ", which fewer of its neighbours reach".to_owned(),
+            Some("reached-by-fewer") => ", which fewer gateways can reach".to_owned(),
             Some(other) => format!(", which lacks {}", printable(other)),
         };
         let pinned =

@@ -32,9 +32,8 @@ pub(super) struct SitePlacement {
 impl SitePlacement {
     /// The cell, whose node serves the site, and why it is there.
     pub(super) fn in_words(&self) -> String {
-        let node = self.node.as_deref().map_or_else(|| "no node now".to_owned(), printable);
-        let moving =
-            self.moving.as_deref().map_or_else(String::new, |cell| format!(", on its way to {}", printable(cell)));
+        let node = self.node.as_deref().map_or_else(|| "no node".to_owned(), printable);
+        let moving = self.moving.as_deref().map_or_else(String::new, |cell| format!(", moving to {}", printable(cell)));
         let reason = self.reason.as_deref().map_or_else(String::new, |reason| format!(": {}", printable(reason)));
         format!("{} (led by {node}{moving}{reason})", printable(&self.cell))
     }
@@ -78,7 +77,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, args: &SiteMoveArgs) -
         (Some(id), Some(cell), _) => move_site(client, output, id, Some(cell), wish),
         (Some(id), None, _) if args.auto => move_site(client, output, id, None, wish),
         (_, cell, Some(from)) => empty(client, output, from, cell.as_deref(), wish),
-        _ => Err(CommandError::Usage("name a site and a --cell or --auto, or a cell with --all-from".to_owned())),
+        _ => Err(CommandError::Usage("specify a site with --cell or --auto, or a cell with --all-from".to_owned())),
     }
 }
 
@@ -94,7 +93,7 @@ fn move_site(
     // A PUT would make it.
     let before: SiteView = client.get(path.clone())?.read()?;
     let Some(before) = before.place else {
-        return Err(CommandError::Usage(format!("there is one cell only, so that site {} stays there", printable(id))));
+        return Err(CommandError::Usage(format!("cannot move site {}: the cluster has only one cell", printable(id))));
     };
     let cell = cell.or(before.moving.as_deref()).unwrap_or(&before.cell);
     let mut place = json!({ "place": { "cell": cell, "reason": wish.reason } });
@@ -104,25 +103,25 @@ fn move_site(
     let mut answer = client.ask(Request::new(Method::PUT, path.clone()).json(place.to_string()))?;
     if before.cell != cell || before.moving.is_some() {
         eprintln!(
-            "site {} is on its way to cell {}; this goes on also if you stop waiting",
+            "site {} is moving to cell {}; the move continues if you interrupt this command",
             printable(id),
             printable(cell)
         );
         answer = moved(client, &path)?;
     }
     let site: SiteView = answer.read()?;
-    let Some(place) = site.place else { return Err(answer.not_understood("it has no place".to_owned())) };
+    let Some(place) = site.place else { return Err(answer.not_understood("no placement in the response".to_owned())) };
     // The rule may have taken it on already.
     if place.cell != cell && !(wish.auto && place.cell != before.cell) {
-        let why = place.reason.as_deref().map_or_else(|| "somebody else moved it".to_owned(), printable);
+        let why = place.reason.as_deref().map_or_else(|| "moved by another request".to_owned(), printable);
         return Err(CommandError::Stayed { site: printable(id), cell: printable(&place.cell), why });
     }
     if output.json {
         return output::line(answer.body.trim_end());
     }
-    let node = place.node.as_deref().map_or_else(|| "no node now".to_owned(), printable);
+    let node = place.node.as_deref().map_or_else(|| "no node".to_owned(), printable);
     let is_there = if before.cell == cell { "stays" } else { "is now" };
-    let then = if wish.auto { "; it goes to the nearest cell by itself" } else { "" };
+    let then = if wish.auto { "; automatic placement will move it to the nearest cell" } else { "" };
     output::line(&format!("site {}: {is_there} in cell {}, led by {node}{then}", printable(id), printable(&place.cell)))
 }
 
@@ -154,7 +153,10 @@ fn empty(
 ) -> Result<(), CommandError> {
     let CellListResponse { cells } = client.get(ApiPath::new("cells"))?.read()?;
     if cells.iter().all(|cell| cell.name != from) {
-        return Err(CommandError::Usage(format!("there is no cell {}; `twinctl cell ls` lists them", printable(from))));
+        return Err(CommandError::Usage(format!(
+            "cell {} not found; list cells with `twinctl cell ls`",
+            printable(from)
+        )));
     }
     let mut others: BTreeMap<String, u64> = cells.into_iter().map(|cell| (cell.name, cell.sites)).collect();
     others.remove(from);
@@ -166,7 +168,7 @@ fn empty(
     for id in sites_of(client, from)? {
         let fewest = others.iter().min_by_key(|(_, sites)| **sites).map(|(name, _)| name.clone());
         let Some(cell) = to.map(str::to_owned).or(fewest) else {
-            return Err(CommandError::Usage("there is one cell only".to_owned()));
+            return Err(CommandError::Usage("the cluster has only one cell".to_owned()));
         };
         move_site(client, output, &id, Some(&cell), wish)?;
         *others.entry(cell).or_default() += 1;

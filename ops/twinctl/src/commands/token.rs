@@ -52,7 +52,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
             // The answer holds a secret: it goes to the file, and into no message.
             let Some(made) = serde_json::from_str::<NewToken>(&answer.body).ok().filter(|made| !made.token.is_empty())
             else {
-                return Err(answer.not_understood(format!("it holds no token; revoke {name} and try again")));
+                return Err(answer.not_understood(format!("no token in the response; revoke {name} and try again")));
             };
             file.keep(&format!("{}\n", made.token)).map_err(|error| {
                 CommandError::Usage(format!(
@@ -63,7 +63,11 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
             if output.json {
                 output::line(&shown.to_string())
             } else {
-                output::line(&format!("token {name}: scope {}, in {}", of_site(scope, site.as_deref()), out.display()))
+                output::line(&format!(
+                    "token {name}: scope {}, written to {}",
+                    of_site(scope, site.as_deref()),
+                    out.display()
+                ))
             }
         }
         TokenCommand::List => {
@@ -86,7 +90,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
                         (None, None) => scope,
                     },
                     token.created_at.unwrap_or_else(|| "-".to_owned()),
-                    if token.expired { format!("{ends} (over)") } else { ends },
+                    if token.expired { format!("{ends} (expired)") } else { ends },
                 ]);
             }
             output::text(&table.render())

@@ -116,7 +116,7 @@ fn keyed(ask: Request, key: Option<String>) -> Result<Request, CommandError> {
     let Some(key) = key else { return Ok(ask) };
     if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"' && byte != b'\\') {
         return Err(CommandError::Usage(format!(
-            "{key:?} is not an idempotency key: it is 1 to 64 visible ASCII characters"
+            "{key:?} is not a valid idempotency key: expected 1 to 64 visible ASCII characters"
         )));
     }
     Ok(ask.header("idempotency-key", format!("\"{key}\"")).repeatable())
@@ -130,7 +130,7 @@ fn with_site(body: String, site: Option<String>) -> Result<String, CommandError>
         .map_err(|error| CommandError::Usage(format!("--site needs a JSON object as the body: {error}")))?;
     let value = serde_json::value::to_raw_value(&site).map_err(|error| CommandError::Usage(error.to_string()))?;
     if members.insert("site".to_owned(), value).is_some() {
-        return Err(CommandError::Usage("the site is named twice: by --site and in the body".to_owned()));
+        return Err(CommandError::Usage("the site is specified twice: in --site and in the body".to_owned()));
     }
     serde_json::to_string(&members).map_err(|error| CommandError::Usage(error.to_string()))
 }
@@ -146,7 +146,7 @@ fn conditional(ask: Request, conditions: PreconditionArgs) -> Result<Request, Co
 /// The `etag` of a document has no quotes, the header's entity tag has.
 fn entity_tag(etag: String) -> Result<String, CommandError> {
     if etag.is_empty() || !etag.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(CommandError::Usage(format!("{etag:?} is not an etag")));
+        return Err(CommandError::Usage(format!("{etag:?} is not a valid etag")));
     }
     let whole = etag == "*" || etag.starts_with('"') || etag.starts_with("W/\"");
     Ok(if whole { etag } else { format!("\"{etag}\"") })
@@ -167,7 +167,7 @@ fn changed(
     let now = serde_json::from_str::<UpdatedTwinVersion>(&answer.body)
         .map_or_else(|_| String::new(), |now| format!(", version {}, etag {}", now.version, printable(&now.etag)));
     let wait = answer.wait.as_deref().map(|wait| format!(", {}", printable(wait))).unwrap_or_default();
-    let again = if answer.replayed { ", carried out before" } else { "" };
+    let again = if answer.replayed { ", replayed from an earlier request" } else { "" };
     output::line(&format!("{}{place}: {word}{wait}{again}{now}", target.id))
 }
 

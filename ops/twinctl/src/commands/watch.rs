@@ -33,7 +33,7 @@ pub(crate) fn run(
                 return Err(CommandError::Refused(problem));
             }
             Notice::Reconnecting { reason, after, .. } => eprintln!(
-                "twinctl: {reason}; connecting again in {:.1} s; events and alarms of that time come then, and a reset where other changes were missed",
+                "twinctl: {reason}; reconnecting in {:.1} s; missed events and alarms will follow, and a reset if other changes were missed",
                 after.as_secs_f64()
             ),
         }

@@ -129,7 +129,7 @@ fn roots() -> Result<RootCerts, CommandError> {
         .filter_map(|item| if let Ok(PemItem::Certificate(certificate)) = item { Some(certificate) } else { None })
         .collect();
     if certificates.is_empty() {
-        return Err(CommandError::Usage(format!("trusted certificates {}: no certificate is in it", file.display())));
+        return Err(CommandError::Usage(format!("CA bundle {} contains no certificates", file.display())));
     }
     Ok(RootCerts::new_with_certs(&certificates))
 }

@@ -29,12 +29,13 @@ impl ObjectStoreLocation {
         let rest = text.strip_prefix("s3://")?;
         let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
         if bucket.is_empty() {
-            return Some(Err(format!("{text:?} names no bucket; it looks like s3://bucket/prefix")));
+            return Some(Err(format!("{text:?} has no bucket; expected s3://bucket/prefix")));
         }
         // What is no bucket's name may be a password in front of one: it is not repeated.
         if !bucket.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_')) {
             return Some(Err(
-                "a bucket's name has letters, digits, dots and hyphens only: s3://bucket/prefix".to_owned()
+                "a bucket name may contain only letters, digits, dots and hyphens; expected s3://bucket/prefix"
+                    .to_owned(),
             ));
         }
         let path = Path::parse(path).map_err(|error| format!("{text:?}: {error}"));
@@ -58,7 +59,7 @@ impl ObjectStoreLocation {
     /// The way there, by what the environment says: `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_REGION`, `AWS_ENDPOINT_URL` and
     /// so on. Asks nothing yet, and is refused where there are no credentials.
     pub(crate) fn open(&self) -> Result<ObjectStoreClient, CommandError> {
-        let failed = |error: object_store::Error| CommandError::Usage(format!("{self} can't be opened: {error}"));
+        let failed = |error: object_store::Error| CommandError::Usage(format!("can't open {self}: {error}"));
         let endpoint = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"]
             .into_iter()
             .find_map(|name| std::env::var(name).ok());
@@ -78,8 +79,8 @@ impl ObjectStoreLocation {
         let is_asked_for = |name: &str| std::env::var(name).is_ok_and(|value| value.eq_ignore_ascii_case("false"));
         if !has_credentials(&from_env) && !is_asked_for(METADATA_DISABLED) {
             return Err(CommandError::Usage(format!(
-                "{self} can't be opened: the environment has no credentials. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or, on a \
-                 machine of a cloud that has a role, {METADATA_DISABLED}=false, and its metadata service is asked for them"
+                "can't open {self}: no credentials in the environment. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or, on a cloud \
+                 instance with a role, set {METADATA_DISABLED}=false to use its metadata service"
             )));
         }
         let connector = StoreHttpConnector::new(!is_plain)?;
@@ -122,19 +123,20 @@ fn has_credentials(builder: &AmazonS3Builder) -> bool {
 /// Is the store at this address asked without TLS? Only on this machine: a backup may hold the CA's key.
 fn is_plain_endpoint(endpoint: &str) -> Result<bool, CommandError> {
     // The text is not repeated where a password may stand in it.
-    let wrong =
-        |what: &str| Err(CommandError::Usage(format!("AWS_ENDPOINT_URL {what}; it looks like https://host:port")));
-    let Ok(uri) = endpoint.parse::<Uri>() else { return wrong("is no URL") };
-    let Some(host) = uri.host() else { return wrong("names no host") };
+    let wrong = |what: &str| Err(CommandError::Usage(format!("AWS_ENDPOINT_URL {what}; expected https://host:port")));
+    let Ok(uri) = endpoint.parse::<Uri>() else { return wrong("is not a URL") };
+    let Some(host) = uri.host() else { return wrong("has no host") };
     if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) {
-        return wrong("has a user or a password in it: they belong into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
+        return wrong(
+            "contains a user name or password: put credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+        );
     }
     let bare = host.trim_start_matches('[').trim_end_matches(']');
     let is_loopback = bare == "localhost" || bare.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     match uri.scheme_str() {
         Some("https") => Ok(false),
         Some("http") if is_loopback => Ok(true),
-        Some("http") => wrong("is http beyond this machine, and backups are not sent in clear"),
+        Some("http") => wrong("uses http with a non-loopback host, and backups are never sent unencrypted"),
         _ => wrong("is neither http nor https"),
     }
 }
@@ -158,9 +160,9 @@ impl FromStr for BackupLocation {
     fn from_str(text: &str) -> Result<Self, String> {
         match ObjectStoreLocation::read(text) {
             Some(location) => location.map(Self::Store),
-            None if text.contains("://") => {
-                Err(format!("{text:?} is neither a directory nor s3://bucket/prefix; other stores are not known"))
-            }
+            None if text.contains("://") => Err(format!(
+                "{text:?} is neither a directory nor s3://bucket/prefix; other object stores are not supported"
+            )),
             None => Ok(Self::Directory(text.into())),
         }
     }
@@ -179,7 +181,7 @@ impl ObjectStoreClient {
     pub(super) fn new(objects: Arc<dyn ObjectStore>, at: ObjectStoreLocation) -> Result<Self, CommandError> {
         // One thread drives the client; the requests themselves are carried out on threads that come and go.
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime = runtime.map_err(|error| CommandError::Usage(format!("no thread can be started: {error}")))?;
+        let runtime = runtime.map_err(|error| CommandError::Usage(format!("failed to start a thread: {error}")))?;
         Ok(Self { objects, at, runtime, has_lost_answer: Arc::default() })
     }
 }
@@ -187,9 +189,9 @@ impl ObjectStoreClient {
 /// Explains an object store's error to the operator.
 pub(super) fn reason(error: &object_store::Error) -> String {
     match error {
-        object_store::Error::NotFound { .. } => "there is no such object".to_owned(),
+        object_store::Error::NotFound { .. } => "no such object".to_owned(),
         object_store::Error::AlreadyExists { .. } => {
-            "there is such an object already; a backup never replaces one".to_owned()
+            "the object already exists; a backup never overwrites one".to_owned()
         }
         other => chain(other),
     }

@@ -50,8 +50,8 @@ impl UploadAbortGuard {
             return;
         }
         let what = match abort(&mut state).await {
-            Ok(()) => "nothing was kept".to_owned(),
-            Err(error) => format!("the unfinished upload could not be aborted: {error}"),
+            Ok(()) => "no backup was saved".to_owned(),
+            Err(error) => format!("failed to abort the unfinished upload: {error}"),
         };
         // Nobody may read it any more; the end comes all the same.
         let _ = writeln!(io::stderr(), "twinctl: interrupted; {what}");

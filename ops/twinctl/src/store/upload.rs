@@ -40,7 +40,7 @@ impl ObjectUpload {
     /// Into the store, at the place that `plan` will name.
     pub(crate) fn new(store: ObjectStoreClient, plan: Arc<OnceLock<ObjectUploadPlan>>) -> Result<Self, CommandError> {
         let unfinished = UploadAbortGuard::new(&store.runtime)
-            .map_err(|error| CommandError::Usage(format!("signals cannot be listened for: {error}")))?;
+            .map_err(|error| CommandError::Usage(format!("failed to install signal handlers: {error}")))?;
         Ok(Self { store, plan, filled: Vec::new(), parts: 0, unfinished, under_way: VecDeque::new() })
     }
 
@@ -59,7 +59,9 @@ impl ObjectUpload {
             if self.filled.len() == part_bytes {
                 if self.parts == STORE_PARTS_MAX - 1 {
                     let parts = format!("{STORE_PARTS_MAX} parts of {part_bytes} bytes");
-                    return Err(io::Error::other(format!("it grew beyond {parts}, which were twice its estimate")));
+                    return Err(io::Error::other(format!(
+                        "the backup exceeds the upload limit of {parts} (twice its estimated size)"
+                    )));
                 }
                 self.send_part().map_err(|error| io::Error::other(reason(&error)))?;
             }
@@ -83,7 +85,7 @@ impl ObjectUpload {
         if !may_be_there || !self.store.has_lost_answer.load(Ordering::Relaxed) {
             return failure(at, &error);
         }
-        let reason = "an answer of the store was lost, and the backup may be there already and whole: `twinctl backup-fetch` checks it";
+        let reason = "a response from the object store was lost, so the backup may already be complete; verify it with `twinctl backup-fetch`";
         CommandError::Store { url: at.to_string(), reason: reason.to_owned() }
     }
 
@@ -147,7 +149,7 @@ impl Drop for ObjectUpload {
         }
         if let Err(error) = self.store.runtime.block_on(self.unfinished.abort()) {
             // The store's own rule for unfinished uploads must clean up.
-            eprintln!("twinctl: the unfinished upload to {} could not be aborted: {error}", self.at());
+            eprintln!("twinctl: failed to abort the unfinished upload to {}: {error}", self.at());
         }
     }
 }

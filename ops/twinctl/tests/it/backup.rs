@@ -85,15 +85,15 @@ async fn one_that_breaks_off_or_is_changed_on_its_way_is_not_kept() {
     flipped[whole.len() / 2] ^= 4;
     let cut = |at: usize| whole[..at].to_vec();
     for (body, said) in [
-        (cut(5), "cut short"),
-        (cut(whole.len() / 2), "cut short"),
-        (cut(whole.len() - 1), "cut short"),
-        (flipped, "damaged"),
-        (b"{\"not\": \"a backup\"}".to_vec(), "not a backup"),
+        (cut(5), "truncated"),
+        (cut(whole.len() / 2), "truncated"),
+        (cut(whole.len() - 1), "truncated"),
+        (flipped, "corrupt"),
+        (b"{\"not\": \"a backup\"}".to_vec(), "not a Twinmesh backup"),
     ] {
         let ran = operator.run(&node_that_says(body), &["backup", "backups"]);
         assert_eq!(ran.code, 1, "{ran:?}");
-        assert!(ran.stderr.contains(said) && ran.stderr.contains("nothing was kept"), "{said}: {ran:?}");
+        assert!(ran.stderr.contains(said) && ran.stderr.contains("no backup was saved"), "{said}: {ran:?}");
         assert_eq!(files(&operator), Vec::<PathBuf>::new());
     }
     assert_eq!(operator.run(&node_that_says(whole), &["backup", "backups"]).code, 0);

@@ -120,8 +120,8 @@ fn a_line_that_cannot_be_read_stops_behind_what_stands_before_it_and_says_how_to
     let ran = operator.run(&server.url(), &["apply", "changes"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (2, "1 of 2 twins applied\n"), "{ran:?}");
     for said in [
-        "changes: line 4: a line has more than",
-        "of the 2 items before line 4, 1 were applied",
+        "changes: line 4: the line exceeds the limit of",
+        "1 of the 2 items before line 4 were applied",
         "tail -n +4 changes | twinctl apply -",
     ] {
         assert!(ran.stderr.contains(said), "{ran:?}");
@@ -181,8 +181,8 @@ fn a_file_that_is_cut_off_is_not_begun_and_what_comes_so_is_gone_on_with() {
         .unwrap();
     let [said, why] = [applied.stdout, applied.stderr].map(|text| String::from_utf8(text).unwrap());
     assert_eq!((applied.status.code(), said.as_str()), (Some(2), "2 of 2 twins applied\n"), "{why}");
-    let (_, from) = why.split_once("go on with: twinctl apply - with the input from byte ").unwrap();
-    let (from, _) = from.split_once(" on").unwrap();
+    let (_, from) = why.split_once("resume with: twinctl apply - with the input starting at byte ").unwrap();
+    let from = from.lines().next().unwrap();
     fs::write(operator.path("rest"), &array[from.parse::<usize>().unwrap() - 1..]).unwrap();
     assert_eq!(operator.run(&server.url(), &["apply", "rest"]).code, 0);
     server.asked();
@@ -235,12 +235,11 @@ fn ctrl_c_says_how_far_a_file_came_and_how_to_go_on() {
         .spawn()
         .unwrap();
     let mut said = io::BufReader::new(applying.stderr.take().unwrap()).lines().map_while(Result::ok);
-    assert!(said.any(|line| line.contains("going on in")));
+    assert!(said.any(|line| line.contains("retrying in")));
     assert!(Command::new("kill").args(["-INT", &applying.id().to_string()]).status().unwrap().success());
     assert_eq!(applying.wait().unwrap().code(), Some(130));
     let last = said.last().unwrap();
-    for part in ["of the 2000 items before line 2001, 2000 were applied", "may be repeated", "tail -n +2001 changes | "]
-    {
+    for part in ["2000 of the 2000 items before line 2001 were applied", "safe to repeat", "tail -n +2001 changes | "] {
         assert!(last.contains(part), "{last}");
     }
 }
@@ -270,7 +269,7 @@ fn a_node_that_was_never_there_is_not_waited_for() {
     assert_eq!(operator.run(&url, &["import", "missing"]).code, 2);
     let ran = operator.run(&url, &["import", "."]);
     assert_eq!((ran.code, ran.stdout.as_str()), (2, ""), "{ran:?}");
-    assert_eq!(ran.stderr, "twinctl: .: it is a directory; give a file, or - for standard input\n");
+    assert_eq!(ran.stderr, "twinctl: .: is a directory; specify a file, or - for standard input\n");
 }
 
 #[test]
@@ -331,7 +330,7 @@ async fn conditional_changes_whose_results_were_lost_are_not_refused_for_what_th
     fs::write(dir.path().join("changes"), [change("a", 1), change("b", 2), change("a", 3)].concat()).unwrap();
     let (code, said, why) = apply(&breaking_way(node.http_url()), "changes");
     assert_eq!((code, said.as_str()), (1, "2 of 3 twins applied\n"), "{why}");
-    assert!(why.contains("going on in") && why.contains("line 3: a: precondition-failed"), "{why}");
+    assert!(why.contains("retrying in") && why.contains("line 3: a: precondition-failed"), "{why}");
     // Another run of the same file is another change.
     let (code, said, why) = apply(node.http_url(), "changes");
     assert_eq!((code, said.as_str()), (1, "0 of 3 twins applied\n"), "{why}");
@@ -341,7 +340,7 @@ async fn conditional_changes_whose_results_were_lost_are_not_refused_for_what_th
     fs::write(dir.path().join("many"), many).unwrap();
     let (code, said, why) = apply(node.http_url(), "many");
     assert_eq!((code, said.as_str()), (0, "12 of 12 twins applied\n"), "{why}");
-    let how = "if this is broken off, go on with `twinctl apply many --run ";
+    let how = "if interrupted, resume with `twinctl apply many --run ";
     assert!(why.starts_with(how) && why.lines().count() == 1, "{why}");
     node.shutdown().await;
 }
@@ -419,7 +418,7 @@ fn twins_of_other_services_are_sent_as_they_are_and_what_is_left_out_is_said_onc
     let ran = operator.run(&server.url(), &["import", "hub"]);
     let said = "2 of 2 twins imported, 2 of them new, 1 of them cannot sign in\n";
     assert_eq!((ran.code, ran.stdout.as_str()), (0, said), "{ran:?}");
-    assert_eq!(ran.stderr, "line 2: b: cannot sign in: it is disabled\nnot taken over: eTag, reported\n", "{ran:?}");
+    assert_eq!(ran.stderr, "line 2: b: cannot sign in: it is disabled\nignored fields: eTag, reported\n", "{ran:?}");
     assert_eq!(server.asked().body.lines().count(), 2);
     let ran = operator.run(&server.url(), &["--json", "import", "hub"]);
     let told: Vec<Value> = ran.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -443,5 +442,5 @@ fn the_pages_of_a_query_are_one_csv_table() {
     assert_eq!(server.asked().line, "POST /api/v1/query");
     assert!(server.asked().body.contains(r#""cursor":"more""#));
     let ran = operator.run(&server.url(), &["query", "SELECT * FROM devices", "--csv"]);
-    assert!(ran.code == 2 && ran.stderr.contains("--csv needs columns"), "{ran:?}");
+    assert!(ran.code == 2 && ran.stderr.contains("--csv requires explicit columns"), "{ran:?}");
 }

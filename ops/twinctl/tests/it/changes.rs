@@ -49,7 +49,7 @@ fn a_change_is_begun_as_it_was_typed() {
     let ran = operator.run(&server.url(), &start);
     assert_eq!(
         (ran.code, ran.stdout.as_str()),
-        (0, "change prices: preparing; `twinctl change watch prices` follows it\n"),
+        (0, "change prices: preparing; follow its progress with `twinctl change watch prices`\n"),
         "{ran:?}"
     );
     assert_eq!(ran.stderr, "warning: wave 1 has no twins, so the change will pause there\n");
@@ -130,7 +130,8 @@ fn a_price_list_is_sent_as_it_is_with_its_options_and_a_held_one_is_a_failure() 
     let start = ["change", "start", "prices", "--from", "prices.csv"];
     let ran = operator.run(&server.url(), &start);
     assert!(
-        ran.code == 1 && ran.stderr.starts_with("line 2, column \"ean\": unclear\n  decide with --column 'ean=text'\n"),
+        ran.code == 1
+            && ran.stderr.starts_with("line 2, column \"ean\": unclear\n  resolve with --column 'ean=text'\n"),
         "{ran:?}"
     );
     assert_eq!(server.asked().body, r#"{"id":"prices","list":true}"#);
@@ -138,7 +139,7 @@ fn a_price_list_is_sent_as_it_is_with_its_options_and_a_held_one_is_a_failure() 
     let ran = operator.run(&server.url(), &[&start[..], &["--column", "ean=text", "--decimal", "comma"]].concat());
     assert_eq!(
         (ran.code, ran.stdout.as_str()),
-        (0, "change prices: preparing; `twinctl change watch prices` follows it\n"),
+        (0, "change prices: preparing; follow its progress with `twinctl change watch prices`\n"),
         "{ran:?}"
     );
     server.asked();
@@ -208,7 +209,7 @@ fn a_list_for_a_change_that_has_one_is_a_failure_that_tells_the_state() {
     for state in states {
         let ran = operator.run(&server.url(), &["change", "start", "prices", "--from", "new.csv"]);
         assert_eq!((ran.code, ran.stdout.as_str()), (1, ""), "{ran:?}");
-        assert!(ran.stderr.contains("the list was not taken") && ran.stderr.contains(state), "{ran:?}");
+        assert!(ran.stderr.contains("the list was not sent") && ran.stderr.contains(state), "{ran:?}");
         assert_eq!(server.asked().line, "POST /api/v1/changes");
     }
 }

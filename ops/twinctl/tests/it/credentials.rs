@@ -38,7 +38,7 @@ fn an_existing_file_is_not_overwritten_and_no_credentials_are_made() {
     // Nobody listens there: had the node been asked, the exit code would be 3.
     let ran = operator.run("http://127.0.0.1:9", &ADD);
     assert_eq!(ran.code, 2, "{ran:?}");
-    assert!(ran.stderr.contains("g.json exists and is not overwritten"), "{ran:?}");
+    assert!(ran.stderr.contains("g.json already exists and was not overwritten"), "{ran:?}");
     assert_eq!(fs::read_to_string(operator.path("g.json")).unwrap(), "the only copy");
 }
 
@@ -108,7 +108,7 @@ fn a_private_key_is_not_sent_and_an_answer_with_a_secret_is_not_taken_for_a_cert
     // Nobody listens there: had the node been asked, the exit code would be 3.
     let ran = operator.run("http://127.0.0.1:9", &[&ADD[..], &["--certificate", "both.pem"]].concat());
     assert_eq!(ran.code, 2, "{ran:?}");
-    assert!(ran.stderr.contains("a private key is in it"), "{ran:?}");
+    assert!(ran.stderr.contains("contains a private key"), "{ran:?}");
     assert!(!operator.path("g.json").exists());
     let server = Server::start([json("201 Created", &credentials())]);
     fs::write(operator.path("own.pem"), CERTIFICATE).unwrap();

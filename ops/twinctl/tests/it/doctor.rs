@@ -77,7 +77,7 @@ fn a_node_that_is_well_is_told_so() {
         says(&ran, "ok", check, &[]);
     }
     // The test has just started it.
-    says(&ran, "warn", "uptime", &["-> if nobody did that"]);
+    says(&ran, "warn", "uptime", &["-> if the restart was unexpected"]);
     assert_eq!(ran.stdout.lines().filter(|line| !line.starts_with("ok")).count(), 1, "{}", ran.stdout);
 
     let ran = patient.examined(&url, &["--json"]);
@@ -89,12 +89,12 @@ fn a_node_that_is_well_is_told_so() {
     assert_eq!(ran.code, 2, "an option twice: {}", ran.stderr);
     std::fs::rename(patient.path().join("other.token"), patient.path().join("admin.token")).unwrap();
     let ran = patient.examined(&url, &[]);
-    assert_eq!((ran.code, ran.stderr.as_str()), (1, "twinctl: 1 wrong, 1 to look at\n"));
-    says(&ran, "WRONG", "token", &["-> give --token-file"]);
+    assert_eq!((ran.code, ran.stderr.as_str()), (1, "twinctl: checks: 1 failed, 1 with warnings\n"));
+    says(&ran, "WRONG", "token", &["-> pass the `admin.token`", "to --token-file"]);
 
     let ran = patient.examined(&url.replace("http:", "https:"), &["--ca", "ca.pem"]);
     assert_eq!(ran.code, 3);
-    says(&ran, "WRONG", "tls", &["speaks no TLS", "-> a node that listens on loopback"]);
+    says(&ran, "WRONG", "tls", &["does not use TLS", "-> a node that listens on loopback"]);
 }
 
 #[test]
@@ -104,14 +104,14 @@ fn tls_is_looked_at_and_its_faults_are_told_apart() {
     let url = format!("https://127.0.0.1:{}", patient.port());
     let ran = patient.examined(&url, &["--ca", "ca.pem"]);
     assert_eq!(ran.code, 0, "{}{}", ran.stdout, ran.stderr);
-    says(&ran, "ok", "certificate", &["is the first to end, in 29", " days"]);
+    says(&ran, "ok", "certificate", &["expires first, in 29", " days"]);
     let other_ca = other.path().join("ca.pem");
     let ran = patient.examined(&url, &["--ca", other_ca.to_str().unwrap()]);
     assert_eq!(ran.code, 3);
-    says(&ran, "WRONG", "tls", &["not of this CA", "-> give --ca"]);
+    says(&ran, "WRONG", "tls", &["not signed by this CA", "-> pass the `ca.pem`", "to --ca"]);
     let ran = patient.examined(&url.replace("127.0.0.1", "127.0.0.2"), &["--ca", "ca.pem"]);
     assert_eq!(ran.code, 3);
-    says(&ran, "WRONG", "tls", &["does not carry the name", "--tls-name"]);
+    says(&ran, "WRONG", "tls", &["does not cover the host", "--tls-name"]);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn a_node_that_is_not_there_or_does_not_answer_is_told_apart() {
     let url = format!("http://{}", free_local());
     let ran = operator.run(&url, &["doctor"]);
     assert_eq!(ran.code, 3);
-    says(&ran, "WRONG", "reachable", &["nothing listens there", "systemctl status twind"]);
+    says(&ran, "WRONG", "reachable", &["nothing is listening", "systemctl status twind"]);
 
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", silent.local_addr().unwrap());
@@ -132,13 +132,13 @@ fn a_node_that_is_not_there_or_does_not_answer_is_told_apart() {
     });
     let ran = operator.run(&url, &["doctor"]);
     assert_eq!(ran.code, 3);
-    says(&ran, "WRONG", "reachable", &["no answer in time"]);
+    says(&ran, "WRONG", "reachable", &["the request timed out"]);
     listening.join().unwrap();
 
     let proxy = Server::start([answer("502 Bad Gateway", "", "<h1>Bad Gateway</h1>")]);
     let ran = operator.run(&proxy.url(), &["doctor"]);
     assert_eq!(ran.code, 1);
-    says(&ran, "WRONG", "reachable", &["answers 502", "proxy"]);
+    says(&ran, "WRONG", "reachable", &["returned status 502", "proxy"]);
 }
 
 const METRICS: &str = "# TYPE twinmesh_ready gauge\ntwinmesh_ready 0\ntwinmesh_uptime_seconds 7200\n\
@@ -175,36 +175,35 @@ fn each_fault_is_a_line_with_its_remedy() {
     let ran = Operator::new().run(&server.url(), &["doctor"]);
     assert_eq!(ran.code, 1, "{ran:?}");
     says(&ran, "ok", "reachable", &[]);
-    says(&ran, "warn", "clock", &[" s behind the one here", "timedatectl"]);
-    says(&ran, "warn", "version", &["the node is 99.0.0", "-> use the twinctl of the node's release"]);
+    says(&ran, "warn", "clock", &[" s behind the local clock", "timedatectl"]);
+    says(&ran, "warn", "version", &["the node is version 99.0.0", "-> use the twinctl version that matches the node"]);
     says(&ran, "WRONG", "ready", &["the cell has no leader here", "-> "]);
-    says(&ran, "WRONG", "disk", &["no room", "make room"]);
-    says(&ran, "warn", "pressure", &["commands not answered: 95 bytes of a budget of 100"]);
-    says(&ran, "warn", "pressure", &["rows without a checkpoint"]);
+    says(&ran, "WRONG", "disk", &["the disk is full", "free up space"]);
+    says(&ran, "warn", "pressure", &["pending commands: 95 of 100 budgeted bytes in use"]);
+    says(&ran, "warn", "pressure", &["rows awaiting a checkpoint"]);
     says(&ran, "warn", "pressure", &["50 of 100 commands"]);
-    says(&ran, "warn", "chain", &["broke 3 times"]);
+    says(&ran, "warn", "chain", &["invalidated later entries 3 times"]);
     says(&ran, "ok", "uptime", &["2.0 h"]);
     says(&ran, "warn", "gateways", &["1 not connected: s/away"]);
-    says(&ran, "warn", "gateways", &["1 connected again within the last minute", ": s/back"]);
-    says(&ran, "warn", "gateways", &["1 with an outbox that is nearly full: s/back"]);
+    says(&ran, "warn", "gateways", &["1 reconnected within the last minute", ": s/back"]);
+    says(&ran, "warn", "gateways", &["1 with a nearly full outbox: s/back"]);
     says(&ran, "warn", "gateways", &["1 with dead letters: s/back"]);
     for what in [
         "with a backlog whose oldest message is older than a minute",
         "on battery",
-        "with a battery that is nearly empty",
-        "whose links lose packets",
+        "with a nearly empty battery",
+        "with packet loss",
         "with devices that another gateway serves",
-        "with devices that are not registered",
-        "with certificates that end within 30 days",
+        "with unregistered devices",
+        "with certificates that expire within 30 days",
     ] {
         says(&ran, "warn", "gateways", &[&format!("1 {what}: s/weak")]);
     }
-    says(&ran, "warn", "gateways", &["each came again 50 times an hour"]);
-    let distrusted =
-        "gateways at 2 addresses refuse this node's certificate: they trust another CA -> give them the present ca.pem";
+    says(&ran, "warn", "gateways", &["gateways reconnect 50 times per hour"]);
+    let distrusted = "gateways at 2 addresses refuse this node's certificate: they trust another CA -> give these gateways the current ca.pem";
     says(&ran, "warn", "gateways", &[distrusted]);
-    assert!(!ran.stdout.contains("log not purged"), "{}", ran.stdout);
-    assert_eq!(ran.stderr, "twinctl: 2 wrong, 19 to look at\n");
+    assert!(!ran.stdout.contains("unpurged log"), "{}", ran.stdout);
+    assert_eq!(ran.stderr, "twinctl: checks: 2 failed, 19 with warnings\n");
     let asked: Vec<String> = (0..6).map(|_| server.asked().line).collect();
     let paths = ["/healthz", "/openapi.json", "/metrics", "/readyz", "/api/v1/nodes", "/api/v1/sites?limit=1000"];
     assert_eq!(asked, paths.map(|path| format!("GET {path}")), "it reads, and changes nothing");
@@ -221,7 +220,7 @@ fn a_token_that_has_ended_is_not_called_another_nodes() {
     ]);
     let ran = Operator::new().run(&server.url(), &["doctor"]);
     assert_eq!(ran.code, 1, "{ran:?}");
-    says(&ran, "WRONG", "token", &["the token brief has ended -> `twinctl token add`"]);
+    says(&ran, "WRONG", "token", &["the token brief has ended -> create a new token with `twinctl token add`"]);
 }
 
 #[test]
@@ -243,7 +242,7 @@ fn a_cluster_without_a_leader_is_looked_at_by_the_copy_of_a_node() {
         &ran,
         "WRONG",
         "cluster",
-        &["no node leads: n2, n3 do not answer", "46 s old", "-> start them again", "twind recover"],
+        &["no leader: no response from n2, n3", "46 s old", "-> restart these nodes", "twind recover"],
     );
 }
 
@@ -259,8 +258,8 @@ fn a_cluster_with_a_node_away_is_told_so() {
         json("200 OK", r#"{"sites":[]}"#),
     ]);
     let ran = Operator::new().run(&server.url(), &["doctor"]);
-    says(&ran, "warn", "cluster", &["node n3 does not answer", "node invite --replace n3"]);
-    says(&ran, "warn", "cluster", &["writes stop with the loss of one more node"]);
+    says(&ran, "warn", "cluster", &["node n3 is not responding", "node invite --replace n3"]);
+    says(&ran, "warn", "cluster", &["writes will stop if one more node fails"]);
 }
 
 #[test]
@@ -279,8 +278,8 @@ fn a_further_cell_without_a_majority_is_told_how_to_recover() {
         json("200 OK", cells),
     ]);
     let ran = Operator::new().run(&server.url(), &["doctor"]);
-    says(&ran, "WRONG", "cells", &["n4, n5 do not answer", "`twinctl cell recover berlin --from n3`"]);
-    says(&ran, "warn", "cells", &["no node leads cell paris"]);
+    says(&ran, "WRONG", "cells", &["no response from n4, n5", "`twinctl cell recover berlin --from n3`"]);
+    says(&ran, "warn", "cells", &["cell paris has no leader"]);
     assert!(!ran.stdout.contains("twind recover") && !ran.stdout.contains("recover paris"), "{}", ran.stdout);
 }
 
@@ -319,9 +318,9 @@ fn neither_a_node_of_another_cluster_nor_a_proxy_speaks_for_the_cluster() {
     let lists = [nodes, r#"{"sites":[]}"#, r#"{"entries":[]}"#, r#"{"cells":[]}"#].map(|body| json("200 OK", body));
     let member = Server::start([vec![json("200 OK", nodes)], well(), lists.to_vec()].concat());
     let ran = Operator::new().run(&[stranger.url(), proxy.url(), member.url()].join(","), &["doctor"]);
-    says(&ran, "ok", "reachable", &[&format!("{} answers", member.url())]);
+    says(&ran, "ok", "reachable", &[&format!("{} is responding", member.url())]);
     says(&ran, "ok", "token", &["taken"]);
-    says(&ran, "warn", "cluster", &["node n1 does not answer: a node of another cluster is at its address"]);
+    says(&ran, "warn", "cluster", &["node n1 is not responding: a node of another cluster is at its address"]);
 
     // Nor while the cluster has no leader.
     let stranger = Server::start([refuses(), refuses()]);
@@ -329,7 +328,7 @@ fn neither_a_node_of_another_cluster_nor_a_proxy_speaks_for_the_cluster() {
     let copy = json("200 OK", r#"{"nodes":[{"name":"n2","state":"standby"},{"name":"n3","state":"standby"}]}"#);
     let member = Server::start([vec![none_leads()], well(), vec![none_leads(), copy]].concat());
     let ran = Operator::new().run(&[stranger.url(), member.url()].join(","), &["doctor"]);
-    says(&ran, "WRONG", "cluster", &["no node leads, though n2, n3 answer"]);
+    says(&ran, "WRONG", "cluster", &["no leader, although n2, n3 are responding"]);
 }
 
 #[test]
@@ -350,11 +349,11 @@ fn nodes_that_are_away_are_asked_before_recovery_is_advised_and_their_clocks_are
     let lists = [nodes.as_str(), r#"{"sites":[]}"#, r#"{"entries":[]}"#, cells].map(|body| json("200 OK", body));
     let server = Server::start(well().into_iter().chain(lists));
     let ran = Operator::new().run(&server.url(), &["doctor"]);
-    says(&ran, "warn", "cluster", &["node n4 runs, and does not answer the active one -> look at the network"]);
-    says(&ran, "warn", "cells", &["a majority of cell berlin runs", "does not hear n4 -> look at the network"]);
+    says(&ran, "warn", "cluster", &["node n4 is running, but not responding to the active node -> check the network"]);
+    says(&ran, "warn", "cells", &["a majority of cell berlin is running", "cannot reach n4 -> check the network"]);
     assert!(!ran.stdout.contains("recover berlin"), "{}", ran.stdout);
     says(&ran, "WRONG", "cells", &["`twinctl cell recover paris --from n3`"]);
-    says(&ran, "warn", "clock", &[&format!("{}: ", cut_off.url()), " s behind the one here"]);
+    says(&ran, "warn", "clock", &[&format!("{}: ", cut_off.url()), " s behind the local clock"]);
 }
 
 #[test]
@@ -392,8 +391,8 @@ fn many_wrong_keys_within_the_last_hour_are_told_with_their_source() {
         let server = Server::start(well().into_iter().chain([nodes, sites, audit, cells]));
         Operator::new().run(&server.url(), &["doctor"])
     };
-    says(&examined(98), "ok", "keys", &["hardly any"]);
-    says(&examined(99), "warn", "keys", &["100 wrong keys or tokens", "99 of them from 192.0.2.7"]);
+    says(&examined(98), "ok", "keys", &["few or no"]);
+    says(&examined(99), "warn", "keys", &["100 invalid keys or tokens", "99 of them from 192.0.2.7"]);
 }
 
 #[test]
@@ -409,7 +408,7 @@ fn a_stalled_active_node_is_asked_though_no_node_answers_for_the_cluster() {
     let copy = || json("200 OK", &copy.to_string());
     let standby = Server::start([well(), vec![none_leads(), copy(), copy()]].concat());
     let ran = Operator::new().run(&standby.url(), &["doctor"]);
-    says(&ran, "WRONG", "cluster", &["node n1 says that it leads"]);
+    says(&ran, "WRONG", "cluster", &["node n1 claims to be the leader"]);
     says(&ran, "warn", "ready", &[&format!("{}: this node is active and has committed nothing", active.url())]);
 }
 
@@ -417,7 +416,7 @@ fn a_stalled_active_node_is_asked_though_no_node_answers_for_the_cluster() {
 fn a_token_that_may_not_list_the_nodes_is_told_so() {
     let server = Server::start([well(), vec![problem("403 Forbidden", "", "{}")]].concat());
     let ran = Operator::new().run(&server.url(), &["doctor"]);
-    says(&ran, "warn", "cluster", &["the nodes were not looked at", "`operate`"]);
+    says(&ran, "warn", "cluster", &["nodes not checked", "`operate`"]);
 }
 
 #[test]
@@ -428,6 +427,6 @@ fn a_node_that_is_cut_off_is_found_at_a_given_address_though_it_advertises_anoth
     let lists = [nodes, r#"{"sites":[]}"#, r#"{"entries":[]}"#, r#"{"cells":[]}"#].map(|body| json("200 OK", body));
     let active = Server::start([vec![json("200 OK", nodes)], well(), lists.to_vec()].concat());
     let ran = Operator::new().run(&[active.url(), cut_off.url()].join(","), &["doctor"]);
-    says(&ran, "warn", "cluster", &["node n2 runs, and does not answer the active one"]);
-    says(&ran, "warn", "cluster", &["node n3 does not answer -> start it again"]);
+    says(&ran, "warn", "cluster", &["node n2 is running, but not responding to the active node"]);
+    says(&ran, "warn", "cluster", &["node n3 is not responding -> restart the node"]);
 }

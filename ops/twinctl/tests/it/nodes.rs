@@ -39,7 +39,7 @@ fn a_request_without_an_answer_goes_to_another_node_only_if_it_may_be_repeated()
             assert_eq!((ran.code, asked.line), (0, second.asked().line), "{}", ran.stderr);
         } else {
             assert_eq!(ran.code, 3);
-            assert!(ran.stderr.contains("whether the change was made is unknown"), "{ran:?}");
+            assert!(ran.stderr.contains("whether the request took effect is unknown"), "{ran:?}");
         }
     }
 }
@@ -70,7 +70,7 @@ fn the_next_node_is_asked_where_one_knows_of_no_active_node() {
     let (first, second) = (Server::start([String::new()]), cut_off());
     let arguments = ["twin", "patch", "a", "{}", "--idempotency-key", "k"];
     let ran = operator.run(&format!("{},{}", first.url(), second.url()), &arguments);
-    assert!(ran.code == 3 && ran.stderr.contains("whether the change was made is unknown"), "{ran:?}");
+    assert!(ran.code == 3 && ran.stderr.contains("whether the request took effect is unknown"), "{ran:?}");
 }
 
 /// So many nodes, `n1` and further.
@@ -85,7 +85,7 @@ fn of_three_nodes_none_is_removed_before_it_is_said_what_that_means() {
     let server = Server::start([listed(3)]);
     let ran = operator.run(&server.url(), &["node", "remove", "n3"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (2, ""), "{ran:?}");
-    for said in ["writes stop with its loss", "twinctl node invite --replace n3", "--leave-two"] {
+    for said in ["writes would stop if it failed", "twinctl node invite --replace n3", "--leave-two"] {
         assert!(ran.stderr.contains(said), "{said}: {ran:?}");
     }
     for (count, name) in [(2, "n2"), (4, "n4"), (3, "n9")] {
@@ -116,7 +116,7 @@ fn a_script_may_invite_a_node_again() {
     // It has joined: nothing more is asked, and its token stays.
     let server = Server::start([json("200 OK", NODES)]);
     let ran = invite(&server.url(), "n2");
-    assert!(ran.code == 0 && ran.stdout.contains("n2: is a member"), "{ran:?}");
+    assert!(ran.code == 0 && ran.stdout.contains("n2: is already a member"), "{ran:?}");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "twj.second\n");
     std::fs::write(&file, "no join token").unwrap();
     let server = Server::start([json("200 OK", NODES)]);
@@ -133,7 +133,7 @@ fn a_node_that_listens_for_no_others_is_told_to_before_any_is_invited() {
     };
     let invite = ["node", "invite", "--out", "join.token"];
     let ran = operator.run(&Server::start([nodes("null")]).url(), &invite);
-    assert!(ran.code == 2 && ran.stderr.contains("--peer HOST:PORT first"), "{ran:?}");
+    assert!(ran.code == 2 && ran.stderr.contains("restart it with --peer HOST:PORT"), "{ran:?}");
     assert!(!operator.path("join.token").exists());
     let server = Server::start([nodes("\"127.0.0.1:9443\""), json("201 Created", r#"{"token":"twj.x"}"#)]);
     assert_eq!(operator.run(&server.url(), &invite).code, 0);
@@ -158,21 +158,21 @@ fn where_no_node_leads_the_copy_of_one_is_shown() {
         ran
     };
     let ran = asked(&["node", "ls"]);
-    assert!(ran.code == 0 && ran.stdout.contains("NO NODE LEADS") && ran.stdout.contains("46 s old"), "{ran:?}");
+    assert!(ran.code == 0 && ran.stdout.contains("NO LEADER") && ran.stdout.contains("46 s old"), "{ran:?}");
     let ran = asked(&["node", "ls", "--json"]);
-    assert!(ran.stdout.lines().count() == 2 && ran.stderr.contains("NO NODE LEADS"), "{ran:?}");
+    assert!(ran.stdout.lines().count() == 2 && ran.stderr.contains("NO LEADER"), "{ran:?}");
     let ran = asked(&["node", "check", "n1"]);
-    assert!(ran.code == 1 && ran.stderr.contains("no node leads"), "{ran:?}");
+    assert!(ran.code == 1 && ran.stderr.contains("the cluster has no leader"), "{ran:?}");
     // A node that was started since cannot know how old its copy is.
     let n1 = node("n1", "standby", true, false);
     let of_unknown_age = json("200 OK", &format!(r#"{{"nodes":[{n1}],"lossesSurvived":null}}"#));
     let ran = operator.run(&Server::start([refused(), of_unknown_age]).url(), &["node", "ls"]);
-    assert!(ran.code == 0 && ran.stdout.contains("NO NODE LEADS") && ran.stdout.contains("of unknown age"), "{ran:?}");
+    assert!(ran.code == 0 && ran.stdout.contains("NO LEADER") && ran.stdout.contains("of unknown age"), "{ran:?}");
     // An election has just ended, or the node that is asked is cut off.
     let n2 = node("n2", "active", true, false);
     let beside_a_leader = json("200 OK", &format!(r#"{{"nodes":[{n1},{n2}],"lossesSurvived":null}}"#));
     let ran = operator.run(&Server::start([refused(), beside_a_leader]).url(), &["node", "ls"]);
-    assert!(ran.stdout.contains("n2 says that it leads") && !ran.stdout.contains("NO NODE LEADS"), "{ran:?}");
+    assert!(ran.stdout.contains("n2 claims to be the leader") && !ran.stdout.contains("NO LEADER"), "{ran:?}");
     // One of an earlier release has no copy to show.
     let unknown = problem("503 Service Unavailable", "", r#"{"code":"staleness-unknown"}"#);
     let ran = operator.run(&Server::start([refused(), unknown]).url(), &["node", "ls"]);
@@ -204,11 +204,11 @@ fn a_check_says_what_a_restart_would_break_of_each_node_by_itself() {
     for (name, breaks) in [("n1", true), ("n2", true), ("n3", false), ("n4", false)] {
         let ran = check(name, &[]);
         assert_eq!(
-            (ran.code, ran.stderr.contains("writes stop until it is back")),
+            (ran.code, ran.stderr.contains("writes stop while it restarts")),
             (i32::from(breaks), breaks),
             "{ran:?}"
         );
-        assert_eq!(ran.stdout, if breaks { String::new() } else { format!("node {name}: may be restarted\n") });
+        assert_eq!(ran.stdout, if breaks { String::new() } else { format!("node {name}: safe to restart\n") });
         let ran = check(name, &["--json"]);
         let said: serde_json::Value = serde_json::from_str(&ran.stdout).unwrap();
         assert_eq!(

@@ -168,7 +168,7 @@ fn what_breaks_off_is_no_object_and_leaves_no_parts() {
     cut.truncate(18 * 1024 * 1024);
     let ran = moto.back_up(&operator, cut, "s3://backups/p");
     assert_eq!(ran.code, 1, "{ran:?}");
-    assert!(ran.stderr.contains("cut short") && ran.stderr.contains("nothing was kept"), "{ran:?}");
+    assert!(ran.stderr.contains("truncated") && ran.stderr.contains("no backup was saved"), "{ran:?}");
     assert_eq!(moto.unfinished(), 0);
     assert!(!moto.ask("GET", "/backups?list-type=2").contains("<Key>"), "there is no object");
 
@@ -184,13 +184,13 @@ fn what_breaks_off_is_no_object_and_leaves_no_parts() {
 #[test]
 fn what_is_no_place_is_told_before_anybody_is_asked() {
     let operator = Operator::new();
-    for (place, said) in [("s3://", "names no bucket"), ("gs://b/p", "neither a directory nor s3://")] {
+    for (place, said) in [("s3://", "has no bucket"), ("gs://b/p", "neither a directory nor s3://")] {
         let ran = operator.run("http://127.0.0.1:9", &["backup", place]);
         assert_eq!(ran.code, 2, "{ran:?}");
         assert!(ran.stderr.contains(said), "{ran:?}");
     }
     let ran = operator.run("http://127.0.0.1:9", &["backup-fetch", "s3://b/p/notes.txt", "."]);
-    assert_eq!((ran.code, ran.stderr.contains("is no backup")), (2, true), "{ran:?}");
+    assert_eq!((ran.code, ran.stderr.contains("is not a backup URL")), (2, true), "{ran:?}");
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn many_twins_may_come_through_a_pipe_and_who_waits_for_its_writer_is_told() {
         let operator = Operator::new();
         make_pipe(&operator, "twins");
         let mut waiting = PipeBlockedCommand::start(&operator, &server.url(), &[command, "twins"]);
-        assert_eq!(waiting.says(), "twinctl: waiting for whoever writes into twins, which is a pipe\n");
+        assert_eq!(waiting.says(), "twinctl: waiting for a writer on the pipe twins\n");
         fs::write(operator.path("twins"), "{\"id\":\"a\"}\n").unwrap();
         let said = waiting.done();
         assert!(said.starts_with("1 of 1 twins"), "{said}");
@@ -77,7 +77,7 @@ fn a_body_and_a_list_may_come_through_a_pipe_and_who_waits_for_its_writer_is_tol
         [(&["site", "devices", "s", "--add", "pipe"][..], "a\n"), (&["twin", "patch", "a", "@pipe"], "{\"tags\":{}}")]
     {
         let mut waiting = PipeBlockedCommand::start(&operator, &server.url(), arguments);
-        assert!(waiting.says().contains("waiting for whoever writes into pipe"), "{arguments:?}");
+        assert!(waiting.says().contains("waiting for a writer on the pipe pipe"), "{arguments:?}");
         fs::write(operator.path("pipe"), written).unwrap();
         waiting.done();
     }

@@ -50,7 +50,10 @@ fn a_change_goes_out_with_its_key_and_waits_for_the_device() {
     let server = Server::start([crate::server::answer("200 OK", headers, TWIN)]);
     let arguments = ["twin", "patch", "a", "{}", "--idempotency-key", "k:1", "--wait", "applied", "--timeout", "7"];
     let ran = Operator::new().run(&server.url(), &arguments);
-    assert_eq!((ran.code, ran.stdout.as_str()), (0, "a: patched, rejected, carried out before, version 3, etag e1\n"));
+    assert_eq!(
+        (ran.code, ran.stdout.as_str()),
+        (0, "a: patched, rejected, replayed from an earlier request, version 3, etag e1\n")
+    );
     let asked = server.asked();
     assert_eq!(asked.line, "PATCH /api/v1/twins/a?wait=applied&timeout=7");
     assert_eq!(asked.header("idempotency-key"), "\"k:1\"");
@@ -75,12 +78,17 @@ fn a_twin_is_registered_at_a_site_and_deleted() {
 #[test]
 fn a_device_of_azures_sdk_gets_its_connection_string() {
     let made = || json("200 OK", r#"{"id":"lamp-7","site":"s","key":"a2V5"}"#);
-    let server = Server::start([made(), made()]);
+    let server = Server::start([made(), made(), made()]);
     let operator = Operator::new();
     let ran = operator.run(&server.url(), &["azure", "device", "lamp-7", "--site", "s"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "HostName=127.0.0.1;DeviceId=lamp-7;SharedAccessKey=a2V5\n"));
     let asked = server.asked();
     assert_eq!((asked.line.as_str(), asked.body.as_str()), ("POST /api/v1/sites/s/mqtt-devices", r#"{"id":"lamp-7"}"#));
+    // `twinctl device` is the same command under a vendor-neutral name.
+    let plain = operator.run(&server.url(), &["device", "lamp-7", "--site", "s"]);
+    assert_eq!((plain.code, plain.stdout.as_str()), (0, ran.stdout.as_str()));
+    let asked_plain = server.asked();
+    assert_eq!((asked_plain.line.as_str(), asked_plain.body.as_str()), (asked.line.as_str(), asked.body.as_str()));
     let named = operator.run(&server.url(), &["azure", "device", "lamp-7", "--host", "twins.example"]).stdout;
     assert!(named.starts_with("HostName=twins.example;"), "{named}");
 }
@@ -211,7 +219,7 @@ fn an_answer_that_is_not_understood_exits_with_1() {
     let server = Server::start([json("200 OK", "[]")]);
     let ran = Operator::new().run(&server.url(), &["site", "ls"]);
     assert_eq!(ran.code, 1);
-    assert!(ran.stderr.contains("is not understood"), "{ran:?}");
+    assert!(ran.stderr.contains("unexpected response from"), "{ran:?}");
 }
 
 #[test]
@@ -228,7 +236,7 @@ fn a_change_without_an_answer_is_said_to_be_unknown() {
     let operator = Operator::new();
     let change = operator.run(&server.url(), &["twin", "patch", "a", "{}"]);
     assert_eq!(change.code, 3);
-    assert!(change.stderr.contains("whether the change was made is unknown"), "{change:?}");
+    assert!(change.stderr.contains("whether the request took effect is unknown"), "{change:?}");
     let read = operator.run(&server.url(), &["twin", "get", "a"]);
     assert_eq!(read.code, 3);
     assert!(!read.stderr.contains("unknown"), "{read:?}");
@@ -325,12 +333,12 @@ fn a_node_is_checked_before_its_restart() {
         (ran.code, ran.stdout + &ran.stderr)
     };
     let whole = || nodes(1, &["active", "standby", "standby"]);
-    assert_eq!(check(whole(), "n2"), (0, "node n2: may be restarted\n".to_owned()));
+    assert_eq!(check(whole(), "n2"), (0, "node n2: safe to restart\n".to_owned()));
     let cases = [
         (whole(), "n1", 1, "twinctl node drain"),
         (nodes(0, &["active", "standby", "away"]), "n2", 1, "writes stop"),
         (nodes(0, &["active"]), "n1", 1, "the only node"),
-        (whole(), "n9", 2, "there is no node n9"),
+        (whole(), "n9", 2, "node n9 not found"),
     ];
     for (answer, name, code, said) in cases {
         let checked = check(answer, name);

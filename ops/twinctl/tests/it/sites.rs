@@ -80,7 +80,7 @@ fn a_site_is_left_to_the_rule_where_it_is_or_in_the_cell_that_it_is_going_to() {
     };
     let server = Server::start([placed("rome", "null", "null"), placed("rome", "null", "null")]);
     let ran = Operator::new().run(&server.url(), &auto);
-    let told = "site store: stays in cell rome, led by n2; it goes to the nearest cell by itself\n";
+    let told = "site store: stays in cell rome, led by n2; automatic placement will move it to the nearest cell\n";
     assert!(ran.code == 0 && ran.stdout == told, "{ran:?}");
     assert_eq!(sent_place(&server), serde_json::json!({"cell": "rome", "reason": null, "auto": true}));
 

@@ -48,7 +48,7 @@ fn no_backup_is_ever_replaced_and_one_that_is_refused_leaves_no_parts() {
     for bytes in [1000, 20 * MIB] {
         let again = back_up_at(&door.address, &operator, backup("01", bytes), "s3://backups/p");
         assert_eq!(again.code, 1, "{again:?}");
-        assert!(again.stderr.contains("never replaces"), "{again:?}");
+        assert!(again.stderr.contains("never overwrites"), "{again:?}");
     }
     assert_eq!(moto.unfinished(), 0);
 }
@@ -66,8 +66,8 @@ fn where_the_answer_to_the_last_request_is_lost_the_backup_may_be_there() {
         });
         let ran = back_up_at(&door.address, &operator, backup(at, bytes), "s3://backups/p");
         assert_eq!(ran.code, 1, "{ran:?}");
-        assert!(ran.stderr.contains("may be there already") && !ran.stderr.contains("never replaces"), "{ran:?}");
-        assert!(!ran.stderr.contains("could not be aborted"), "{ran:?}");
+        assert!(ran.stderr.contains("may already be complete") && !ran.stderr.contains("never overwrites"), "{ran:?}");
+        assert!(!ran.stderr.contains("failed to abort"), "{ran:?}");
         assert!(moto.ask("GET", "/backups?list-type=2").contains(&format!("1730{at}Z.twinbackup")));
     }
 }
@@ -127,7 +127,7 @@ fn an_interrupted_backup_leaves_no_parts() {
         let ended = running.wait_with_output().unwrap();
         let said = String::from_utf8_lossy(&ended.stderr).into_owned();
         assert_eq!(ended.status.code(), Some(exit_code), "{said}");
-        assert!(said.contains("interrupted; nothing was kept"), "{said}");
+        assert!(said.contains("interrupted; no backup was saved"), "{said}");
         assert_eq!(moto.unfinished(), 0);
         drop(done);
     }

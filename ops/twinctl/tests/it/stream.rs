@@ -16,7 +16,7 @@ fn each_event_is_a_line_and_a_lost_stream_is_taken_up_again() {
         ran.stdout,
         "{\"event\":\"reported\",\"id\":\"7\",\"data\":{\"v\":1.0}}\n{\"event\":\"desired\",\"data\":{\"v\":2}}\n"
     );
-    assert_eq!(ran.stderr.matches("connecting again").count(), 2, "{ran:?}");
+    assert_eq!(ran.stderr.matches("reconnecting in").count(), 2, "{ran:?}");
     let first = server.asked();
     assert_eq!(first.line, "GET /api/v1/twins/a%231/events");
     assert_eq!((first.header("accept"), first.header("last-event-id")), ("text/event-stream", ""));
@@ -53,5 +53,5 @@ fn a_refusal_or_another_kind_of_answer_ends_the_watch() {
     assert!(gone.stderr.contains("[twin-not-found]"), "{gone:?}");
     let odd = operator.run(&server.url(), &["twin", "watch", "a"]);
     assert_eq!(odd.code, 1);
-    assert!(odd.stderr.contains("not text/event-stream"), "{odd:?}");
+    assert!(odd.stderr.contains("expected text/event-stream"), "{odd:?}");
 }

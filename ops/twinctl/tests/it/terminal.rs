@@ -83,9 +83,11 @@ fn a_person_is_asked_before_an_import_removes_values_and_a_script_is_not() {
     let server = Server::start([lines(found)]);
     let (code, shown) = before_a_person(&operator, &server.url(), &["import", "twins"], Some(""));
     assert_eq!(code, Some(2), "{shown}");
-    for said in
-        ["removes 1 values of 1 twins, such as tags/aisle of a", "`twinctl apply twins`", "nothing was imported"]
-    {
+    for said in [
+        "would remove 1 values that are not in the file from 1 twins, such as tags/aisle of a",
+        "`twinctl apply twins`",
+        "nothing was imported",
+    ] {
         assert!(shown.contains(said), "{said}: {shown}");
     }
     let asked = server.asked();

@@ -85,7 +85,7 @@ async fn a_real_node_is_operated_over_the_network_and_a_wrong_ca_or_name_says_wh
 
     let wrong = run(&url, &["--ca", "other.pem", "site", "ls"]);
     assert_eq!(wrong.code, 3, "{wrong:?}");
-    assert!(wrong.stderr.contains("not of this CA") && wrong.stderr.contains("--ca"), "{wrong:?}");
+    assert!(wrong.stderr.contains("not signed by this CA") && wrong.stderr.contains("--ca"), "{wrong:?}");
     // An address of this machine that the certificate does not carry.
     let unnamed = run(&format!("https://127.0.0.3:{port}"), &["--ca", "ca.pem", "site", "ls"]);
     assert_eq!(unnamed.code, 3, "{unnamed:?}");

@@ -15,7 +15,7 @@ fn a_token_goes_to_a_file_that_is_a_token_file_and_nowhere_else() {
     let operator = Operator::new();
     let add = ["token", "add", "ci", "--scope", "steer", "--expires-in", "90d", "--out", "ci.token"];
     let ran = operator.run(&server.url(), &add);
-    assert_eq!((ran.code, ran.stdout.as_str()), (0, "token ci: scope steer, in ci.token\n"), "{ran:?}");
+    assert_eq!((ran.code, ran.stdout.as_str()), (0, "token ci: scope steer, written to ci.token\n"), "{ran:?}");
     let file = operator.path("ci.token");
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(fs::read_to_string(&file).unwrap(), "twm.ci.shown-once\n");
@@ -35,7 +35,11 @@ fn the_token_of_a_site_steers_unless_it_is_told_otherwise() {
     let server = Server::start([json("201 Created", MADE), json("200 OK", list)]);
     let operator = Operator::new();
     let ran = operator.run(&server.url(), &["token", "add", "ci", "--site", "s", "--out", "ci.token"]);
-    assert_eq!((ran.code, ran.stdout.as_str()), (0, "token ci: scope steer at site s, in ci.token\n"), "{ran:?}");
+    assert_eq!(
+        (ran.code, ran.stdout.as_str()),
+        (0, "token ci: scope steer at site s, written to ci.token\n"),
+        "{ran:?}"
+    );
     assert_eq!(server.asked().body, r#"{"expiresInSeconds":null,"name":"ci","scope":"steer","site":"s"}"#);
     assert!(operator.run(&server.url(), &["token", "list"]).stdout.contains("ci     steer at site s  t"));
     assert_eq!(operator.run(&server.url(), &["token", "add", "x", "--out", "x.token"]).code, 2, "others need a scope");
@@ -49,7 +53,7 @@ fn tokens_are_listed_and_revoked() {
     let operator = Operator::new();
     let shown = operator.run(&server.url(), &["token", "list"]).stdout;
     assert!(
-        shown.contains("admin  operate  t1    never\n") && shown.contains("ci     read     t2    t3 (over)\n"),
+        shown.contains("admin  operate  t1    never\n") && shown.contains("ci     read     t2    t3 (expired)\n"),
         "{shown}"
     );
     let revoked = operator.run(&server.url(), &["token", "revoke", "ci"]);
@@ -89,7 +93,7 @@ fn a_gateway_is_rotated_into_a_new_file() {
         ("POST /api/v1/sites/s/gateways/g/keys", r#"{"overlapSeconds":43200}"#)
     );
     let ended = operator.run(&server.url(), &["gateway", "end-old-key", "--site", "s", "--name", "g"]);
-    assert_eq!((ended.code, ended.stdout.as_str()), (0, "gateway s/g: its old key has ended\n"));
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, "gateway s/g: old credentials revoked\n"));
     assert_eq!(server.asked().line, "DELETE /api/v1/sites/s/gateways/g/keys/old");
 }
 
@@ -104,7 +108,7 @@ fn the_audit_log_is_a_table_newest_first_and_as_long_as_asked() {
     let shown = Operator::new().run(&server.url(), &["audit", "--limit", "10"]).stdout;
     let lines: Vec<&str> = shown.lines().collect();
     assert!(lines[0].starts_with("NO ") && lines[1].starts_with("9 ") && lines[1].contains(" 201 "), "{shown}");
-    assert!(lines[2].contains("not known") && lines[3].contains("40 times"), "{shown}");
+    assert!(lines[2].contains("unknown") && lines[3].contains("40 times"), "{shown}");
     assert_eq!(server.asked().line, "GET /api/v1/nodes");
     assert_eq!(server.asked().line, "GET /api/v1/audit?limit=10");
     assert_eq!(server.asked().line, "GET /api/v1/audit?limit=8&before=8");
@@ -125,7 +129,7 @@ fn of_several_nodes_the_audit_log_names_each_and_those_that_did_not_answer() {
         let ran = Operator::new().run(&server.url(), &["audit", "--kind", "changes"]);
         let nodes: Vec<&str> = ran.stdout.lines().map(|line| line.split(' ').next().unwrap()).collect();
         assert_eq!((ran.code, nodes), (0, vec!["NODE", "n2", "n1"]), "{ran:?}");
-        assert_eq!(ran.stderr.matches("node n3 does not answer").count(), 1, "{ran:?}");
+        assert_eq!(ran.stderr.matches("node n3 is not responding").count(), 1, "{ran:?}");
         server.asked();
         assert_eq!(server.asked().line, "GET /api/v1/audit?limit=50&kind=changes&node=all");
         assert_eq!(server.asked().line, "GET /api/v1/audit?limit=49&kind=changes&node=all&cursor=1-5.2-7");
@@ -186,7 +190,7 @@ fn of_a_table_the_column_of_ids_is_taken_and_without_one_nothing_is_asked() {
     let refused = devices(&["--remove", "good.csv", "--add", "nameless.csv"]);
     assert_eq!(refused.code, 2, "{refused:?}");
     assert!(
-        refused.stderr.contains("nameless.csv") && refused.stderr.contains("name the column of ids"),
+        refused.stderr.contains("nameless.csv") && refused.stderr.contains("name exactly one column"),
         "{refused:?}"
     );
     assert_eq!(devices(&["--add", "good.csv"]).code, 0);

@@ -9,7 +9,7 @@ const CASES: [(&str, &str, &str, &str); 7] = [
         "--uplink one",
         r#""mode":"one""#,
         r#""mode":"one""#,
-        "  one uplink, held by nobody yet (a connected gateway with a LAN address takes it)",
+        "  one uplink, held by no gateway yet (needs a connected gateway with a LAN address)",
     ),
     (
         "--proxy g2",
@@ -27,7 +27,7 @@ const CASES: [(&str, &str, &str, &str); 7] = [
         "--proxy g4",
         r#""proxy":"g4""#,
         r#""mode":"one","holder":"g2","proxy":"g4""#,
-        "  one uplink, held by g2, pinned to g4, which takes it over within a minute",
+        "  one uplink, held by g2, pinned to g4, which will take over within a minute",
     ),
     ("--any-proxy", r#""proxy":null"#, r#""mode":"one","holder":"g2""#, "  one uplink, held by g2"),
     ("--uplink each", r#""mode":"each""#, r#""mode":"each""#, "  each gateway has its own uplink"),

@@ -41,7 +41,7 @@ async fn a_gateway_that_has_met_a_backup_on_trial_is_named_with_the_cause_and_th
     let gateway = open(&node, &credentials, &state);
     let doctor = || twinctl(dir.path(), &node, &["doctor"]);
     wait_for("its doctor names the cause", doctor, |said| {
-        said.contains("a backup that was tried out: store/bs-1")
+        said.contains("a test restore of a backup: store/bs-1")
             && said.contains("empty data directory")
             && !said.contains("WAN")
     });
@@ -53,5 +53,5 @@ async fn a_gateway_that_has_met_a_backup_on_trial_is_named_with_the_cause_and_th
     assert!(gateway.shutdown().await);
     // The way out.
     reports(&node, &credentials, &dir.path().join("anew")).await;
-    wait_for("nothing is wrong with it any more", doctor, |said| !said.contains("a backup that was tried out"));
+    wait_for("nothing is wrong with it any more", doctor, |said| !said.contains("a test restore of a backup"));
 }

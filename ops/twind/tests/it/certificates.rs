@@ -16,7 +16,7 @@ fn a_hangup_reloads_certificates_which_is_audited_and_bad_ones_leave_the_node_as
     said("certificates reloaded");
     std::fs::remove_file(data.join("ca.key")).unwrap();
     node.signal("-HUP");
-    said("the certificates were not reloaded");
+    said("failed to reload certificates");
     // Both are in the audit log, as changes that nobody asked for over the REST.
     let (status, audit) = node.request("GET", "audit?kind=changes&limit=2", None);
     let lines: Vec<Value> = audit["entries"]
@@ -61,6 +61,6 @@ fn a_rest_in_the_clear_beside_a_certificate_is_said() {
         node.signal("-TERM");
         assert!(node.wait().0.success());
         let said = std::fs::read_to_string(&log).unwrap();
-        assert_eq!(said.contains("served in the clear"), is_clear, "{said}");
+        assert_eq!(said.contains("REST API without TLS"), is_clear, "{said}");
     }
 }

@@ -122,7 +122,7 @@ fn what_compose_starts_becomes_a_cluster_of_three() {
     }
     // `up` starts all containers again.
     let again = wait_for("an active node answers", || host.invite("n2"), |again| again.status.success());
-    assert!(String::from_utf8_lossy(&again.stdout).contains("is a member"), "{again:?}");
+    assert!(String::from_utf8_lossy(&again.stdout).contains("is already a member"), "{again:?}");
 }
 
 #[test]

@@ -136,6 +136,6 @@ fn a_folder_without_an_outbox_is_told_and_none_is_made() {
     let folder = tempfile::tempdir().unwrap();
     let output = dead_letters(&["list"], folder.path());
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success() && told.contains("state directory of a gateway"), "{told}");
+    assert!(!output.status.success() && told.contains("a gateway's state directory"), "{told}");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }

@@ -18,7 +18,7 @@ fn it_asks_the_node_beside_it() {
     assert_eq!(health(&["--http", &addr]), (true, String::new()));
     node.kill();
     let (healthy, said) = health(&["--http", &addr]);
-    assert!(!healthy && said.contains("does not answer"), "{said}");
+    assert!(!healthy && said.contains("no response from the node"), "{said}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A node that may have few files open.
+//! A node that open file limit is low.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -47,7 +47,7 @@ fn a_crowd_at_the_rest_port_leaves_files_for_operators_and_the_disk() {
     let node = start(512, dir.path(), &log);
     let said = || std::fs::read_to_string(log.path()).unwrap();
     wait_for("the low limit is said", said, |said| {
-        said.contains("may have few files open") && said.contains("files=512")
+        said.contains("open file limit is low") && said.contains("files=512")
     });
     // Each is answered and stays connected, without ever showing a token.
     let stays = |number| {

@@ -65,7 +65,7 @@ fn recordings_are_replayed_row_by_row_and_a_second_run_has_nothing_to_do() {
     }
     for round in 0..2 {
         let ended = simulator.replay(&files);
-        assert_eq!(ended.stderr.contains("nothing was left to report"), round == 1, "{}", ended.stderr);
+        assert_eq!(ended.stderr.contains("nothing left to report"), round == 1, "{}", ended.stderr);
         assert_eq!((ended.code, ended.stdout.as_str()), (Some(0), "rows=378 acked=378\n"), "{}", ended.stderr);
         for (device, recorded) in ["s1", "s2", "s3"].iter().zip(&recordings) {
             assert_replayed(&node, device, recorded);
@@ -151,7 +151,7 @@ fn told_to_stop_it_stops_and_the_next_run_goes_on() {
         replay.signal(signal);
         let ended = replay.ended();
         assert_eq!((ended.code, ended.stdout.as_str()), (Some(code), ""), "{}", ended.stderr);
-        assert!(ended.stderr.contains("run it again to go on"), "{}", ended.stderr);
+        assert!(ended.stderr.contains("run the replay again to resume"), "{}", ended.stderr);
     }
     assert_eq!(simulator.replay(&["s.csv"]).stdout, "rows=8000 acked=8000\n");
     assert_replayed(&node, "s", &recorded);
@@ -172,7 +172,7 @@ fn rows_that_no_node_will_take_are_counted_and_told_and_hold_up_nobody() {
     for _ in 0..2 {
         let ended = simulator.replay(&["good.csv", "foreign.csv"]);
         assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), "rows=70 acked=40\n"), "{}", ended.stderr);
-        assert!(ended.stderr.contains("30 of 70 rows were refused for good"), "{}", ended.stderr);
+        assert!(ended.stderr.contains("30 of 70 rows were permanently refused"), "{}", ended.stderr);
         assert!(ended.stderr.contains("foreign: 30 rows: the twin belongs to site store-2"), "{}", ended.stderr);
     }
     assert_replayed(&node, "good", &good);
@@ -204,7 +204,7 @@ fn a_refused_recording_is_not_held_against_later_ones_of_its_device() {
     simulator.recording("s.csv", &format!("{refused}t6,6\n"));
     let ended = simulator.replay(&["s.csv"]);
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), "rows=3 acked=1\n"), "{}", ended.stderr);
-    assert!(ended.stderr.contains("2 of 3 rows were refused for good"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("2 of 3 rows were permanently refused"), "{}", ended.stderr);
     node.kill();
 }
 
@@ -226,8 +226,8 @@ fn what_begins_like_an_earlier_recording_is_reported_whole_and_a_finished_last_l
     replayed("timestamp,temp\n0,20\n60,99\n", 2, 5, &json!(99));
     replayed("timestamp,temp\n0,20\n60,99\n120,1", 3, 6, &json!(1));
     let said = replayed("timestamp,temp\n0,20\n60,99\n120,18\n,\n,\n", 3, 7, &json!(18));
-    assert!(said.contains("2 rows without a measurement are skipped, in oven.csv"), "{said}");
-    assert!(!said.contains("nothing was left"), "{said}");
+    assert!(said.contains("skipping 2 rows without a measurement in oven.csv"), "{said}");
+    assert!(!said.contains("nothing left"), "{said}");
     node.kill();
 }
 
@@ -243,7 +243,11 @@ fn rows_whose_dead_letters_were_discarded_stay_refused_and_those_replayed_do_not
         let ended = simulator.replay(&["s.csv"]);
         let rows = format!("rows=4 acked={acked}\n");
         assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), &*rows), "{}", ended.stderr);
-        assert!(ended.stderr.contains(&format!("{} of 4 rows were refused for good", 4 - acked)), "{}", ended.stderr);
+        assert!(
+            ended.stderr.contains(&format!("{} of 4 rows were permanently refused", 4 - acked)),
+            "{}",
+            ended.stderr
+        );
         let told = format!("{discarded} rows whose dead letters were discarded");
         assert_eq!(ended.stderr.contains(&told), discarded > 0, "{}", ended.stderr);
     };
@@ -289,7 +293,7 @@ fn a_gateway_that_was_revoked_is_told_so_rather_than_waiting_for_ever() {
     assert_eq!(node.request("DELETE", "sites/store-1/gateways/gw-1", None).0, 204);
     let ended = simulator.replay(&["s.csv"]);
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), ""), "{}", ended.stderr);
-    assert!(ended.stderr.contains("the node refuses this gateway"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("the node refused this gateway"), "{}", ended.stderr);
     node.kill();
 }
 
@@ -349,7 +353,7 @@ fn rows_promised_before_the_node_lost_its_ca_arrive_with_new_credentials() {
     node.kill();
     simulator.recording("s.csv", &recorded.text);
     // The rest goes into the outbox while there is no node.
-    let promised = "stopped at 150 of 300 rows acked (300 are in the outbox";
+    let promised = "stopped at 150 of 300 rows acked (300 queued or sent";
     let is_promised = |wait_ms: &u64| {
         let replay = simulator.start("max", &["s.csv"]);
         std::thread::sleep(Duration::from_millis(*wait_ms));

@@ -82,7 +82,7 @@ fn what_a_sealed_node_holds_is_read_with_its_key_only_and_so_is_its_backup() {
     let said = restore(&backup, &sealed, &[]).unwrap_err();
     assert!(said.contains("is sealed: give the key"), "{said}");
     let said = restore(&backup, &sealed, &wrong.each_ref().map(String::as_str)).unwrap_err();
-    assert!(said.contains("cannot be unsealed"), "{said}");
+    assert!(said.contains("cannot be decrypted"), "{said}");
     assert!(!sealed.exists(), "it was not there before");
     restore(&backup, &sealed, &with_key).unwrap();
     assert!(!shows_a_value(&sealed));

@@ -23,10 +23,11 @@ struct Collection {
 const RULE: Collection = Collection {
     kind: DefinitionKind::Rule,
     noun: "rule",
-    on_delete: "; it ends wherever it is active, and its alarms clear",
+    on_delete: "; it is deactivated on all twins, and its alarms are cleared",
 };
 const FILTER: Collection = Collection { kind: DefinitionKind::Filter, noun: "filter", on_delete: "" };
-const SERIES: Collection = Collection { kind: DefinitionKind::Series, noun: "series", on_delete: ", with its points" };
+const SERIES: Collection =
+    Collection { kind: DefinitionKind::Series, noun: "series", on_delete: ", with its data points" };
 const SINK: Collection =
     Collection { kind: DefinitionKind::Sink, noun: "sink", on_delete: ", with its undelivered items" };
 
@@ -51,7 +52,7 @@ pub(in crate::commands) fn rule(
     table.row(["value missing or of another type".to_owned(), test.unknown.to_string()]);
     if !test.conflicts.is_empty() {
         table.row([
-            "rules that write the same".to_owned(),
+            "rules that write the same properties".to_owned(),
             test.conflicts.len().to_string(),
             test.conflicts.join(", "),
         ]);
@@ -68,8 +69,8 @@ fn test_rule(client: &Client, name: &str, body: &str) -> Result<SuccessResponse,
 fn rule_warning(client: &Client, name: &str, body: &str) -> Option<&'static str> {
     let test: RuleTest = test_rule(client, name, body).ok()?.read().ok()?;
     match test.matches {
-        0 => Some("; it selects no twin yet"),
-        all if test.unknown == all => Some("; no selected twin has the values that `when` reads yet"),
+        0 => Some("; the rule matches no twins yet"),
+        all if test.unknown == all => Some("; no matching twin has the values that `when` reads yet"),
         _ => None,
     }
 }
@@ -116,7 +117,7 @@ pub(in crate::commands) fn sink(
             let response = post(&name, "test")?;
             let test: SinkTest = response.read()?;
             if test.delivered || output.json {
-                report(output, &response.body, &format!("sink {name}: the receiver accepted the sample"))?;
+                report(output, &response.body, &format!("sink {name}: the receiver accepted the test message"))?;
             }
             test.error.map_or(Ok(()), |why| Err(CommandError::Undelivered { sink: name, why: printable(&why) }))
         }
@@ -153,8 +154,7 @@ impl Collection {
                     message.extend(rule_warning(client, &name, &response.body));
                 }
                 message.extend(definition.paused.map(|why| format!("; paused, because {why}")));
-                message
-                    .extend(definition.secret.map(|secret| format!("; its signing secret, shown only once: {secret}")));
+                message.extend(definition.secret.map(|secret| format!("; signing secret (shown only once): {secret}")));
                 report(output, &response.body, &message)
             }
             DefinitionCommand::Delete { name } => {
@@ -171,7 +171,7 @@ fn add_sink(table: &mut TextTable, sink: Definition) {
     let state = match (&sink.paused, queues().find_map(|queue| queue.error.as_ref()), silent_cell) {
         (Some(why), ..) => format!("paused: {why}"),
         (_, Some(error), _) => format!("failing: {error}"),
-        (.., Some((cell, _))) => format!("unknown: cell {cell} does not answer"),
+        (.., Some((cell, _))) => format!("unknown: cell {cell} is not responding"),
         _ => "ok".to_owned(),
     };
     let format = sink.body.get("format").and_then(Value::as_str).unwrap_or_default().to_owned();

@@ -46,7 +46,7 @@ pub(crate) fn export(client: &Client, arguments: &ExportArgs) -> Result<(), Comm
         None => (ExportProgress::default(), Box::new(io::stdout().lock())),
         Some(path) if arguments.resume => {
             let Some((so_far, file)) = take_up(path)? else {
-                eprintln!("{} is whole already", path.display());
+                eprintln!("export {} is already complete", path.display());
                 return Ok(());
             };
             (so_far, Box::new(file))
@@ -75,7 +75,7 @@ pub(crate) fn export(client: &Client, arguments: &ExportArgs) -> Result<(), Comm
     sink.flush()?;
     drop(progress);
     if arguments.out.is_some() {
-        eprintln!("{} twins", so_far.twins);
+        eprintln!("exported {} twins", so_far.twins);
     }
     Ok(())
 }
@@ -94,7 +94,8 @@ fn path(arguments: &ExportArgs, cursor: Option<&str>) -> ApiPath {
 
 fn create(path: &Path) -> Result<File, CommandError> {
     OpenOptions::new().write(true).create_new(true).open(path).map_err(|error| {
-        let hint = if error.kind() == io::ErrorKind::AlreadyExists { " (--resume goes on with it)" } else { "" };
+        let hint =
+            if error.kind() == io::ErrorKind::AlreadyExists { " (use --resume to continue that export)" } else { "" };
         CommandError::Usage(format!("{}: {error}{hint}", path.display()))
     })
 }
@@ -121,7 +122,11 @@ fn take_up(path: &Path) -> Result<Option<(ExportProgress, File)>, CommandError> 
         match serde_json::from_slice::<ExportLineFields>(&line) {
             Ok(ExportLineFields { end: Some(true), .. }) => return Ok(None),
             Ok(ExportLineFields { id: Some(id), site: Some(site), .. }) => so_far.cursor = Some(format!("{site}/{id}")),
-            _ => return Err(wrong("its last line is not one of an export; nothing was changed".to_owned())),
+            _ => {
+                return Err(wrong(
+                    "cannot resume: the last line is not an export record; the file is unchanged".to_owned(),
+                ));
+            }
         }
     }
     // What is behind the last whole line comes again.
@@ -149,8 +154,10 @@ fn copy(
     loop {
         let line = match lines::next(&mut reader) {
             Ok(LineReadOutcome::Whole(line)) => line,
-            Ok(LineReadOutcome::Torn(_) | LineReadOutcome::End) => return broken("the export was cut off".to_owned()),
-            Err(error) => return broken(format!("the export broke off: {error}")),
+            Ok(LineReadOutcome::Torn(_) | LineReadOutcome::End) => {
+                return broken("the export stream ended early".to_owned());
+            }
+            Err(error) => return broken(format!("the export stream was interrupted: {error}")),
         };
         let not_understood = |reason: String| CommandError::Answer { url: client.base().to_owned(), reason };
         let seen: ExportLineFields =
@@ -159,7 +166,7 @@ fn copy(
             ExportLineFields { end: Some(true), cursor_site_missing, .. } => {
                 if cursor_site_missing {
                     progress
-                        .say("note: the site of the last twin in the file is not there any more; went on behind it");
+                        .say("note: the site of the last exported twin no longer exists; continued with the next site");
                 }
                 return Ok(ExportStreamEnd::Whole);
             }
@@ -176,7 +183,7 @@ fn copy(
                 progress.at(so_far.twins, so_far.bytes);
                 patience.refill();
             }
-            _ => return Err(not_understood("a line of the export names no twin".to_owned())),
+            _ => return Err(not_understood("an export record has no twin id or site".to_owned())),
         }
     }
 }

@@ -48,7 +48,7 @@ impl<R: BufRead> BulkItemReader<R> {
             }
         }
         if matches!(begin[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it is in UTF-16: save it as UTF-8"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is UTF-16; save it as UTF-8"));
         }
         let layout = if is_line(&begin) {
             BulkFileLayout::Lines { lines: 0, bytes }
@@ -70,8 +70,7 @@ impl<R: BufRead> BulkItemReader<R> {
                 LineReadOutcome::End => return Ok(None),
             };
             if begins_further_lines(&text) {
-                let why =
-                    "a JSON value begins there that goes on over further lines, behind items that have a line each";
+                let why = "found a multi-line JSON value in a file with one item per line";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
             }
             *lines += 1;

@@ -26,7 +26,7 @@ pub(super) fn next(reader: &mut impl BufRead) -> io::Result<LineReadOutcome> {
         return Ok(LineReadOutcome::Whole(line));
     }
     if line.len() as u64 > BULK_LINE_BYTES_MAX {
-        let message = format!("a line has more than {BULK_LINE_BYTES_MAX} bytes, no twin is that large");
+        let message = format!("the line exceeds the limit of {BULK_LINE_BYTES_MAX} bytes");
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     Ok(LineReadOutcome::Torn(line))
@@ -43,6 +43,6 @@ mod tests {
         assert_eq!([read(), read()], [LineReadOutcome::Whole(b"a\n".to_vec()), LineReadOutcome::Whole(b"\n".to_vec())]);
         assert_eq!([read(), read()], [LineReadOutcome::Torn(b"b".to_vec()), LineReadOutcome::End]);
         let endless = next(&mut io::BufReader::new(io::repeat(b'x')));
-        assert!(endless.unwrap_err().to_string().contains("no twin is that large"));
+        assert!(endless.unwrap_err().to_string().contains("exceeds the limit"));
     }
 }

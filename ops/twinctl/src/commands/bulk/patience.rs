@@ -36,7 +36,7 @@ impl RetryBudget {
     pub(crate) fn wait(&mut self, failure: CommandError, say: impl FnOnce(&str)) -> Result<(), CommandError> {
         let said = failure.to_string();
         let wait = self.pause(failure, Instant::now())?;
-        say(&format!("twinctl: {said}; going on in {:.1} s", wait.as_secs_f64()));
+        say(&format!("twinctl: {said}; retrying in {:.1} s", wait.as_secs_f64()));
         thread::sleep(wait);
         Ok(())
     }
@@ -66,8 +66,8 @@ impl RetryBudget {
     fn given_up(&mut self, failure: CommandError) -> CommandError {
         let CommandError::Unreachable { url, reason, was_sent } = failure else { return failure };
         let seconds = BULK_PATIENCE.as_secs();
-        let told = self.told.take().map(|told| format!("; the last that it said was: {told}")).unwrap_or_default();
-        let reason = format!("{reason}; nothing got through for {seconds} s{told}");
+        let told = self.told.take().map(|told| format!("; last response from the node: {told}")).unwrap_or_default();
+        let reason = format!("{reason}; gave up after {seconds} s without progress{told}");
         CommandError::Unreachable { url, reason, was_sent }
     }
 }
@@ -113,7 +113,7 @@ mod tests {
             );
         assert_eq!(waited, BULK_PATIENCE);
         assert!(waited > Duration::from_secs(60), "a restart takes less");
-        for text in ["refused", "nothing got through for 120 s", "503", "unavailable"] {
+        for text in ["refused", "gave up after 120 s", "503", "unavailable"] {
             assert!(why.contains(text), "{text}: {why}");
         }
         // Whatever it asks for.

@@ -49,8 +49,8 @@ pub(super) fn confirm(client: &Client, output: ResultPrinter, file: &Path) -> Re
     let ImportRemovals { values, twins, first: Some(first) } = removals else { return Ok(()) };
     let name = file.display();
     eprint!(
-        "{name}: the import removes {values} values of {twins} twins, such as {first}, as their lines lack them.\n\
-         `twinctl apply {name}` changes only what the lines have.\nImport, and remove them? [y/N] "
+        "{name}: the import would remove {values} values that are not in the file from {twins} twins, such as {first}.\n\
+         `twinctl apply {name}` changes only the values in the file.\nImport and remove these values? [y/N] "
     );
     io::stderr().flush()?;
     let mut answer = String::new();
@@ -107,7 +107,7 @@ impl ImportRemovals {
         for item in items {
             let LineReadOutcome::Whole(result) = lines::next(&mut reader).map_err(|error| broken(error.to_string()))?
             else {
-                return Err(broken("the results were cut off".to_owned()));
+                return Err(broken("the result stream ended early".to_owned()));
             };
             let found: BatchGetResult = serde_json::from_slice(&result)
                 .map_err(|error| CommandError::Answer { url: client.base().to_owned(), reason: error.to_string() })?;

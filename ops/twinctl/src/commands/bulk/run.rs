@@ -48,7 +48,7 @@ impl FromStr for ApplyRunId {
                 Some(Self { name: u64::from_str_radix(name, 16).ok()?, first: first.parse().ok()? })
             })
             .ok_or_else(|| {
-                "a run is named as `twinctl apply` says when it stops: 16 hexadecimal digits, a colon and a number"
+                "expected a run id as printed by `twinctl apply`: 16 hexadecimal digits, a colon and a number"
                     .to_owned()
             })
     }

@@ -125,7 +125,7 @@ impl<'a> BulkFileSender<'a> {
         let has_lines = slices.items.has_lines();
         let begun = self.standing(file, slices.items.place(), has_lines);
         let interrupt = InterruptListener::listen(begun, progress.bar())
-            .map_err(|error| CommandError::Usage(format!("signals cannot be listened for: {error}")))?;
+            .map_err(|error| CommandError::Usage(format!("failed to install signal handlers: {error}")))?;
         let stopped = loop {
             let (slice, unread) = slices.next();
             let is_last = slice.is_empty();
@@ -148,7 +148,7 @@ impl<'a> BulkFileSender<'a> {
         };
         if !self.ignored.is_empty() && !self.output.json {
             let names = self.ignored.iter().map(|name| printable(name)).collect::<Vec<_>>().join(", ");
-            progress.say(&format!("not taken over: {names}"));
+            progress.say(&format!("ignored fields: {names}"));
         }
         if let Some(lacks) = slices.lacks().filter(|_| stopped.is_none()) {
             progress.say(&format!("{}: {lacks}", file.display()));
@@ -161,7 +161,7 @@ impl<'a> BulkFileSender<'a> {
     fn name(&self, file: &Path, progress: &BulkProgressBar) {
         if let Some(run) = self.run {
             let file = file.display();
-            progress.say(&format!("if this is broken off, go on with `twinctl apply {file} --run {run}`"));
+            progress.say(&format!("if interrupted, resume with `twinctl apply {file} --run {run}`"));
         }
     }
 
@@ -214,9 +214,9 @@ impl<'a> BulkFileSender<'a> {
             let result = match lines::next(&mut reader) {
                 Ok(LineReadOutcome::Whole(result)) => result,
                 Ok(LineReadOutcome::Torn(_) | LineReadOutcome::End) => {
-                    return Err(broken("the results were cut off".to_owned()));
+                    return Err(broken("the result stream ended early".to_owned()));
                 }
-                Err(error) => return Err(broken(format!("the results broke off: {error}"))),
+                Err(error) => return Err(broken(format!("the result stream was interrupted: {error}"))),
             };
             let outcome: BulkItemOutcome = serde_json::from_slice(&result)
                 .map_err(|error| CommandError::Answer { url: url(), reason: error.to_string() })?;

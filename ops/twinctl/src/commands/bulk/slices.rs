@@ -119,11 +119,14 @@ impl<R: BufRead> BulkBatchReader<R> {
         if self.missing > 0 {
             let missing = self.missing;
             return Some(format!(
-                "its export had {missing} twins more (all is well if this is the rest of a longer file)"
+                "{missing} twins of the original export are missing (expected if this is the remainder of a longer file)"
             ));
         }
         let is_cut = self.exported > 0;
-        is_cut.then(|| "it is an export without its last line, so twins may be missing: `twinctl export --resume` goes on with it".to_owned())
+        is_cut.then(|| {
+            "the export has no end marker, so twins may be missing; complete it with `twinctl export --resume`"
+                .to_owned()
+        })
     }
 }
 
@@ -160,7 +163,10 @@ mod tests {
         let (twin, end) = ("{\"id\":\"a\",\"etag\":\"1-1-1\"}\n", "{\"end\":true,\"twins\":2}\n");
         assert_eq!(lacks(&[twin, twin, end, twin, twin, end].concat()), None);
         assert_eq!(lacks("{\"id\":\"a\"}\n"), None, "written by hand");
-        assert!(lacks(&[twin, end].concat()).is_some_and(|said| said.contains("1 twins more")));
+        assert!(
+            lacks(&[twin, end].concat())
+                .is_some_and(|said| said.contains("1 twins of the original export are missing"))
+        );
         assert!(lacks(&[twin, end, twin].concat()).is_some());
         assert!(lacks(twin).is_some_and(|said| said.contains("--resume")));
     }

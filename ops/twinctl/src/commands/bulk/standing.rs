@@ -35,17 +35,14 @@ impl BulkResumeState {
     pub(super) fn interrupted(&self) -> String {
         let Self { word, items, done, next, .. } = self;
         let before = if *items == 0 {
-            format!("no item is known to be {word}")
+            format!("no items are confirmed as {word}")
         } else {
             format!(
-                "of the {items} items before line {}, {done} were {word}, and of the next ones some may be",
+                "{done} of the {items} items before line {} were {word}, and some later items may have been",
                 next.line
             )
         };
-        format!(
-            "interrupted: {before}. It may be repeated, as nothing is done twice. To go on from there: {}",
-            self.way_on()
-        )
+        format!("interrupted: {before}. The command is safe to repeat. To resume, run: {}", self.way_on())
     }
 
     /// The command that sends the rest.
@@ -55,7 +52,7 @@ impl BulkResumeState {
         let run = self.run.map(|run| format!(" --run {}", run.from(at))).unwrap_or_default();
         let (unit, option) = if self.has_lines { ("line", "-n") } else { ("byte", "-c") };
         if self.file == Path::new("-") {
-            format!("twinctl {command} -{run} with the input from {unit} {at} on")
+            format!("twinctl {command} -{run} with the input starting at {unit} {at}")
         } else if at <= 1 {
             format!("twinctl {command} {}{run}", self.file.display())
         } else {

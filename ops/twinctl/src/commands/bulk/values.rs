@@ -90,15 +90,15 @@ impl JsonObjectSplitter {
         let comma = self.object[..found].iter().rposition(|byte| *byte == b',').filter(|_| why == "trailing comma");
         let wrong = comma.unwrap_or(found);
         let line = self.lines.iter().rfind(|(before, _)| *before <= wrong).map_or(self.begins.line, |(_, line)| *line);
-        Err(format!("the object that begins there is not JSON: {why} in line {line}"))
+        Err(format!("the object starting here is not valid JSON: {why} in line {line}"))
     }
 
     /// Describes what is missing if the file ends here.
     fn end(&self) -> Option<String> {
         if self.depth > 0 {
-            return Some("the object that begins there has no end".to_owned());
+            return Some("the object starting here is not closed".to_owned());
         }
-        self.is_in_array.then(|| "the file ends within its array: is the rest missing?".to_owned())
+        self.is_in_array.then(|| "the file ends inside a JSON array; is it truncated?".to_owned())
     }
 
     /// Looks at a byte; was it the last one of an object?
@@ -121,7 +121,7 @@ impl JsonObjectSplitter {
             (JsonStringState::No, b'}' | b']') => self.depth -= 1,
             (JsonStringState::No, b'"') => self.string = JsonStringState::Yes,
             (JsonStringState::No, _) => {}
-            (_, b'\n') => return Err("a text in quotes has no end in its line".to_owned()),
+            (_, b'\n') => return Err("unterminated string".to_owned()),
             (JsonStringState::Escaped, _) => self.string = JsonStringState::Yes,
             (JsonStringState::Yes, b'\\') => self.string = JsonStringState::Escaped,
             (JsonStringState::Yes, b'"') => self.string = JsonStringState::No,
@@ -129,9 +129,7 @@ impl JsonObjectSplitter {
         }
         self.object.push(byte);
         if self.object.len() as u64 > BULK_LINE_BYTES_MAX {
-            return Err(format!(
-                "the object that begins there has more than {BULK_LINE_BYTES_MAX} bytes, no twin is that large"
-            ));
+            return Err(format!("the object starting here exceeds the limit of {BULK_LINE_BYTES_MAX} bytes"));
         }
         self.passed(byte);
         Ok(self.depth == 0)
@@ -151,7 +149,7 @@ impl JsonObjectSplitter {
             b',' | b' ' | b'\t' | b'\r' | b'\n' => {}
             other => {
                 let found = char::from(other);
-                return Err(format!("{found:?} stands where a JSON object should begin"));
+                return Err(format!("expected a JSON object, found {found:?}"));
             }
         }
         self.passed(byte);
@@ -213,16 +211,16 @@ mod tests {
     #[test]
     fn what_is_wrong_is_told_at_its_place_and_what_stands_before_is_there() {
         for (text, told) in [
-            ("[{},\n{\"a\":1}", "2:13 the file ends within its array"),
-            ("[{},{\n\"a\":", "1:5 the object that begins there has no end"),
-            ("{}\n{\"a\nb\":1}", "2:4 a text in quotes has no end in its line"),
+            ("[{},\n{\"a\":1}", "2:13 the file ends inside a JSON array"),
+            ("[{},{\n\"a\":", "1:5 the object starting here is not closed"),
+            ("{}\n{\"a\nb\":1}", "2:4 unterminated string"),
             (
                 "{}\n{\"a\":1,\n\n\"b\":[2,\n]\n}",
-                "2:4 the object that begins there is not JSON: trailing comma in line 4",
+                "2:4 the object starting here is not valid JSON: trailing comma in line 4",
             ),
-            ("[{},\n{\n\"a\" 1}]", "2:6 the object that begins there is not JSON: expected `:` in line 3"),
-            ("[{}, 17]", "1:6 '1' stands where"),
-            ("[{}, [{}]]", "1:6 '[' stands where"),
+            ("[{},\n{\n\"a\" 1}]", "2:6 the object starting here is not valid JSON: expected `:` in line 3"),
+            ("[{}, 17]", "1:6 expected a JSON object, found '1'"),
+            ("[{}, [{}]]", "1:6 expected a JSON object, found '['"),
         ] {
             let (items, error) = read(text);
             assert!(
@@ -231,7 +229,7 @@ mod tests {
             );
         }
         let endless = format!("{{\"a\":\"{}", "x".repeat(2 * BULK_LINE_BYTES_MAX as usize));
-        assert!(read(&endless).1.unwrap().contains("no twin is that large"));
+        assert!(read(&endless).1.unwrap().contains("exceeds the limit"));
         let spaces = format!("{{{}}}", " ".repeat(2 * BULK_LINE_BYTES_MAX as usize));
         assert_eq!(read(&spaces).0[0].2, "{ }\n", "white space takes no room");
     }

@@ -88,7 +88,7 @@ impl<'a> ListFile<'a> {
             file.take(LIST_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| invalid(&error))?;
         }
         if metadata.len().max(bytes.len() as u64) > LIST_FILE_BYTES_MAX {
-            return Err(invalid(&format_args!("a list may have at most {LIST_FILE_BYTES_MAX} bytes: split it")));
+            return Err(invalid(&format_args!("the list exceeds the limit of {LIST_FILE_BYTES_MAX} bytes; split it")));
         }
         Ok(Self { path, piped: (!metadata.is_file()).then_some(bytes), start })
     }
@@ -111,7 +111,7 @@ impl<'a> ListFile<'a> {
         report.print_problems();
         let change = match report.refused {
             _ if !report.problems.is_empty() => {
-                "the list would be held: correct it, or give one of the options above".to_owned()
+                "the list would be held: correct it, or pass one of the options above".to_owned()
             }
             0 => return Ok(()),
             refused => format!("the list would be held: {} would change no twin", counted(refused, "line")),
@@ -138,7 +138,7 @@ impl<'a> ListFile<'a> {
             }
             0 => {
                 warn_of_empty_waves(&waves);
-                return output::line(&format!("{change}; `twinctl change watch {id}` follows it"));
+                return output::line(&format!("{change}; follow its progress with `twinctl change watch {id}`"));
             }
             refused if change.twins == 0 => {
                 format!("{} would change no twin. Start it again with a corrected list", counted(refused, "line"))
@@ -184,7 +184,7 @@ impl ListReport {
                 .map(|ListOption { name, value }| format!("--{name} '{}'", value.replace('\'', r"'\''")))
                 .collect();
             if !options.is_empty() {
-                eprintln!("  decide with {}", printable(&options.join(" or ")));
+                eprintln!("  resolve with {}", printable(&options.join(" or ")));
             }
         }
     }

@@ -114,8 +114,10 @@ impl Preview {
     pub(super) fn render(&self) -> String {
         let Self { twins, sites, waves, unchanged, refused, .. } = self;
         let size = |twins, sites| format!("{} in {}", counted(twins, "twin"), counted(sites, "site"));
-        let mut text =
-            format!("{}: {unchanged} have the values already, and {refused} would be refused\n", size(*twins, *sites));
+        let mut text = format!(
+            "{}: {unchanged} already have these values, and {refused} would be refused\n",
+            size(*twins, *sites)
+        );
         for (number, wave) in (1..).zip(waves).filter(|_| waves.len() > 1) {
             // Writing to a string does not fail.
             let _ = writeln!(text, "wave {number}: {}", size(wave.twins, wave.sites));

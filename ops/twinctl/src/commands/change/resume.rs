@@ -24,7 +24,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, id: &str, asks: bool) 
                     next.wave
                 );
             } else if change.state == "listing" && change.twins > 0 {
-                eprintln!("next: {}, without the list's faulty lines", counted(change.twins, "twin"));
+                eprintln!("next: {}, skipping the list's invalid lines", counted(change.twins, "twin"));
             }
         }
         Err(error) if asks => return Err(error),

@@ -111,8 +111,8 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         }
         // The node keeps no list as it came, so a repeated command cannot be told from one with other prices.
         let change = format!(
-            "the list was not taken, as the change exists with {} twins and waits for none ({change}). If an earlier run has sent the same \
-             list, `twinctl change watch {id}` follows it; another list needs another id",
+            "the list was not sent: the change already exists with {} twins and is not waiting for a list ({change}). If an earlier run \
+             sent the same list, follow it with `twinctl change watch {id}`; a different list needs a new id",
             change.twins
         );
         return Err(CommandError::ChangeStopped { change });
@@ -121,9 +121,9 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         return output::line(&answer.body);
     }
     if answer.status == 200 && matches!(change.state.as_str(), "completed" | "cancelled") {
-        return output::line(&format!("{change} since before, and nothing was done now: a new change has another id"));
+        return output::line(&format!("{change} already, so nothing was started; use a new id for a new change"));
     }
-    output::line(&format!("{change}; `twinctl change watch {id}` follows it"))
+    output::line(&format!("{change}; follow its progress with `twinctl change watch {id}`"))
 }
 
 /// Previews a change with `--where`, and fails if it would start now without any twin.
@@ -167,7 +167,7 @@ fn json_text(given: &str) -> Result<Box<RawValue>, CommandError> {
 /// `store-1,store-2` or `10%`.
 fn read_wave(text: &str) -> Result<Value, CommandError> {
     if let Some(percent) = text.strip_suffix('%') {
-        let wrong = |_| CommandError::Usage(format!("--wave {text}: a part of all twins is a number such as 10%"));
+        let wrong = |_| CommandError::Usage(format!("--wave {text}: expected a percentage such as 10%"));
         return Ok(json!({"percent": percent.trim().parse::<f64>().map_err(wrong)?}));
     }
     let sites: Vec<&str> = text.split(',').map(str::trim).filter(|site| !site.is_empty()).collect();

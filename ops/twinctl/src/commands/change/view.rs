@@ -122,10 +122,10 @@ impl fmt::Display for ChangeView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "change {}: {}", printable(&self.id), printable(&self.state))?;
         if self.state == "listing" {
-            let resume = if self.twins > 0 { ", or skip its faulty lines with `twinctl change resume`" } else { "" };
+            let resume = if self.twins > 0 { ", or skip the invalid lines with `twinctl change resume`" } else { "" };
             return write!(
                 f,
-                ": it has no usable list. Send one with `twinctl change start {} --from FILE`{resume}",
+                ": waiting for a valid list. Send one with `twinctl change start {} --from FILE`{resume}",
                 printable(&self.id)
             );
         }

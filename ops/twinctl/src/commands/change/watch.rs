@@ -34,7 +34,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<()
         let counts = change.counts.unwrap_or_default();
         bar.set_length(change.twins);
         bar.set_position(counts.settled());
-        bar.set_message(counts.summary(&format!("{} away", counts.away)));
+        bar.set_message(counts.summary(&format!("{} offline", counts.away)));
         let step = format!("{change}, wave {}", change.progress_of_waves());
         if output.json {
             if told != answer.body {

@@ -33,10 +33,10 @@ pub(super) fn look(findings: &mut DoctorFindings, ready: &str) -> Result<(), Com
 
 /// A node that is away while one of another cluster answers at its address, and what to do.
 pub(super) fn displaced(name: &str) -> (String, String) {
-    let found = format!("node {name} does not answer: a node of another cluster is at its address");
+    let found = format!("node {name} is not responding: a node of another cluster is at its address");
     let remedy = format!(
-        "its disk was lost, and it was started without --join: stop it, and start it on an empty directory with --join and the token of `twinctl node \
-         invite --replace {name}`"
+        "the node lost its disk and was started without --join: stop it, then start it on an empty directory with --join and a token from \
+         `twinctl node invite --replace {name}`"
     );
     (found, remedy)
 }

@@ -37,7 +37,8 @@ struct Readiness {
 /// Looks for stalled cells in `ready`, the `/readyz` answer of the node at `base`. Only a cell's leader knows that it commits nothing.
 pub(super) fn look_for_stalls(findings: &mut DoctorFindings, base: &str, ready: &str) -> Result<(), CommandError> {
     let Ok(Readiness { stalled_cells: Some(stalls) }) = serde_json::from_str(ready) else { return Ok(()) };
-    let remedy = "that node's log says why no other one can lead: bring one back or resume it, or restart this one";
+    let remedy =
+        "check this node's log for why no other node can take over; start or resume another node, or restart this one";
     findings.add(FindingSeverity::Wrong, "cells", &format!("{base}: {stalls}"), remedy)
 }
 
@@ -65,34 +66,36 @@ pub(super) fn look(
         let seems_lost = present.len() <= nodes.len() / 2;
         let cut_off: Vec<&str> =
             away.iter().map(String::as_str).filter(|node| seems_lost && is_running(node)).collect();
-        let lost = format!("cell {name} has lost its majority: {} do not answer", away.join(", "));
+        let lost = format!("cell {name} has lost its majority: no response from {}", away.join(", "));
         let (level, found, remedy) = match (recovering_from, present.first()) {
             (Some(from), _) => (
                 FindingSeverity::Warning,
                 format!("cell {name} is being recovered from {from}"),
-                format!("its sites wait until that is over; the log of {from} says what it waits for"),
+                format!("the cell's sites are unavailable until recovery finishes; the log of {from} shows what it is waiting for"),
             ),
             (None, _) if present.len() > nodes.len() / 2 && leader.is_some() => continue,
             (None, _) if present.len() > nodes.len() / 2 => (
                 FindingSeverity::Warning,
-                format!("no node leads cell {name}"),
-                "its nodes are choosing one: run it again in some seconds. If it stays so, look at the network between them, and at their disks"
+                format!("cell {name} has no leader"),
+                "an election is in progress: retry in a few seconds. If this persists, check the network between the cell's nodes, and their disks"
                     .to_owned(),
             ),
             (None, _) if present.len() + cut_off.len() > nodes.len() / 2 => (
                 FindingSeverity::Warning,
-                format!("a majority of cell {name} runs, but the active node does not hear {}", cut_off.join(", ")),
-                "look at the network between them (UDP, the addresses of --peer), and at their logs".to_owned(),
+                format!("a majority of cell {name} is running, but the active node cannot reach {}", cut_off.join(", ")),
+                "check the network between these nodes (UDP, --peer addresses) and their logs".to_owned(),
             ),
             (None, _) if sites == 0 => {
-                (FindingSeverity::Wrong, lost, format!("start them again with their disks, or `twinctl cell remove {name}`, as it has no sites"))
+                (FindingSeverity::Wrong, lost, format!("restart these nodes with their data, or remove the cell, which has no sites, with \
+                    `twinctl cell remove {name}`"))
             }
             (None, Some(left)) => (
                 FindingSeverity::Wrong,
                 lost,
-                format!("start them again with their disks; if those are lost for good, `twinctl cell recover {name} --from {left}`"),
+                format!("restart these nodes with their data; if their disks are permanently lost, run `twinctl cell recover {name} --from {left}`"),
             ),
-            (None, None) => (FindingSeverity::Wrong, lost, "start one of them again with its disk; if all are lost for good, restore a backup".to_owned()),
+            (None, None) => (FindingSeverity::Wrong, lost, "restart one of these nodes with its data; if all disks are permanently lost, \
+                restore a backup".to_owned()),
         };
         findings.add(level, "cells", &found, &remedy)?;
     }

@@ -30,18 +30,26 @@ pub(super) fn look(
         Err(_) => Vec::new(),
     };
     let leaf = served(base, &roots);
-    let ends = leaf.iter().map(|der| ("the node's certificate", der)).chain(roots.iter().map(|der| ("its CA", der)));
+    let ends = leaf
+        .iter()
+        .map(|der| ("the node's certificate", der))
+        .chain(roots.iter().map(|der| ("the CA certificate", der)));
     let first = ends.filter_map(|(whose, der)| Some((not_after(der)?, whose))).min_by_key(|(end, _)| *end);
     let Some((end, whose)) = first else {
-        let remedy = "look at it with `openssl s_client`";
-        return findings.add(FindingSeverity::Warning, "certificate", "its end can't be read", remedy);
+        let remedy = "inspect the certificate with `openssl s_client`";
+        return findings.add(
+            FindingSeverity::Warning,
+            "certificate",
+            "cannot read the certificate's expiry date",
+            remedy,
+        );
     };
     let days = end.since(here) / DAY_S;
     if days >= CERTIFICATE_DAYS_MIN {
-        return findings.fine("certificate", &format!("{whose} is the first to end, in {days} days"));
+        return findings.fine("certificate", &format!("{whose} expires first, in {days} days"));
     }
-    let remedy = "make a new one, hand its CA to clients and gateways first, and restart the node";
-    findings.add(FindingSeverity::Warning, "certificate", &format!("{whose} ends in {days} days"), remedy)
+    let remedy = "issue a new certificate, distribute its CA to clients and gateways, then restart the node";
+    findings.add(FindingSeverity::Warning, "certificate", &format!("{whose} expires in {days} days"), remedy)
 }
 
 /// The certificate that the node shows.

@@ -53,22 +53,23 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
     let away: Vec<&str> =
         freshest.nodes.iter().map(|node| &*node.name).filter(|name| !present.contains(name)).collect();
     if let Some(active) = copies.iter().flat_map(|copy| &copy.nodes).find(|node| node.state == "active") {
-        let found = format!("node {} says that it leads, but no node answers for the cluster", active.name);
-        let remedy = "an election may just have ended: run it again in some seconds. If it stays so, look at that node's log and disk";
+        let found = format!("node {} claims to be the leader, but no node is serving requests", active.name);
+        let remedy =
+            "an election may have just ended: retry in a few seconds. If this persists, check that node's log and disk";
         return findings.add(FindingSeverity::Wrong, "cluster", &found, remedy);
     }
     if voters.values().filter(|answers| **answers).count() > voters.len() / 2 {
         let found = format!(
-            "no node leads, though {} answer (the newest copy is {age})",
+            "no leader, although {} are responding (the newest replica is {age})",
             present.iter().copied().collect::<Vec<_>>().join(", ")
         );
-        let remedy = "they are choosing one: run it again in some seconds. If it stays so, they do not reach each other: look at the network between them, \
-                      and at their disks";
+        let remedy = "an election is in progress: retry in a few seconds. If this persists, the nodes cannot reach each other: check the \
+                      network between them, and their disks";
         return findings.add(FindingSeverity::Wrong, "cluster", &found, remedy);
     }
-    let found = format!("no node leads: {} do not answer (the newest copy on the others is {age})", away.join(", "));
-    let remedy = "start them again with their disks; if those are lost for good, make a cluster of one of a disk that is left, by \
-                  `twind recover`. That takes in further cells, and names those for which it needs another disk";
+    let found = format!("no leader: no response from {} (the newest remaining replica is {age})", away.join(", "));
+    let remedy = "restart these nodes with their data; if their disks are permanently lost, create a one-node cluster from a surviving \
+                  disk with `twind recover`, which also recovers additional cells and lists those that need another node's disk";
     findings.add(FindingSeverity::Wrong, "cluster", &found, remedy)
 }
 
@@ -98,20 +99,19 @@ pub(super) fn look(
         }
         let (found, remedy) = match (&**state, disk.as_deref()) {
             ("away", _) if *is_displaced => address_conflict::displaced(name),
-            (_, Some("full")) => (format!("node {name} has no room on its disk"), super::MAKE_ROOM.to_owned()),
+            (_, Some("full")) => (format!("node {name} has a full disk"), super::MAKE_ROOM.to_owned()),
             (_, Some("hangs")) => (
-                format!("a write to the disk of node {name} does not end"),
-                "look at that disk, or at the storage behind it; restart no other node before it works again"
-                    .to_owned(),
+                format!("node {name} has a hung disk write"),
+                "check the disk or its backing storage; do not restart any other node until it works again".to_owned(),
             ),
             ("away", _) if is_running => (
-                format!("node {name} runs, and does not answer the active one"),
-                "look at the network between the two (UDP, the addresses of --peer), and at its log".to_owned(),
+                format!("node {name} is running, but not responding to the active node"),
+                "check the network between the two nodes (UDP, --peer addresses) and this node's log".to_owned(),
             ),
             ("away", _) => (
-                format!("node {name} does not answer"),
+                format!("node {name} is not responding"),
                 format!(
-                    "start it again; if its disk is lost, `twinctl node invite --replace {name}` and start a new one with that"
+                    "restart the node; if its disk is lost, run `twinctl node invite --replace {name}` and start a new node with that token"
                 ),
             ),
             _ => continue,
@@ -119,14 +119,14 @@ pub(super) fn look(
         findings.add(FindingSeverity::Warning, "cluster", &found, &remedy)?;
     }
     if losses_survived > 0 {
-        findings.fine("cluster", &format!("{} nodes, and any one may be lost", nodes.len()))?;
+        findings.fine("cluster", &format!("{} nodes; tolerates the loss of any one", nodes.len()))?;
     } else {
         let remedy = if nodes.len() == 2 {
-            "invite a third node"
+            "add a third node with `twinctl node invite`"
         } else {
-            "bring back the nodes that do not answer, lag, or have a disk that takes no writes"
+            "repair the nodes that are offline, lagging, or unable to write to disk"
         };
-        findings.add(FindingSeverity::Warning, "cluster", "writes stop with the loss of one more node", remedy)?;
+        findings.add(FindingSeverity::Warning, "cluster", "writes will stop if one more node fails", remedy)?;
     }
     let address =
         |NodeHealth { name, http, is_displaced, .. }| Some(NodeRestAddress { name, http: http?, is_displaced });

@@ -26,8 +26,8 @@ impl ElectionCounts {
 
     /// Adds a finding for each cell with too many.
     pub(super) fn look(&self, findings: &mut DoctorFindings) -> Result<(), CommandError> {
-        let remedy = "gateways connect anew each time. Unless somebody moves the lead or restarts nodes, heartbeats come late: look at the nodes' CPU and \
-                      disks, at the network between them, and at their logs";
+        let remedy = "gateways reconnect after each election. Unless leadership was transferred or nodes were restarted, heartbeats are \
+                      arriving late: check the nodes' CPU, disks, network and logs";
         for found in self.too_many() {
             findings.add(FindingSeverity::Warning, "elections", &found, remedy)?;
         }

@@ -96,11 +96,11 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
         let seen = match look_at_page(client, cursor.as_deref()) {
             Ok(seen) if seen.status == StatusCode::OK => seen,
             Ok(seen) if seen.status == StatusCode::CONFLICT => {
-                let remedy = "`twinctl site show SITE` shows those of a site";
+                let remedy = "check each site's gateways with `twinctl site show SITE`";
                 return findings.add(
                     FindingSeverity::Warning,
                     "gateways",
-                    "not looked at, as there are several cells",
+                    "not checked, because the cluster has several cells",
                     remedy,
                 );
             }
@@ -108,8 +108,8 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
             _ => return Ok(()),
         };
         let Ok(page) = serde_json::from_str::<SitePage>(&seen.body) else {
-            let remedy = "use the twinctl of the node's release";
-            return findings.add(FindingSeverity::Warning, "gateways", "the list of sites is not understood", remedy);
+            let remedy = "use the twinctl version that matches the node";
+            return findings.add(FindingSeverity::Warning, "gateways", "cannot parse the list of sites", remedy);
         };
         sites.extend(page.sites);
         // The same cursor twice would never end.
@@ -128,70 +128,71 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
             // `mqtt` is the node itself, which has a session once a device of the site speaks MQTT.
             &(|gateway: &GatewayHealth| !gateway.connected && !gateway.left_for_later_lineage && gateway.name != "mqtt")
                 as &dyn Fn(&GatewayHealth) -> bool,
-            "look at the box and its WAN; one that is gone for good is removed by `twinctl gateway rm`",
+            "check the gateway and its WAN link; remove a decommissioned gateway with `twinctl gateway rm`",
         ),
         (
-            "that report nothing here, as they have met a later lineage of this cluster, such as a backup that was tried out",
+            "not reporting, after connecting to a later lineage of this cluster, such as a test restore of a backup",
             &|gateway: &GatewayHealth| gateway.left_for_later_lineage,
-            "see `Trying out a backup` in the manual: give the box an empty data directory, or recover this cluster with a higher lineage",
+            "see `Trying out a backup` in the manual: give the gateway an empty data directory, or recover this cluster with a higher lineage",
         ),
         (
-            "connected again within the last minute though running for long",
+            "reconnected within the last minute without having restarted",
             &|gateway: &GatewayHealth| gateway.came_back(now) && !gateway.left_for_later_lineage,
-            "if it goes on: a bad link, or two boxes with one credential",
+            "if this repeats, look for an unstable link or two gateways that share credentials",
         ),
         (
-            "with an outbox that is nearly full",
+            "with a nearly full outbox",
             &GatewayHealth::is_full,
-            "its reports wait for the node or for the link; at the cap the oldest state is merged and callers wait",
+            "reports are waiting for the node or the link; when the outbox is full, the oldest state reports are merged and callers block",
         ),
         (
             "with a backlog whose oldest message is older than a minute",
             &|gateway: &GatewayHealth| {
                 gateway.says(|status| status.oldest_message_ms.is_some_and(|ms| ms >= BACKLOG_AGE_MS_MAX))
             },
-            "if it grows (`twinctl site show`): a slow or lossy link, a node that is busy, or a device that waits to be registered",
+            "if the backlog grows (`twinctl site show`), look for a slow or lossy link, an overloaded node, or an unregistered device",
         ),
         (
             "on battery",
             &|gateway: &GatewayHealth| gateway.says(|status| status.on_battery == Some(true)),
-            "its power is gone: see to it before its charge is",
+            "mains power is lost: restore it before the battery runs out",
         ),
         (
-            "with a battery that is nearly empty",
+            "with a nearly empty battery",
             &|gateway: &GatewayHealth| {
                 gateway.says(|status| status.battery_percent.is_some_and(|percent| percent < BATTERY_PERCENT_MIN))
             },
-            "it ends soon if it runs on it; what it holds stays in its outbox",
+            "the gateway will shut down soon if it is on battery; queued messages stay in its outbox",
         ),
         (
-            "whose links lose packets",
+            "with packet loss",
             &|gateway: &GatewayHealth| gateway.says(GatewayHealthStatus::loses_packets),
-            "look at its uplink's signal (`twinctl site show`) and its WAN",
+            "check the uplink's signal strength (`twinctl site show`) and the WAN link",
         ),
         (
-            "with certificates that end within 30 days",
+            "with certificates that expire within 30 days",
             &|gateway: &GatewayHealth| gateway.certificate_ends_soon(now),
-            "renew them; for the same key nothing needs to be told to the node, another one is registered by `twinctl gateway rotate`",
+            "renew the certificates; if the key changes, also register the new certificate with `twinctl gateway rotate`",
         ),
         (
             "with devices that another gateway serves",
             &|gateway: &GatewayHealth| {
                 gateway.says(|status| status.devices_elsewhere.is_some_and(|devices| devices > 0))
             },
-            "its log names them; they come over when they are heard there, or when the other gateway has been away for a minute or two",
+            "the gateway's log lists the devices; they move over when this gateway hears from them, or when the other gateway has been \
+             offline for a minute or two",
         ),
         (
-            "with devices that are not registered",
+            "with unregistered devices",
             &|gateway: &GatewayHealth| {
                 gateway.says(|status| status.devices_unregistered.is_some_and(|devices| devices > 0))
             },
-            "its log names them; register them, or open the site's enrolment (`twinctl site set`)",
+            "the gateway's log lists the devices; register them, or set the site's enrolment to open (`twinctl site set`)",
         ),
         (
             "with dead letters",
             &|gateway: &GatewayHealth| gateway.status.as_ref().is_some_and(|status| status.dead_letters > 0),
-            "the gateway's owner sees there what was refused for good, and why",
+            "list the dead letters on the gateway to see which messages were permanently refused, and why",
         ),
     ] {
         let names: Vec<String> = all
@@ -213,12 +214,12 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
         && an_hour > FLAP_SESSIONS_PER_HOUR_MAX
     {
         quiet = false;
-        let found = format!("each came again {an_hour:.0} times an hour: new sessions, one after the other");
+        let found = format!("gateways reconnect {an_hour:.0} times per hour on average");
         findings.add(
             FindingSeverity::Warning,
             "gateways",
             &found,
-            "gateways come and go: a bad link, or two boxes with one credential",
+            "look for an unstable link or two gateways that share credentials",
         )?;
     }
     if let Some(addresses) = metrics.get("twinmesh_gateways_distrusting").filter(|addresses| *addresses > 0.0) {
@@ -231,8 +232,8 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
             FindingSeverity::Warning,
             "gateways",
             &found,
-            "give them the present ca.pem, which new credentials carry (`twinctl gateway rotate`); `twinctl audit --kind security` says where \
-             they are",
+            "give these gateways the current ca.pem, which new credentials include (`twinctl gateway rotate`); `twinctl audit --kind \
+             security` shows their addresses",
         )?;
     }
     if quiet { findings.fine("gateways", &format!("{connected} connected")) } else { Ok(()) }

@@ -44,9 +44,9 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(),
     let all: u64 = sources.values().sum();
     let Some((most, of_most)) = sources.iter().max_by_key(|(_, count)| **count).filter(|_| all >= KEYS_REFUSED_MIN)
     else {
-        return findings.fine("keys", "hardly any wrong ones within the last hour");
+        return findings.fine("keys", "few or no authentication failures in the last hour");
     };
-    let found = format!("{all} wrong keys or tokens within the last hour, {of_most} of them from {most}");
-    let remedy = "`twinctl audit --kind security` says whose: a box or program with old ones, or somebody who tries";
+    let found = format!("{all} invalid keys or tokens in the last hour, {of_most} of them from {most}");
+    let remedy = "see `twinctl audit --kind security`: a gateway or program may be using old credentials, or someone may be guessing them";
     findings.add(FindingSeverity::Warning, "keys", &found, remedy)
 }

@@ -33,12 +33,12 @@ pub(super) fn look(findings: &mut DoctorFindings, metrics: &MetricSums) -> Resul
         return findings.add(
             FindingSeverity::Warning,
             "metrics",
-            "there are none",
-            "is a proxy in between? /metrics must reach the node",
+            "the node returned no metrics",
+            "if there is a proxy, make sure that it forwards /metrics to the node",
         );
     };
     if uptime_s < UPTIME_S_MIN {
-        let remedy = "if nobody did that, `journalctl -u twind` says why it ended before";
+        let remedy = "if the restart was unexpected, `journalctl -u twind` shows why the node stopped";
         findings.add(FindingSeverity::Warning, "uptime", &format!("started {uptime_s:.0} s ago"), remedy)?;
     } else {
         findings.fine("uptime", &format!("{:.1} h", uptime_s / 3600.0))?;
@@ -47,28 +47,28 @@ pub(super) fn look(findings: &mut DoctorFindings, metrics: &MetricSums) -> Resul
     let mut pressed = false;
     for (what, used, budget, remedy) in [
         (
-            "commands not answered",
+            "pending commands",
             "twinmesh_admitted_bytes",
             "twinmesh_admitted_bytes_max",
-            "more comes in than is committed",
+            "commands arrive faster than they are committed",
         ),
         (
-            "log not purged",
+            "unpurged log",
             "twinmesh_log_bytes",
             "twinmesh_log_bytes_max",
-            "it waits for checkpoints: is the disk slow?",
+            "log purging is waiting for checkpoints; check whether the disk is slow",
         ),
         (
-            "rows without a checkpoint",
+            "rows awaiting a checkpoint",
             "twinmesh_dirty_bytes",
             "twinmesh_dirty_bytes_max",
-            "checkpoints do not keep up: is the disk slow?",
+            "checkpoints are falling behind; check whether the disk is slow",
         ),
     ] {
         let (Some(used), Some(budget)) = (metrics.get(used), metrics.get(budget)) else { continue };
         if budget > 0.0 && used > BUDGET_SHARE_MAX * budget {
             pressed = true;
-            let found = format!("{what}: {used:.0} bytes of a budget of {budget:.0}");
+            let found = format!("{what}: {used:.0} of {budget:.0} budgeted bytes in use");
             findings.add(FindingSeverity::Warning, "pressure", &found, remedy)?;
         }
     }
@@ -76,13 +76,15 @@ pub(super) fn look(findings: &mut DoctorFindings, metrics: &MetricSums) -> Resul
     let taken = metrics.get("twinmesh_commands_total").unwrap_or(0.0);
     if busy > BUSY_SHARE_MAX * (busy + taken) {
         pressed = true;
-        let found =
-            format!("{busy:.0} of {:.0} commands since its start were refused for want of budget", busy + taken);
+        let found = format!(
+            "{busy:.0} of {:.0} commands since startup were refused because the node was overloaded",
+            busy + taken
+        );
         findings.add(
             FindingSeverity::Warning,
             "pressure",
             &found,
-            "their senders try again; spread the load, or give it a faster disk",
+            "senders retry automatically; spread the load, or give the node a faster disk",
         )?;
     }
     if !pressed {
@@ -90,12 +92,13 @@ pub(super) fn look(findings: &mut DoctorFindings, metrics: &MetricSums) -> Resul
     }
     match metrics.get("twinmesh_chain_poisonings_total") {
         Some(times) if times > 0.0 => {
-            let found = format!("the chain broke {times:.0} times since its start");
+            let found =
+                format!("a refused or unknown log entry invalidated later entries {times:.0} times since startup");
             findings.add(
                 FindingSeverity::Warning,
                 "chain",
                 &found,
-                "nothing acknowledged is lost; the node's log says which entry, and why",
+                "no acknowledged write was lost; the node's log shows the entry and the cause",
             )
         }
         _ => Ok(()),
@@ -105,12 +108,12 @@ pub(super) fn look(findings: &mut DoctorFindings, metrics: &MetricSums) -> Resul
 fn disk(findings: &mut DoctorFindings, metrics: &MetricSums) -> Result<(), CommandError> {
     let free = metrics.get("twinmesh_disk_free_bytes");
     if metrics.get("twinmesh_disk_full") == Some(1.0) {
-        let found = format!("no room, so writes are refused ({:.0} bytes free)", free.unwrap_or(0.0));
+        let found = format!("the disk is full, so writes are refused ({:.0} bytes free)", free.unwrap_or(0.0));
         return findings.add(FindingSeverity::Wrong, "disk", &found, super::MAKE_ROOM);
     }
     match free {
         Some(free) if free < DISK_FREE_BYTES_MIN => {
-            let remedy = "make room on the disk of the data directory before writes are refused";
+            let remedy = "free up space on the data directory's disk before writes are refused";
             findings.add(FindingSeverity::Warning, "disk", &format!("{free:.0} bytes free"), remedy)
         }
         Some(free) => findings.fine("disk", &format!("{:.1} GB free", free / 1e9)),

@@ -32,8 +32,7 @@ pub(crate) use self::link::meaning_of_tls;
 pub(crate) use self::moment::UnixSeconds;
 
 /// The remedy for a node without room on its disk.
-const MAKE_ROOM: &str =
-    "make room on the disk of the data directory; writes are taken again by themselves, without a restart";
+const MAKE_ROOM: &str = "free up space on the data directory's disk; writes resume automatically, without a restart";
 
 /// As far as the version goes.
 #[derive(Deserialize)]
@@ -55,12 +54,12 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
     let seen = match client.look(ApiPath::root("healthz")) {
         Ok(seen) if seen.status == StatusCode::OK => seen,
         Ok(seen) => {
-            let found = format!("{} answers {} at /healthz", client.base(), seen.status.as_u16());
+            let found = format!("{} returned status {} for /healthz", client.base(), seen.status.as_u16());
             findings.add(
                 FindingSeverity::Wrong,
                 "reachable",
                 &found,
-                "this is not a node, or a proxy stands before it: correct --url",
+                "this address is not a Twinmesh node, or a proxy is in the way: correct --url",
             )?;
             return findings.end(false);
         }
@@ -69,7 +68,7 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
             return findings.end(true);
         }
     };
-    findings.fine("reachable", &format!("{} answers", client.base()))?;
+    findings.fine("reachable", &format!("{} is responding", client.base()))?;
     clock(&mut findings, "", &seen)?;
     certificate::look(&mut findings, client.base(), connection.ca.as_deref(), seen.here)?;
     version(&mut findings, client)?;
@@ -105,21 +104,24 @@ fn clock(findings: &mut DoctorFindings, whose: &str, seen: &RawResponse) -> Resu
         return findings.add(
             FindingSeverity::Warning,
             "clock",
-            &format!("{whose}the node does not tell its time"),
-            "is a proxy in between?",
+            &format!("{whose}the response has no valid Date header"),
+            "check whether a proxy alters the node's responses",
         );
     };
     let ahead_s = there.0 - seen.here.0;
     if ahead_s.unsigned_abs() <= CLOCK_SKEW_S_MAX {
-        return findings.fine("clock", &format!("{whose}within {CLOCK_SKEW_S_MAX} s of the one here"));
+        return findings.fine("clock", &format!("{whose}within {CLOCK_SKEW_S_MAX} s of the local clock"));
     }
-    let found =
-        format!("{whose}{} s {} the one here", ahead_s.unsigned_abs(), if ahead_s > 0 { "ahead of" } else { "behind" });
+    let found = format!(
+        "{whose}{} s {} the local clock",
+        ahead_s.unsigned_abs(),
+        if ahead_s > 0 { "ahead of" } else { "behind" }
+    );
     findings.add(
         FindingSeverity::Warning,
         "clock",
         &found,
-        "timestamps will mislead: look at `timedatectl` on both machines",
+        "timestamps will be misleading: check `timedatectl` on both machines",
     )
 }
 
@@ -130,31 +132,31 @@ fn version(findings: &mut DoctorFindings, client: &Client) -> Result<(), Command
     match theirs.map(|description| description.info.version) {
         Some(version) if version == ours => findings.fine("version", &version),
         Some(version) => {
-            let found = format!("the node is {version}, this twinctl {ours}");
-            findings.add(FindingSeverity::Warning, "version", &found, "use the twinctl of the node's release")
+            let found = format!("the node is version {version}, but twinctl is {ours}");
+            findings.add(FindingSeverity::Warning, "version", &found, "use the twinctl version that matches the node")
         }
         None => findings.add(
             FindingSeverity::Warning,
             "version",
-            "the node does not tell its version",
-            "is a proxy in between?",
+            "the node did not report its version",
+            "check whether a proxy alters the node's responses",
         ),
     }
 }
 
 fn ready(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
-    let remedy = "wait if it was just started; else its log says why. A single node may be restarted, which loses nothing acknowledged; in a cluster, see \
-         to the other nodes first";
+    let remedy = "wait if the node has just started; otherwise check its log. A single node can be restarted without losing acknowledged \
+                  writes; in a cluster, check the other nodes first";
     match client.look(ApiPath::root("readyz")) {
         Ok(seen) if seen.status == StatusCode::OK => {
-            findings.fine("ready", "a write would commit")?;
+            findings.fine("ready", "accepting writes")?;
             cells::look_for_stalls(findings, client.base(), &seen.body)?;
             address_conflict::look(findings, &seen.body)
         }
         Ok(seen) => {
             let problem = Problem::read(seen.status.as_u16(), None, seen.body.as_bytes());
             let remedy = remedy_for(&problem).unwrap_or(remedy);
-            let found = problem.detail.unwrap_or_else(|| format!("it answers {}", seen.status.as_u16()));
+            let found = problem.detail.unwrap_or_else(|| format!("/readyz returned status {}", seen.status.as_u16()));
             findings.add(FindingSeverity::Wrong, "ready", &found, remedy)
         }
         Err(failure) => findings.add(FindingSeverity::Wrong, "ready", &failure.to_string(), remedy),
@@ -165,8 +167,10 @@ fn ready(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandEr
 fn remedy_for(problem: &Problem) -> Option<&'static str> {
     match problem.code.as_deref()? {
         "disk-full" => Some(MAKE_ROOM),
-        "address-conflict" => Some("until then devices are told to come again"),
-        "storage-failed" => Some("do what it says; the node stops, and met again it stops again"),
+        "address-conflict" => Some("devices are told to retry until the address conflict is resolved"),
+        "storage-failed" => {
+            Some("follow the advice in the error; the node stops, and will stop again if the failure recurs")
+        }
         _ => None,
     }
 }
@@ -179,9 +183,12 @@ fn refused(findings: &mut DoctorFindings, seen: &RawResponse) -> Result<Answerin
     let problem = Problem::read(seen.status.as_u16(), None, seen.body.as_bytes());
     let (found, remedy) = match (problem.code.as_deref(), problem.detail) {
         (Some("token-expired"), Some(detail)) => {
-            (detail, "`twinctl token add` makes one, with any that is still taken")
+            (detail, "create a new token with `twinctl token add`, using a token that is still valid")
         }
-        _ => ("the node refuses it".to_owned(), "give --token-file the `admin.token` of this node's data directory"),
+        _ => (
+            "the node refused the token".to_owned(),
+            "pass the `admin.token` from this node's data directory to --token-file",
+        ),
     };
     findings.add(FindingSeverity::Wrong, "token", &found, remedy)?;
     Ok(None)
@@ -193,13 +200,16 @@ fn by_copy(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> 
     match client.look(ApiPath::new("nodes").query("consistency", "stale")) {
         Ok(seen) if seen.status == StatusCode::UNAUTHORIZED => refused(findings, &seen),
         Ok(seen) if seen.status == StatusCode::OK => {
-            findings.fine("token", "taken")?;
+            findings.fine("token", "accepted")?;
             let Some(copy) = StaleNodeList::read(&seen) else { return Ok(None) };
             match survey::speaker_beside(client, given, copy) {
                 NodeSearchOutcome::Speaker(speaker, seen) => {
-                    let found =
-                        format!("{} is cut off from the others, which work: {} says so", client.base(), speaker.base());
-                    let remedy = "look at the network between them (UDP, the addresses of --peer)";
+                    let found = format!(
+                        "{} is cut off from the other nodes, which are working according to {}",
+                        client.base(),
+                        speaker.base()
+                    );
+                    let remedy = "check the network between the nodes (UDP, --peer addresses)";
                     findings.add(FindingSeverity::Warning, "cluster", &found, remedy)?;
                     let known = cluster::look(findings, &speaker, given, &seen.body)?;
                     Ok(Some((speaker, known)))
@@ -211,8 +221,8 @@ fn by_copy(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> 
             }
         }
         _ => {
-            let remedy = "run it again once the node is ready, or now with a token of scope `operate`";
-            findings.add(FindingSeverity::Warning, "token", "not looked at: the node answers 503", remedy)?;
+            let remedy = "retry when the node is ready, or use a token with scope `operate`";
+            findings.add(FindingSeverity::Warning, "token", "not checked: the node returned 503", remedy)?;
             Ok(None)
         }
     }
@@ -224,10 +234,10 @@ fn token(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> Re
         Ok(seen) if seen.status == StatusCode::UNAUTHORIZED => refused(findings, &seen),
         Ok(seen) if seen.status == StatusCode::SERVICE_UNAVAILABLE => by_copy(findings, client, given),
         Ok(seen) => {
-            findings.fine("token", "taken")?;
+            findings.fine("token", "accepted")?;
             if seen.status == StatusCode::FORBIDDEN {
-                let found = "the nodes were not looked at: the token may not list them";
-                findings.add(FindingSeverity::Warning, "cluster", found, "give a token of scope `operate`")?;
+                let found = "nodes not checked: the token is not allowed to list them";
+                findings.add(FindingSeverity::Warning, "cluster", found, "use a token with scope `operate`")?;
             }
             let known = cluster::look(findings, client, given, &seen.body)?;
             Ok(Some((client.at(client.base())?, known)))
@@ -237,7 +247,7 @@ fn token(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> Re
                 FindingSeverity::Wrong,
                 "token",
                 &failure.to_string(),
-                "run it again; then look at the node's log",
+                "retry; if this persists, check the node's log",
             )?;
             Ok(None)
         }

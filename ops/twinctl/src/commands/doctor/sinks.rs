@@ -33,14 +33,15 @@ pub(super) fn look(
             Some(format!("{name} has been failing since {}: {}", queue.failing_since.as_ref()?, queue.error.as_ref()?))
         });
         if let Some(why) = &sink.paused {
-            let remedy = format!("its queue is filling: `twinctl sink resume {name}`, or delete the sink");
+            let remedy =
+                format!("the sink's queue is filling up: run `twinctl sink resume {name}`, or delete the sink");
             findings.add(FindingSeverity::Warning, "sinks", &format!("{name} is paused: {why}"), &remedy)?;
         } else if let Some(found) = failure {
             let remedy =
                 format!("check the receiver, then try `twinctl sink test {name}`; a full queue drops its oldest items");
             findings.add(FindingSeverity::Wrong, "sinks", &found, &remedy)?;
         } else {
-            findings.fine("sinks", &format!("{name} has no failed delivery"))?;
+            findings.fine("sinks", &format!("{name} has no failed deliveries"))?;
         }
     }
     if sinks.is_empty() {
@@ -54,7 +55,7 @@ pub(super) fn look(
             FindingSeverity::Warning,
             "sinks",
             &found,
-            "give every node the same list: whichever leads a cell delivers",
+            "give every node the same list, because any node that leads a cell delivers to sinks",
         )?;
     }
     Ok(())

@@ -146,7 +146,8 @@ pub(super) fn look_at_others(
         match node.look(ApiPath::root("healthz")) {
             Ok(seen) => super::clock(findings, &format!("{base}: "), &seen)?,
             Err(failure) if is_given => {
-                let remedy = "the list of nodes says whether it is away, or only out of reach from here";
+                let remedy =
+                    "`twinctl node ls` shows whether the node is offline or only unreachable from this machine";
                 findings.add(FindingSeverity::Warning, "reachable", &failure.to_string(), remedy)?;
                 continue;
             }
@@ -159,7 +160,7 @@ pub(super) fn look_at_others(
         } else {
             let problem = Problem::read(seen.status.as_u16(), None, seen.body.as_bytes());
             let remedy = super::remedy_for(&problem).unwrap_or(
-                "requests to it fail. Its log says why; if it hears no active node, look at the network between them",
+                "requests to this node fail; check its log. If it cannot reach the active node, check the network between them",
             );
             let detail = problem.detail.unwrap_or_default();
             findings.add(FindingSeverity::Warning, "ready", &format!("{base}: {detail}"), remedy)?;

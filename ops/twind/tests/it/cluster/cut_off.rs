@@ -113,7 +113,7 @@ fn a_standby_through_which_nobody_would_answer_is_not_ready() {
     // It knows no active node, and finds those that do.
     let doctor = || twinctl(three.folder.path(), three.members[at].process(), &["doctor"]);
     let found = wait_for("the others are seen to work", doctor, |found| {
-        found.contains("is cut off from the others, which work")
+        found.contains("is cut off from the other nodes, which are working")
     });
     assert!(!found.contains("twind recover"), "{found}");
     three.wires.heal();
@@ -129,11 +129,11 @@ fn a_standby_through_which_nobody_would_answer_is_not_ready() {
     // Operators see what is left.
     let (left, gone) = (&three.members[at], &three.members[(at + 1) % 3].name);
     let ask = |arguments: &[&str]| twinctl(three.folder.path(), left.process(), arguments);
-    let is_alone = |listed: &String| listed.contains("NO NODE LEADS") && listed.matches("away").count() == 2;
+    let is_alone = |listed: &String| listed.contains("NO LEADER") && listed.matches("away").count() == 2;
     let listed = wait_for("both others are missed", || ask(&["node", "ls"]), is_alone);
     assert!(listed.lines().any(|line| line.starts_with(&**gone) && line.contains("away")), "{listed}");
     let found = ask(&["doctor"]);
-    assert!(found.contains("no node leads: ") && found.contains("twind recover"), "{found}");
+    assert!(found.contains("no leader: no response from ") && found.contains("twind recover"), "{found}");
     let sites = left.process().request("GET", "sites?consistency=stale", None);
     assert_eq!((sites.0, &sites.1["sites"][0]["id"]), (200, &json!("default")));
     let (_, nodes) = left.process().request("GET", "nodes?consistency=stale", None);

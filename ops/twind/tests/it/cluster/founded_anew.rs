@@ -42,7 +42,7 @@ fn a_first_node_that_begins_anew_on_an_empty_disk_is_noticed_by_both_clusters_an
 
     let doctor = || twinctl(dir.path(), &others[1].twind, &["doctor"]);
     wait_for("the doctor of the others says so", doctor, |said| {
-        said.contains("node n1 does not answer: a node of another cluster is at its address")
+        said.contains("node n1 is not responding: a node of another cluster is at its address")
             && said.contains("--replace n1")
     });
     wait_for(

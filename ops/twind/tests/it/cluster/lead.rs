@@ -60,6 +60,6 @@ fn the_doctor_names_a_cluster_that_keeps_electing_though_it_has_a_leader() {
     };
     wait_for("six elections", move_lead, |count| *count >= 6);
     let doctor = || twinctl(folder.path(), three.any(), &["doctor"]);
-    let said = wait_for("the doctor finds a leader", doctor, |said| said.contains("any one may be lost"));
+    let said = wait_for("the doctor finds a leader", doctor, |said| said.contains("tolerates the loss of any one"));
     assert_eq!(said.matches("the cluster elected a leader").count(), 1, "{said}");
 }

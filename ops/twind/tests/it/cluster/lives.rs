@@ -34,7 +34,7 @@ async fn a_cluster_that_lost_its_majority_goes_on_from_one_disk() {
     assert!(output.status.success(), "{output:?}");
     // To a script as well.
     let warned = String::from_utf8_lossy(&output.stderr);
-    assert!(warned.contains("no node of the old cluster may run") && warned.contains("majority"), "{warned}");
+    assert!(warned.contains("Never start a node of the old cluster") && warned.contains("majority"), "{warned}");
     let said: Value = serde_json::from_slice(&output.stdout).unwrap();
     let to = folder.join(format!("{name}-recovered"));
     assert_eq!((&said["event"], &said["lineage"], &said["dataDir"]), (&json!("recovered"), &json!(2), &json!(to)));

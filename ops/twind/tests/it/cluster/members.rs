@@ -132,10 +132,10 @@ fn two_nodes_are_told_that_they_survive_no_loss() {
     let _second = start("n2", &["--join", &at, "--join-token-file", &file]);
     let said = |arguments: &[&str]| twinctl(folder.path(), &first, arguments);
     let is_listed =
-        |listed: &String| listed.contains("n2") && listed.contains("writes stop with the loss of one voting node");
+        |listed: &String| listed.contains("n2") && listed.contains("writes will stop if one voting node fails");
     wait_for("the list says so", || said(&["node", "ls"]), is_listed);
     let is_found = |found: &String| {
-        found.contains("writes stop with the loss of one more node") && found.contains("invite a third node")
+        found.contains("writes will stop if one more node fails") && found.contains("add a third node")
     };
     wait_for("the doctor says so", || said(&["doctor"]), is_found);
 }

@@ -230,7 +230,7 @@ fn a_simulated_store_of_processes_goes_through_one_of_them_and_replaces_what_is_
     let signal =
         |signal: &str, pid: &str| assert!(Command::new("kill").args([signal, pid]).status().unwrap().success());
     signal("-KILL", &victim);
-    until("gw-02: signal: 9 (SIGKILL); it starts again in 5 s");
+    until("gw-02: signal: 9 (SIGKILL); restarting in 5 s");
     until("gw-02: process ");
     until("3/3 gateways connected, 2 of them through gw-0");
     signal("-TERM", &running.id().to_string());
