@@ -20,14 +20,14 @@ use crate::value::Value;
 /// The severity of an alarm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Severity {
-    /// Good to know, such as that an earlier alarm is over.
+    /// Informational, such as the end of an earlier alarm.
     #[serde(rename = "i")]
     Info,
     /// An operator should look at the alarm.
     #[default]
     #[serde(rename = "w")]
     Warning,
-    /// Something does not work.
+    /// Something has stopped working.
     #[serde(rename = "m")]
     Major,
     /// An operator must act now.
@@ -36,7 +36,7 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// All severities, the least first.
+    /// All severities, in ascending order.
     pub const ALL: [Self; 4] = [Self::Info, Self::Warning, Self::Major, Self::Critical];
 
     /// The severity's name in documents and events.
@@ -64,15 +64,17 @@ crate::record! {
         pub name: String,
         /// The alarm's severity.
         pub severity: Severity,
-        /// When, by the gateway's clock: data, which may be wrong.
+        /// When the alarm was raised, by the gateway's clock, which may be wrong.
         pub raised_at: WallTime,
-        /// Details, at most [`ALARM_PAYLOAD_BYTES_MAX`].
+        /// Details, at most [`ALARM_PAYLOAD_BYTES_MAX`] bytes as JSON.
         pub payload: Value,
     }
 }
 
 impl Alarm {
-    /// **Invariant:** what is checked here fits a frame, an entry and the twin's row, whatever else is in them.
+    /// Validates the name and payload.
+    ///
+    /// **Invariant:** a valid alarm always fits in a frame, a log entry and the twin's row.
     pub fn check(&self) -> Result<(), Refusal> {
         check_name(&self.name, "alarm")?;
         check_payload(&self.payload, "alarm")?;

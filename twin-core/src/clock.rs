@@ -7,9 +7,10 @@ use crate::numbers::WallTime;
 
 /// A source of wall time and monotonic time.
 pub trait Clock: Send + Sync {
-    /// The wall clock. It may jump, and may say 1970 on a gateway without a battery: nothing is decided by it.
+    /// Returns the wall-clock time. It may jump, and may be 1970 on a gateway without a battery, so no decision depends
+    /// on it.
     fn wall(&self) -> WallTime;
-    /// Time since some fixed moment of this process. Never goes back.
+    /// Returns the time since a fixed point in this process. It never decreases.
     fn monotonic(&self) -> Duration;
 }
 
@@ -20,7 +21,7 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// Monotonic time counts from here.
+    /// Creates a clock whose monotonic time starts now.
     #[allow(clippy::disallowed_methods, reason = "one of the few places that implement the Clock")]
     pub fn new() -> Self {
         Self { origin: Instant::now() }

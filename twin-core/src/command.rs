@@ -83,18 +83,19 @@ pub struct MessageSender {
 pub enum StateBody {
     /// Path operations on `reported`.
     Report(Vec<Op>),
-    /// The device has taken over everything up to this version of `desired`.
+    /// The device has applied all changes up to this version of `desired`.
     DesiredApplied(Version),
-    /// The device refuses what `version` set at `path`.
+    /// The device rejects the value that `version` set at `path`.
     DesiredRejected {
         /// The rejected property.
         path: Path,
         /// The version of `desired` that the device rejects.
         version: Version,
-        /// Why, for people.
+        /// A human-readable reason.
         reason: String,
     },
-    /// The gateway has lost these numbers for good (dead-lettered or refused); they count as seen.
+    /// A placeholder for messages that are permanently lost (dead-lettered or refused). Their sequence numbers count as
+    /// seen.
     Lost,
 }
 

@@ -12,10 +12,10 @@ use crate::limits::{
     TWIN_ID_BYTES_MAX,
 };
 
-/// Why a name was refused. The message names the value and the rule it broke.
+/// Why a name is invalid. The message gives the value and the rule that it violates.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
-    /// Empty, or longer than the bound.
+    /// The name is empty or too long.
     #[error("{} has 1 to {max} characters, this one has {length}", with_article(what))]
     Length {
         /// The kind of name: "twin id", "site id" or "gateway name".
@@ -34,7 +34,7 @@ pub enum IdError {
         character: char,
         /// The character's byte offset.
         at: usize,
-        /// The allowed set, for people.
+        /// A human-readable list of the allowed characters.
         allowed: &'static str,
     },
     /// `.` or `..`, which a URL path cannot carry.
@@ -78,7 +78,7 @@ macro_rules! name {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Validates and takes the name.
+            /// Creates the name, validating the text.
             pub fn new(text: &str) -> Result<Self, IdError> {
                 validate($what, text, $max, $allowed, $permits)?;
                 Ok(Self(text.into()))
@@ -131,8 +131,8 @@ macro_rules! name {
 }
 
 name!(
-    /// A device's twin: 1-128 characters of `A-Z a-z 0-9 - . _ % # * ? ! ( ) , : ; = @ $ ' +`, but not
-    /// `.` or `..`. The set is that of Azure IoT Hub device ids, so that fleets can move over.
+    /// The id of a device's twin: 1-128 characters of `A-Z a-z 0-9 - . _ % # * ? ! ( ) , : ; = @ $ ' +`, but not `.` or
+    /// `..`. These are the characters of Azure IoT Hub device ids, so that fleets can migrate.
     TwinId,
     "twin id",
     TWIN_ID_BYTES_MAX,
@@ -150,7 +150,7 @@ name!(
 );
 
 name!(
-    /// A gateway within its site. 1-64 characters of `A-Z a-z 0-9 - . _`.
+    /// The name of a gateway, unique within its site. 1-64 characters of `A-Z a-z 0-9 - . _`.
     GatewayName,
     "gateway name",
     GATEWAY_NAME_BYTES_MAX,
@@ -196,16 +196,16 @@ name!(
 );
 
 impl SiteId {
-    /// The site that always exists.
+    /// Returns the id of the site `default`, which always exists.
     pub fn default_site() -> Self {
         Self("default".into())
     }
 }
 
-/// A gateway, by site and name.
+/// The id of a gateway: its site and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GatewayId {
-    /// The site it belongs to and may speak for.
+    /// The site that the gateway belongs to.
     pub site: SiteId,
     /// The gateway's name within the site.
     pub name: GatewayName,

@@ -39,28 +39,29 @@ macro_rules! number {
 }
 
 number!(
-    /// `$version` of a section. Starts at 1 (or just above the [`Floor`]) and rises by exactly 1 per
-    /// effective change. 0 means "knows nothing".
+    /// The `$version` of a section. Starts at 1 (or just above the [`Floor`]) and increases by exactly 1 per effective
+    /// change. 0 means that no version is known.
     Version,
     u64
 );
 number!(
-    /// Counts the lives of a twin id, so that a deleted and re-created twin never gets old state.
+    /// Distinguishes twins created under the same id, so that a recreated twin never receives the deleted twin's state.
     Incarnation,
     u64
 );
 number!(
-    /// Committed number of an attachment, rising per twin; the highest is the current one. 0: never attached.
+    /// The number of a committed attachment. It increases per twin, and the highest is current. 0 means never attached.
     AttachmentNo,
     u64
 );
 number!(
-    /// Gapless number of a message within (stay, class), or of an event within (outbox, boot, twin). First is 1.
+    /// The gapless sequence number of a message within (stay, class), or of an event within (outbox, boot, twin).
+    /// Starts at 1.
     Seq,
     u64
 );
 number!(
-    /// Number of a gateway's start on one outbox. First is 1.
+    /// The number of times that a gateway has opened its outbox. Starts at 1.
     Boot,
     u64
 );
@@ -90,13 +91,13 @@ number!(
     u32
 );
 number!(
-    /// Milliseconds since 1970 by some node's wall clock. Data for people: nothing is decided by it.
+    /// Wall-clock time in milliseconds since the Unix epoch. Informational only: no decision depends on it.
     WallTime,
     i64
 );
 
 impl WallTime {
-    /// The time that much later, or the last that there is.
+    /// Adds a duration, saturating at the maximum time.
     pub fn plus(self, by: Duration) -> Self {
         Self::new(self.get().saturating_add(i64::try_from(by.as_millis()).unwrap_or(i64::MAX)))
     }
@@ -107,11 +108,11 @@ impl WallTime {
 pub struct Stay {
     /// The boot in which the stay was opened.
     pub boot: Boot,
-    /// Counts the stays of one twin on one gateway within the boot. First is 1.
+    /// Counts the stays of one twin on one gateway within the boot. Starts at 1.
     pub counter: u32,
 }
 
-/// Identity of one outbox file: 16 random bytes, made when the file is made.
+/// The identity of an outbox file: 16 random bytes, generated when the file is created.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OutboxId(pub [u8; 16]);
 

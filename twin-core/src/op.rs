@@ -9,21 +9,20 @@ use crate::value::Value;
 /// An operation that changes one property.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Op {
-    /// Sets a leaf: a scalar, an array, or `{}` for "an object stands here" (which keeps an object that already
-    /// does). Whatever non-object stood on the way becomes an object. The value is never a non-empty object and
-    /// never null.
+    /// Sets a leaf to a scalar or an array, or with `{}` ensures that it is an object, keeping an existing object.
+    /// Non-objects along the path become objects. The value is never null or a non-empty object.
     Set {
         /// The property to set.
         path: Path,
         /// The new value.
         value: Value,
     },
-    /// Removes the property and all below it. Removing what is not there changes nothing.
+    /// Removes the property and everything nested in it. Removing a missing property has no effect.
     Remove {
         /// The property to remove.
         path: Path,
     },
-    /// Puts an object in place of whatever was there; at the root, replaces the section.
+    /// Replaces the value at the path with an object. At the root, replaces the whole section.
     Replace {
         /// The path of the node to replace.
         path: Path,

@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Keys from a section's root down to one property. Empty: the section itself. Arrays are leaves, so a
-/// path never goes into one. Shared: every report clones the paths of its session's table.
+/// The path of a property: the keys from the section's root. The empty path is the section itself. Arrays are leaves,
+/// so a path never points into one. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Path(Arc<[Box<str>]>);
 
-/// A text that is not a JSON pointer.
+/// A string is not a valid JSON pointer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a JSON pointer: it must be empty or begin with '/', and '~' stands only in ~0 and ~1 (RFC 6901)")]
 pub struct PointerError(pub String);
 
 impl Path {
-    /// The section itself.
+    /// Returns the empty path, which refers to the whole section.
     pub fn root() -> Self {
         Self::default()
     }
@@ -27,7 +27,7 @@ impl Path {
         Self(keys.into_iter().map(Into::into).collect())
     }
 
-    /// Reads a JSON pointer: `""` is the root, `"/a/b"` is `b` in `a`.
+    /// Parses a JSON pointer: `""` is the root, `"/a/b"` is `b` in `a`.
     pub fn from_pointer(pointer: &str) -> Result<Self, PointerError> {
         if pointer.is_empty() {
             return Ok(Self::root());
@@ -42,17 +42,17 @@ impl Path {
         &self.0
     }
 
-    /// Is this the path of the section itself?
+    /// Returns whether the path refers to the whole section.
     pub fn is_root(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Is `below` this path, or inside it?
+    /// Returns whether `below` equals this path or is nested in it.
     pub fn covers(&self, below: &Self) -> bool {
         below.0.starts_with(&self.0)
     }
 
-    /// This path with one key more.
+    /// Returns this path with `key` appended.
     #[must_use]
     pub fn child(&self, key: &str) -> Self {
         Self(self.0.iter().cloned().chain(std::iter::once(key.into())).collect())

@@ -9,21 +9,21 @@ use crate::ids::{GatewayName, SiteId};
 use crate::limits::IDEMPOTENCY_KEPT_MIN;
 use crate::numbers::{AttachmentNo, Boot, Seq};
 
-/// A document rule that a value breaks.
+/// A violation of a document rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message} (at {pointer:?})")]
 pub struct RuleViolation {
     /// Stable code: `depth`, `key`, `string-length`, `integer-range`, `number`, `nodes`, `not-an-object`, ...
     pub code: String,
-    /// JSON pointer to what is wrong, from the document's root (`/desired/a/b`) where the section is known.
+    /// JSON pointer to the offending value, from the document's root (`/desired/a/b`) if the section is known.
     pub pointer: String,
-    /// The explanation for people; names the value and the bound.
+    /// A human-readable explanation, with the value and the limit.
     pub message: String,
-    /// The limit that was broken, if it is a number.
+    /// The limit that was exceeded, if it is a number.
     pub limit: Option<u64>,
 }
 
-/// Why a command was not carried out.
+/// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// No such twin.
@@ -31,10 +31,10 @@ pub enum Refusal {
         "there is no twin {twin}; register it with PUT, or let its gateway attach it where its site's enrolment is \"open\""
     )]
     NotFound {
-        /// The id asked for.
+        /// The requested twin id.
         twin: String,
     },
-    /// Nothing stands at the path.
+    /// No property exists at the path.
     #[error("there is nothing at {pointer}")]
     PathNotFound {
         /// JSON pointer.
@@ -58,7 +58,7 @@ pub enum Refusal {
         pointer: String,
         /// The actual size, in bytes.
         size_bytes: u64,
-        /// The bound.
+        /// The limit, in bytes.
         limit_bytes: u64,
     },
     /// The twin belongs to another site.
@@ -81,7 +81,7 @@ pub enum Refusal {
         /// The name.
         name: GatewayName,
     },
-    /// The name is taken. Credentials are shown once: remove the gateway first to get new ones.
+    /// The gateway name is taken. Credentials are shown only once: rotate them to get new ones.
     #[error(
         "site {site} already has a gateway {name}; its credentials were shown once: rotate them to get new ones (`twinctl gateway rotate`)"
     )]
@@ -91,7 +91,8 @@ pub enum Refusal {
         /// The name.
         name: GatewayName,
     },
-    /// The hello's boot is not above the committed one: the disk was rolled back, or two gateways use one identity.
+    /// The gateway's boot number is not greater than the committed one: its disk was rolled back, or two gateways share
+    /// an identity.
     #[error(
         "boot {boot} is not above boot {committed}, which was committed for this outbox, or another outbox has taken its place: its disk was \
          rolled back or copied, or a second process speaks with the same credentials; let one process run for a gateway, give any other \
@@ -103,7 +104,7 @@ pub enum Refusal {
         /// The boot that is committed.
         committed: Boot,
     },
-    /// Another gateway has a session with these credentials, and its site's policy is to let no second one in.
+    /// Another gateway has a session with these credentials, and the site's policy refuses a second session.
     #[error(
         "another gateway is connected with the credentials of {gateway}: one of the two has a copy; give each its own credentials, or rotate these"
     )]
@@ -111,19 +112,19 @@ pub enum Refusal {
         /// The gateway whose credentials are in use.
         gateway: String,
     },
-    /// The stay is not attached (any more known): attach first.
+    /// The stay is not attached, or the node no longer knows the attachment: attach first.
     #[error("the stay is not attached: attach it first")]
     NotAttached,
     /// A newer stay or another gateway's attachment took over: this content will never be applied.
     #[error("superseded: the device was attached again since")]
     Superseded,
-    /// Numbers are missing before this message: resend from `next`.
+    /// Earlier sequence numbers are missing: resend from `next`.
     #[error("numbers are missing: resend from {next}")]
     Gap {
-        /// First number that the twin has not seen.
+        /// The first sequence number that the twin has not seen.
         next: Seq,
     },
-    /// Another attachment is newer than the one the gateway saw: attach again once the device was heard again.
+    /// A newer attachment exists than the gateway knew of: attach again after hearing the device again.
     #[error("another attachment ({last}) is newer: attach again when the device is heard again")]
     Conflict {
         /// The current attachment.
@@ -144,36 +145,36 @@ pub enum Refusal {
     /// The device did not answer a method call in time. It may still carry it out.
     #[error("the device did not answer within {timeout_ms} ms; whether it acted is unknown")]
     TimedOut {
-        /// The timeout.
+        /// The timeout, in milliseconds.
         timeout_ms: u64,
     },
     /// The link or the node was lost after a method call was sent.
     #[error("the link was lost after the call was sent; whether the device acted is unknown, and it is not sent again")]
     OutcomeUnknown,
-    /// A budget is used up.
+    /// A resource budget is exhausted.
     #[error("busy: {what} is used up; try again in {retry_after_ms} ms")]
     Busy {
         /// Names the exhausted budget.
         what: String,
-        /// When to try again.
+        /// How long to wait before retrying, in milliseconds.
         retry_after_ms: u64,
     },
-    /// Leadership or the chain was lost: for reads try again; for writes the outcome is unknown, trying again is safe
-    /// where the change is numbered or conditional.
+    /// Leadership or a preceding log entry was lost. Reads can be retried. A write's outcome is unknown, and a retry is
+    /// safe if the change is numbered or conditional.
     #[error("unavailable: {message}; try again in {retry_after_ms} ms")]
     Unavailable {
         /// Description of the cause.
         message: String,
-        /// When to try again.
+        /// How long to wait before retrying, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The request contradicts itself or the protocol.
+    /// The request is inconsistent or violates the protocol.
     #[error("{message}")]
     Invalid {
         /// Description of the invalid input.
         message: String,
     },
-    /// Twins or gateways hang on the site.
+    /// The site still has twins or gateways.
     #[error("site {site} still has {hanging}; delete them first, or the site with all of them (cascade=true)")]
     SiteNotEmpty {
         /// The site.
@@ -181,13 +182,13 @@ pub enum Refusal {
         /// Describes the twins and gateways that the site still has.
         hanging: String,
     },
-    /// The site is on its way out: nothing new comes into it, and nothing brings it back.
+    /// The site is being deleted. Nothing can be added to it, and the deletion cannot be cancelled.
     #[error("site {site} is being deleted; it can be made again once it is gone")]
     SiteDeleting {
         /// The site.
         site: SiteId,
     },
-    /// The site that always exists.
+    /// The default site cannot be deleted.
     #[error("site {site} always exists and cannot be deleted")]
     SiteNeeded {
         /// The site.
@@ -205,7 +206,7 @@ pub enum Refusal {
         /// Describes the key's earlier use: "change 7 of twin a".
         used_for: String,
     },
-    /// The limit of remembered idempotency keys is reached, and the oldest is too young to be forgotten.
+    /// The limit of stored idempotency keys is reached, and the oldest key has not expired yet.
     #[error(
         "{keys} idempotency keys of {of} are remembered, which is the limit, each for at least {minutes} minutes from its use; the \
          oldest makes room in {retry_after_ms} ms: try again then, do more in one request, or send this one without a key",
@@ -216,11 +217,11 @@ pub enum Refusal {
         keys: u64,
         /// Describes the scope in which the keys are remembered: "changes of twin a".
         of: String,
-        /// When the oldest is forgotten.
+        /// Time until the oldest key expires, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The idempotency key made credentials before. They are stored nowhere, so they cannot be shown a second time, and no second ones
-    /// are made.
+    /// The idempotency key was already used to create credentials. They are not stored, so they cannot be shown again,
+    /// and no new credentials are created.
     #[error(
         "idempotency key {key:?} made {what} before: its secret was shown once and is stored nowhere; nothing was made now. If that answer \
          was lost, {instead}"
@@ -270,7 +271,7 @@ impl Refusal {
         }
     }
 
-    /// When trying again makes sense.
+    /// Returns how long to wait before retrying, if a retry can help.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Busy { retry_after_ms, .. }

@@ -28,7 +28,7 @@ use crate::value::Value;
 
 /// The back office's labels. No metadata.
 pub type Tags = Section<NoMetadata>;
-/// The `reported` section: the device's latest values, with a time per node.
+/// The `reported` section: the device's latest values, with a timestamp per property.
 pub type Reported = Section<TimestampMetadata>;
 
 /// A versioned JSON object.
@@ -50,7 +50,7 @@ impl<S: PropertyMetadata> PartialEq for Section<S> {
 }
 
 impl<S: PropertyMetadata> Section<S> {
-    /// An empty section at its first version.
+    /// Creates an empty section with the given initial version.
     pub fn new(version: Version, now: WallTime) -> Self {
         Self::from_root(version, now, SectionTreeObject::new(version, now))
     }
@@ -60,7 +60,7 @@ impl<S: PropertyMetadata> Section<S> {
         Self { version, updated, root, size_bytes, nodes }
     }
 
-    /// `$version`.
+    /// Returns the section's `$version`.
     pub fn version(&self) -> Version {
         self.version
     }
@@ -70,7 +70,7 @@ impl<S: PropertyMetadata> Section<S> {
         self.updated
     }
 
-    /// The tree.
+    /// Returns the root of the section's tree.
     pub fn root(&self) -> &SectionTreeObject<S> {
         &self.root
     }
@@ -80,22 +80,22 @@ impl<S: PropertyMetadata> Section<S> {
         self.size_bytes
     }
 
-    /// Object members and array elements, at any depth.
+    /// Returns the number of object members and array elements, at any depth.
     pub fn nodes(&self) -> usize {
         self.nodes
     }
 
-    /// The plain value.
+    /// Returns the section's value without metadata.
     pub fn to_value(&self) -> Value {
         self.root.to_value()
     }
 
-    /// The node at a path; `None` for the root (which is no node) and where nothing is.
+    /// Returns the tree node at a path, or `None` for the root path or a missing property.
     pub fn node(&self, path: &Path) -> Option<&SectionTreeNode<S>> {
         self.root.node(path.keys())
     }
 
-    /// The plain value at a path; the whole section at the root.
+    /// Returns the value at a path without metadata. The root path gives the whole section.
     pub fn get(&self, path: &Path) -> Option<Value> {
         if path.is_root() { Some(self.to_value()) } else { self.node(path).map(SectionTreeNode::to_value) }
     }

@@ -12,7 +12,7 @@ use crate::limits::NESTING_MAX;
 /// An object's members, in key order.
 pub type Members = BTreeMap<Box<str>, Value>;
 
-/// A JSON value. Serializes as itself, in JSON and in MessagePack.
+/// A JSON value. Serializes as a plain value in both JSON and MessagePack.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Value {
     /// `null`
@@ -30,7 +30,7 @@ pub enum Value {
     Object(Members),
 }
 
-/// A number, kept as it was written. Equal by value: 3 = 3.0.
+/// A JSON number, kept as an integer or a float as it was written. Compared by value: 3 equals 3.0.
 #[derive(Clone, Copy, Debug)]
 pub enum Number {
     /// Written without fraction or exponent, and within `i64`.

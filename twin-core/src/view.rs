@@ -45,19 +45,19 @@ pub enum ViewAudience {
     Site(SiteId),
 }
 
-/// Bytes that are no view.
+/// Why a twin view could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViewError {
     /// The bytes do not have the form of a view.
     #[error("a twin's view cannot be read: {0}")]
     Malformed(#[from] MalformedMsgpack),
-    /// A text that is not UTF-8.
+    /// A string is not valid UTF-8.
     #[error("a twin's view holds a text that is not UTF-8")]
     Utf8,
-    /// Infinite, or not a number.
+    /// A number is infinite or NaN.
     #[error("a twin's view holds a number that is not finite")]
     NotFinite,
-    /// Deeper than anything we read.
+    /// A value exceeds the nesting limit.
     #[error("a twin's view nests deeper than {NESTING_MAX} levels")]
     Nesting,
     /// A record in the view cannot be decoded.
@@ -65,7 +65,7 @@ pub enum ViewError {
     Record(String),
 }
 
-/// A reading of a twin. It holds its bytes and shares them with whatever they came in: see [`TwinView::detached`].
+/// A snapshot of a twin, as returned by a read. It shares the buffer that it arrived in; see [`TwinView::detached`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TwinView {
     packed: Bytes,
@@ -90,7 +90,7 @@ pub(crate) fn state_version(desired: Version, reported: Version) -> u64 {
     desired.get().wrapping_add(reported.get()).wrapping_sub(2)
 }
 
-/// The fields of a view that only the back office is shown.
+/// The fields of a view that only the back office can see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Office {
     /// The twin's site.
@@ -112,7 +112,7 @@ impl TwinView {
         &self.packed
     }
 
-    /// Copies the view into its own allocation: otherwise keeping a view keeps the whole frame that it came in.
+    /// Copies the view into its own allocation. Otherwise, keeping a view keeps the whole frame that it arrived in.
     pub fn detached(&self) -> Self {
         Self { packed: Bytes::copy_from_slice(&self.packed) }
     }
@@ -150,7 +150,7 @@ impl TwinView {
         Ok(self.open()?.incarnation())
     }
 
-    /// The current attachment; 0: never attached, or in an earlier life only.
+    /// The current attachment number, or 0 if this incarnation of the twin was never attached.
     pub fn attachment(&self) -> Result<AttachmentNo, ViewError> {
         Ok(AttachmentNo::new(self.parts()?.attachment))
     }
@@ -165,7 +165,8 @@ impl TwinView {
         Ok(self.parts()?.reported.version)
     }
 
-    /// A combined version of `desired` and `reported`: it rises with every change of either, by two if both changed, and never goes back.
+    /// A combined version of `desired` and `reported`. It increases with every change of either, by two if both
+    /// changed, and never decreases.
     pub fn state_version(&self) -> Result<u64, ViewError> {
         let parts = self.parts()?;
         Ok(state_version(parts.desired.version, parts.reported.version))
@@ -176,12 +177,12 @@ impl TwinView {
         Ok(self.parts()?.reported.updated)
     }
 
-    /// Up to which version of `desired` the device's gateway has it.
+    /// The latest version of `desired` that was delivered to the device's gateway.
     pub fn delivered(&self) -> Result<Version, ViewError> {
         Ok(Version::new(self.parts()?.delivered))
     }
 
-    /// Up to which version of `desired` the device acknowledged it.
+    /// The latest version of `desired` that the device acknowledged.
     pub fn acked(&self) -> Result<Version, ViewError> {
         Ok(Version::new(self.parts()?.acked))
     }
@@ -206,22 +207,22 @@ impl TwinView {
         self.parts()?.desired.value(at)
     }
 
-    /// `reported` with the time of each node.
+    /// Returns `reported` with the timestamp of each property.
     pub fn reported_section(&self) -> Result<Reported, ViewError> {
         record(self.parts()?.reported.whole)
     }
 
-    /// `desired` with version and time of each node.
+    /// Returns `desired` with the version and timestamp of each property.
     pub fn desired_section(&self) -> Result<Section<Versioned>, ViewError> {
         record(self.parts()?.desired.whole)
     }
 
-    /// How far the device has followed, per property: `{"/price": {"state", "version", "reason"?}}`.
+    /// Returns the convergence state of each desired property: `{"/price": {"state", "version", "reason"?}}`.
     pub fn convergence(&self) -> Result<Value, ViewError> {
         Ok(converge::to_value(converge::properties(&self.parts()?)?))
     }
 
-    /// Sums up how far the device has followed `desired`.
+    /// Summarizes the desired properties that the device has not applied.
     pub fn unapplied(&self) -> Result<UnappliedDesired, ViewError> {
         Ok(UnappliedDesired::of(&converge::properties(&self.parts()?)?))
     }
@@ -237,11 +238,11 @@ impl TwinView {
     }
 }
 
-/// A view of which is known what stands where.
+/// A view whose parts have been located, for repeated access; see [`TwinView::open`].
 pub struct OpenView<'a>(ViewParts<'a>);
 
 impl OpenView<'_> {
-    /// Bytes of `desired` and `reported`, as they are stored.
+    /// The stored size of `desired` and `reported`, in bytes.
     pub fn size_bytes(&self) -> usize {
         self.0.desired.whole.len() + self.0.reported.whole.len()
     }
@@ -259,7 +260,7 @@ impl OpenView<'_> {
         Incarnation::new(self.0.incarnation)
     }
 
-    /// The fields that only the back office is shown; `None` in a gateway's view.
+    /// The fields that only the back office can see; `None` in a gateway's view.
     pub fn office(&self) -> Result<Option<Office>, ViewError> {
         let Some((mut reader, _)) = self.0.office()? else { return Ok(None) };
         let site = record(reader.raw()?)?;

@@ -14,9 +14,9 @@ use crate::refusal::{Refusal, RuleViolation};
 use crate::value::{Members, Value};
 
 impl<S: PropertyMetadata> Section<S> {
-    /// Applies operations that [`check_ops`](crate::rules::check_ops) has passed, and returns those that changed
-    /// something; `None`: nothing did, and version and times stand as they were. A list counts by its outcome: what one
-    /// operation does and a later one undoes is no change. Refused, whole, where the section would outgrow its bounds.
+    /// Applies operations that have passed [`check_ops`](crate::rules::check_ops), and returns the effective ones.
+    /// Returns `None` if nothing changed, leaving the version and timestamps as they were. Only the net result counts:
+    /// operations that cancel out are no change. The whole list is refused if the section would exceed its limits.
     pub fn apply(&mut self, ops: Vec<Op>, now: WallTime) -> Result<Option<Vec<Op>>, Refusal> {
         let ops = if any_overlap(&ops) { vec![self.outcome(ops)] } else { ops };
         if self.certainly_fits(&ops) {
@@ -29,7 +29,7 @@ impl<S: PropertyMetadata> Section<S> {
         Ok(effective)
     }
 
-    /// Applies operations like [`Section::apply`], but a value set to what it already is counts as set.
+    /// Like [`Section::apply`], but setting a property to its current value counts as a change.
     pub fn apply_again(&mut self, ops: Vec<Op>, now: WallTime) -> Result<Option<Vec<Op>>, Refusal> {
         let set_leaves = ops.iter().flat_map(|op| match op {
             Op::Replace { path, value: value @ Value::Object(_) } => ops_of_patch_at(path, value.clone()),

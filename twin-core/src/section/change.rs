@@ -12,9 +12,9 @@ use crate::rules::{check_ops_unbounded, check_path, type_name};
 use crate::value::Value;
 
 impl<S: PropertyMetadata> Section<S> {
-    /// The path operations of a change, checked against the document rules. What is refused: a removal of what is not
-    /// there (`PathNotFound`), and a path that leads through a scalar or an array (rule `path-through-leaf`), since
-    /// arrays are replaced whole and a scalar is not silently turned into an object by a path.
+    /// Converts a change to path operations, and checks them against the document rules. Refuses the removal of a
+    /// missing property (`PathNotFound`) and a path through a scalar or an array (rule `path-through-leaf`), since
+    /// arrays are replaced whole and a path never silently turns a scalar into an object.
     pub fn ops_of(&self, change: SectionChange) -> Result<Vec<Op>, Refusal> {
         let SectionChange { at, kind } = change;
         check_path(&at, S::KIND)?;

@@ -12,7 +12,7 @@ pub const VERSION_KEY: &str = "$version";
 pub const METADATA_KEY: &str = "$metadata";
 
 impl<S: PropertyMetadata> Section<S> {
-    /// The section with `$version` and, where its nodes carry any, `$metadata`: `$lastUpdated` at every level, and
+    /// Returns the section with `$version` and, if it has any, `$metadata`: `$lastUpdated` at every level, and
     /// `$lastUpdatedVersion` in `desired`.
     pub fn to_json(&self) -> Value {
         let mut members: Members = self.root.members.iter().map(|(key, node)| (key.clone(), node.to_value())).collect();

@@ -157,12 +157,12 @@ impl PropertyMetadata for TimestampMetadata {
     }
 }
 
-/// A version and a time per node, and a birth per object: `desired`.
+/// The metadata of `desired`: a version and a timestamp per property, and a creation version per object.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Versioned {
     /// The version that last changed the node.
     pub version: Version,
-    /// When that was.
+    /// The time of that change.
     pub at: WallTime,
 }
 

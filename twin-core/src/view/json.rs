@@ -46,7 +46,7 @@ impl TwinView {
 }
 
 impl OpenView<'_> {
-    /// Appends `tags`, plain. An error in a view that a gateway was sent.
+    /// Appends `tags` as JSON. Fails for a gateway's view, which has no tags.
     pub fn write_tags_json(&self, out: &mut Vec<u8>) -> Result<(), ViewError> {
         let (_, tags) = self.0.office()?.ok_or(MalformedMsgpack::Expected("a view for the back office"))?;
         SectionJsonWriter::new(&tags, out).node(&mut tags.root.clone(), NESTING_MAX)
@@ -62,13 +62,13 @@ impl OpenView<'_> {
         SectionJsonWriter::new(&self.0.reported, out).section()
     }
 
-    /// Appends `desired`, plain: as it may be sent back.
+    /// Appends `desired` without metadata, in the form that a write accepts.
     pub fn write_plain_desired_json(&self, out: &mut Vec<u8>) -> Result<(), ViewError> {
         let desired = &self.0.desired;
         SectionJsonWriter::new(desired, out).node(&mut desired.root.clone(), NESTING_MAX)
     }
 
-    /// Appends `reported`, plain.
+    /// Appends `reported` without metadata.
     pub fn write_plain_reported_json(&self, out: &mut Vec<u8>) -> Result<(), ViewError> {
         let reported = &self.0.reported;
         SectionJsonWriter::new(reported, out).node(&mut reported.root.clone(), NESTING_MAX)
