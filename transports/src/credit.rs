@@ -66,7 +66,7 @@ impl NodeLoad {
 /// A batch that came without credit for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the stream has credit up to {granted} bytes and {received} were used: send only below the total that the node last named"
+    "flow-control credit exceeded: {granted} bytes granted, {received} used; send only while below the node's latest grant"
 )]
 pub struct CreditExceeded {
     /// The total granted.

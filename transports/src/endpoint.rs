@@ -37,7 +37,7 @@ pub enum EndpointError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The TLS configuration does not suit QUIC.
-    #[error("the TLS configuration does not suit QUIC: {0}")]
+    #[error("the TLS configuration is incompatible with QUIC: {0}")]
     CipherSuite(#[from] NoInitialCipherSuite),
     /// The connection could not be begun.
     #[error("cannot connect to {addr}: {source}")]
@@ -48,7 +48,7 @@ pub enum EndpointError {
         source: quinn::ConnectError,
     },
     /// The connection did not come to be.
-    #[error("no connection to {addr}: {source}")]
+    #[error("connection to {addr} failed: {source}")]
     Connection {
         /// The node's address.
         addr: SocketAddr,
@@ -153,7 +153,7 @@ pub(crate) fn socket(addr: SocketAddr) -> std::io::Result<UdpSocket> {
         tracing::info!(
             ?given,
             wanted = SOCKET_BUFFER_BYTES,
-            "the system gives a UDP socket little memory: for thousands of gateways raise net.core.rmem_max"
+            "UDP receive buffer is smaller than requested; raise net.core.rmem_max to serve thousands of gateways"
         );
     }
     Ok(socket)

@@ -2,12 +2,12 @@
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// The operating system has no randomness to give.
+/// The operating system provided no random bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the operating system gave no random bytes; without them no challenge can be made")]
+#[error("failed to get random bytes from the operating system")]
 pub struct EntropyError;
 
-/// A source of random bytes for nonces and keys. A simulation hands in its seeded source.
+/// A source of random bytes for nonces and keys. Simulations supply a seeded source.
 pub trait Entropy: Send + Sync + 'static {
     /// Fills the buffer with random bytes.
     fn fill(&self, out: &mut [u8]) -> Result<(), EntropyError>;
@@ -18,7 +18,7 @@ pub trait Entropy: Send + Sync + 'static {
 pub struct SystemEntropy(SystemRandom);
 
 impl SystemEntropy {
-    /// The operating system's source.
+    /// Creates a handle to the operating system's random source.
     pub fn new() -> Self {
         Self(SystemRandom::new())
     }

@@ -1,10 +1,15 @@
-//! MessagePack frames over QUIC between gateways and nodes.
+//! The protocol between gateways and nodes: MessagePack frames over QUIC.
 //!
-//! [`frames`] says what is said, [`codec`] how it lies on a stream, [`intern`] how ids and paths become small numbers, [`credit`] how much
-//! a gateway may send, [`auth`] how a gateway proves who it is, [`refuse`] how it is refused, [`link`] is what a session runs on, [`open_files`] keeps some for others, [`tls`]
-//! makes the node's certificates, [`endpoint`] sets QUIC's limits, [`reset`] lets gateways notice a restart, [`uplink`] has the rules by
-//! which one gateway holds a store's uplink, and [`server`] runs the node's side of a session over the [`server::SessionBackend`] that the cluster
-//! provides.
+//! - [`frames`] defines the messages, and [`codec`] encodes them on a stream.
+//! - [`intern`] replaces twin ids and paths with small integers.
+//! - [`credit`] is flow control: it limits how much a gateway may send.
+//! - [`auth`] authenticates gateways, and [`refuse`] defines the reasons for refusing a connection.
+//! - [`link`] is the connection that a session runs on, and [`endpoint`] configures QUIC's limits.
+//! - [`tls`] creates the node's certificates.
+//! - [`reset`] lets gateways detect a node restart through QUIC stateless resets.
+//! - [`open_files`] reserves file descriptors for the rest of the process.
+//! - [`uplink`] has the rules for electing the gateway that holds a site's shared uplink.
+//! - [`server`] runs the node's side of a session, on the [`server::SessionBackend`] that the cluster provides.
 
 pub mod auth;
 pub mod codec;

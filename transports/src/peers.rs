@@ -63,10 +63,10 @@ pub async fn connect_peer(endpoint: &Endpoint, addr: SocketAddr) -> Result<Conne
 pub fn refusal_of_tls(error: &ConnectionError) -> Option<String> {
     match error {
         ConnectionError::TransportError(ours) if TLS_ALERTS.contains(&ours.code.into()) => {
-            Some(format!("it does not speak as nodes do: {}", ours.reason))
+            Some(format!("the peer's TLS handshake is not compatible with this port: {}", ours.reason))
         }
         ConnectionError::ConnectionClosed(theirs) if TLS_ALERTS.contains(&theirs.error_code.into()) => {
-            Some(format!("it refuses this node's certificate: {}", String::from_utf8_lossy(&theirs.reason)))
+            Some(format!("the peer refused this node's certificate: {}", String::from_utf8_lossy(&theirs.reason)))
         }
         _ => None,
     }

@@ -113,7 +113,7 @@ impl SessionRefusal {
     pub fn bad_credential() -> Self {
         Self::new(
             RefusalCode::BadCredential,
-            "site, name, product key or secret is wrong, or the gateway was revoked; get new credentials from the back office",
+            "the site, name, product key or secret is wrong, or the gateway was revoked; ask an administrator for new credentials",
         )
     }
 
@@ -146,7 +146,10 @@ impl SessionRefusal {
             // What TLS refuses is refused before anything can be said, but in the close.
             ConnectionClosed(close) if is_of_certificate(close.error_code) => {
                 let told = String::from_utf8_lossy(&close.reason);
-                return Some(Self::new(RefusalCode::BadCertificate, format!("the node refuses it: {told}")));
+                return Some(Self::new(
+                    RefusalCode::BadCertificate,
+                    format!("the node refused the certificate: {told}"),
+                ));
             }
             _ => return None,
         };

@@ -66,14 +66,14 @@ impl CertificateFiles {
         };
         let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(&read(&self.chain)?)
             .collect::<Result<_, _>>()
-            .map_err(|error| bad(&self.chain, format!("is not PEM ({error})")))?;
+            .map_err(|error| bad(&self.chain, format!("is not valid PEM ({error})")))?;
         if chain.is_empty() {
-            return Err(bad(&self.chain, "has no certificate in it".to_owned()));
+            return Err(bad(&self.chain, "contains no certificate".to_owned()));
         }
         let key = PrivateKeyDer::from_pem_slice(&read(&self.key)?)
-            .map_err(|error| bad(&self.key, format!("has no private key in it ({error})")))?;
+            .map_err(|error| bad(&self.key, format!("contains no private key ({error})")))?;
         CertifiedKey::from_der(chain, key, provider).map_err(|error| {
-            bad(&self.key, format!("is not the key of the first certificate in {} ({error})", self.chain.display()))
+            bad(&self.key, format!("does not match the first certificate in {} ({error})", self.chain.display()))
         })
     }
 }

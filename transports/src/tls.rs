@@ -157,7 +157,7 @@ impl NodeCertificates {
         let ca_changed = std::mem::replace(&mut *self.ca_pem.write(), ca_pem.clone()) != ca_pem;
         if ca_changed {
             tracing::warn!(
-                "ca.pem is another one: gateways that trust only the CA of before no longer connect, until they have new credentials"
+                "ca.pem has changed: gateways that trust only the previous CA cannot connect until they get new credentials"
             );
         }
         let (quic_sha256, rest_sha256) = (self.quic.fingerprint(), self.rest_certificate().fingerprint());
@@ -281,7 +281,7 @@ fn check_trusted(shown: &CertifiedKey, ca_pem: &str, path: &Path) -> Result<(), 
     };
     believed().map_err(|error| TlsError::CaDamaged {
         path: path.to_owned(),
-        why: format!("a gateway that is given it would not trust this node: {error}"),
+        why: format!("a gateway that uses this CA certificate would not trust this node: {error}"),
     })
 }
 
@@ -292,7 +292,7 @@ fn roots_of(ca_pem: &str) -> Result<RootCertStore, TlsError> {
         roots.add(certificate)?;
     }
     if roots.is_empty() {
-        return Err(TlsError::Pem { message: "no certificate in it".into() });
+        return Err(TlsError::Pem { message: "no certificate found".into() });
     }
     Ok(roots)
 }

@@ -70,7 +70,7 @@ async fn the_owner_lists_replays_and_discards_them() {
     let outlooks: Vec<&str> = letters.iter().filter_map(|letter| letter["outlook"].as_str()).collect();
     assert_eq!(outlooks, ["open", "useless", "open"], "{list}");
     assert_eq!(letters[0]["body"], json!({"report": [{"set": "/n", "value": 1}]}));
-    assert!(letters[1]["why"].as_str().is_some_and(|why| why.contains("too large")), "{list}");
+    assert!(letters[1]["why"].as_str().is_some_and(|why| why.contains("exceeds the size limit")), "{list}");
 
     let useless = dead_letters(state, &["replay", "2"]);
     assert!(!useless.status.success() && stderr(&useless).contains("discard it"), "{}", stderr(&useless));
@@ -78,7 +78,7 @@ async fn the_owner_lists_replays_and_discards_them() {
     assert_eq!(stdout(&replayed), "replayed=2 outdated=0 useless=1\n");
     assert!(stderr(&replayed).contains("2 messages") && stderr(&replayed).contains("when the gateway runs again"));
     let again = dead_letters(state, &["replay", "1"]);
-    assert!(!again.status.success() && stderr(&again).contains("there is no dead letter 1"), "{}", stderr(&again));
+    assert!(!again.status.success() && stderr(&again).contains("dead letter 1 not found"), "{}", stderr(&again));
     assert_eq!(stdout(&dead_letters(state, &["discard", "--all"])), "discarded=1\n");
     assert_eq!(stdout(&dead_letters(state, &["list"])), "");
 
@@ -86,7 +86,11 @@ async fn the_owner_lists_replays_and_discards_them() {
     let gateway = Gateway::open_outbox(state).unwrap();
     assert_eq!((gateway.status().backlog_messages, gateway.status().dead_letters), (2, 0));
     let busy = dead_letters(state, &["list"]);
-    assert!(!busy.status.success() && stderr(&busy).contains("another gateway runs on it"), "{}", stderr(&busy));
+    assert!(
+        !busy.status.success() && stderr(&busy).contains("another gateway process is using it"),
+        "{}",
+        stderr(&busy)
+    );
     assert!(stderr(&busy).contains(OUTBOX_FILE), "{}", stderr(&busy));
     gateway.shutdown().await;
 }
@@ -104,7 +108,7 @@ fn a_file_that_is_no_outbox_is_refused_by_name_and_not_a_byte_of_it_changes() {
     let mut cut = std::fs::read(&path).unwrap();
     cut.truncate(5000);
     for (content, words) in [
-        (std::fs::read(&path).unwrap(), "not the outbox of a gateway"),
+        (std::fs::read(&path).unwrap(), "not a gateway outbox"),
         (cut, "move the file away"),
         (b"a letter to the editor".repeat(500), "move the file away"),
     ] {

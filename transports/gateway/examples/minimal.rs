@@ -1,15 +1,15 @@
-//! A gateway in a page: `minimal HOST:PORT CREDENTIALS STATE_DIR TWIN [--once]`.
+//! A minimal gateway: `minimal HOST:PORT CREDENTIALS STATE_DIR TWIN [--once]`.
 //!
-//! Attaches one device, reports a price and prints `reported` once the node has committed it; meanwhile it says what that waits
-//! for. Then prints `desired {json}` for each change, reports that the device took it over, and answers the method `blink`.
-//! Runs until Ctrl-C or SIGTERM; with `--once` until the first change is acknowledged.
+//! Attaches one device, reports a price, and prints `reported` once the node has committed the report. If that takes
+//! long, it prints the reason. It then prints `desired {json}` for each desired change, acknowledges the change, and
+//! handles the method `blink`. Runs until Ctrl-C or SIGTERM, or with `--once` until the first change is acknowledged.
 
 use std::time::Duration;
 
 use anyhow::Context as _;
 use twin_gateway::{Credentials, Gateway, MethodAnswer, Options, TwinId};
 
-/// A status knows after five seconds what a device waits for.
+/// How often to print why a report is still waiting. The status lists a device after it has waited five seconds.
 const PATIENCE: Duration = Duration::from_secs(6);
 
 #[tokio::main]
@@ -20,7 +20,7 @@ async fn main() -> anyhow::Result<()> {
     };
     let once = once.iter().any(|arg| arg == "--once");
     let label = TwinId::new(twin)?;
-    let credentials = Credentials::load(credentials).context("credentials")?;
+    let credentials = Credentials::load(credentials).context("cannot load the credentials")?;
     let gateway = Gateway::open(Options::new(node, credentials, state_dir))?;
 
     gateway.on_method("blink", |call| async move {
@@ -30,7 +30,7 @@ async fn main() -> anyhow::Result<()> {
     gateway.attach(&label)?;
     let desired = gateway.desired();
 
-    // Durable here when `report` returns; committed there when the receipt is acked.
+    // The report is durable when `report` returns, and committed on the node when `acked` returns.
     let receipt = gateway.report(&label, &serde_json::json!({"price": 1.99, "currency": "EUR"})).await?;
     let mut acked = std::pin::pin!(receipt.acked());
     let acked = loop {

@@ -15,7 +15,7 @@ pub enum ReplayError {
     /// The dead letter was not replayed and is still kept.
     #[error(transparent)]
     NotReplayed(#[from] NotReplayed),
-    /// The disk failed: it is unknown whether the letter is still there or the message in its stead.
+    /// The disk failed, so it is unknown whether the outbox holds the dead letter or the replayed message.
     #[error(transparent)]
     Disk(ReportError),
 }
@@ -25,29 +25,31 @@ pub enum ReplayError {
 pub struct Replayed {
     /// Receipts of the replayed messages.
     pub receipts: Receipts,
-    /// Number of letters skipped because the device has sent other messages since.
+    /// Number of dead letters skipped because the device has sent newer messages.
     pub outdated: u64,
-    /// Number of letters skipped because a replay cannot help or the device is with another gateway.
+    /// Number of dead letters skipped because a replay cannot succeed or another gateway serves the device.
     pub useless: u64,
-    /// Why the rest was left, if some was: the outbox took no more.
+    /// The error that stopped the replay early, if the outbox accepted no more messages.
     pub stopped: Option<NotReplayed>,
 }
 
 impl Gateway {
-    /// Returns the dead letters after `after`, oldest first: up to `at_most`, and no more than
+    /// Returns the dead letters after `after`, oldest first. A page has at most `at_most` entries, and never more than
     /// [`DEAD_LETTERS_PAGE_MAX`].
     ///
-    /// At most [`DEAD_LETTERS_MAX`] are kept, and of so many bytes ([`crate::limits::DEAD_LETTERS_BYTES_MAX`]); beyond, the oldest go and
-    /// are counted.
+    /// The outbox keeps at most [`DEAD_LETTERS_MAX`] dead letters and [`crate::limits::DEAD_LETTERS_BYTES_MAX`] bytes
+    /// of them. Beyond that, the oldest are dropped and counted.
     pub fn dead_letter_page(&self, after: Option<DeadLetterId>, at_most: usize) -> DeadLetterPage {
         self.shared().core.lock().dead_letter_page(after, at_most.min(DEAD_LETTERS_PAGE_MAX))
     }
 
-    /// Says again what a dead letter said: as a new message, with the next number of the device's present stay. The letter is gone
-    /// when this returns, also if what it said is refused again: then there is a new one. A crash does not double it.
+    /// Resends a dead letter as a new message, with the next sequence number of the device's current stay. The dead
+    /// letter is removed before this returns; if the node refuses the message again, it becomes a new dead letter. A
+    /// crash does not duplicate the message.
     ///
-    /// State that is replayed replaces what the device said since ([`Outlook::Outdated`]). If the gateway does not serve the device, it is
-    /// attached for just that, unless another gateway has attached it since.
+    /// A replayed report overwrites values that the device has reported since ([`Outlook::Outdated`]). If the gateway
+    /// does not serve the device, it attaches the device just for the replay, unless another gateway has attached it in
+    /// the meantime.
     pub async fn replay_dead_letter(&self, id: DeadLetterId) -> Result<Receipt, ReplayError> {
         let appended = self.shared().with(|core, now| core.replay(id, now))?;
         appended.promises.wait().await.map_err(not_durable)?;
@@ -56,8 +58,8 @@ impl Gateway {
         receipts.into_iter().next().ok_or(NotReplayed::NotFound { id }.into())
     }
 
-    /// Replays all dead letters whose outlook is [`Outlook::Open`], oldest first; see [`Gateway::replay_dead_letter`]. What is
-    /// refused anew meanwhile waits for the next time.
+    /// Replays all dead letters whose outlook is [`Outlook::Open`], oldest first; see [`Gateway::replay_dead_letter`].
+    /// Messages that are refused during the call are left for the next call.
     pub async fn replay_dead_letters(&self) -> Result<Replayed, ReplayError> {
         let (mut stamped, mut promises) = (Vec::new(), Vec::new());
         let (mut outdated, mut useless, mut stopped) = (0, 0, None);
@@ -95,7 +97,7 @@ impl Gateway {
         Ok(Replayed { receipts: Receipts { shared: Arc::clone(self.shared()), stamped }, outdated, useless, stopped })
     }
 
-    /// Discards these dead letters; how many of them there were. They are gone for good when this returns.
+    /// Discards the given dead letters, and returns how many of them existed. The removal is durable when this returns.
     pub async fn discard_dead_letters(&self, ids: &[DeadLetterId]) -> Result<u64, ReportError> {
         let (write, discarded) = self.shared().with(|core, _| core.discard(ids));
         self.shared()

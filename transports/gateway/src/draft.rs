@@ -30,25 +30,25 @@ use crate::patch::encode_patch;
 pub struct Report {
     /// The device.
     pub twin: TwinId,
-    /// Merge patch of the twin's `reported`: null removes, arrays are replaced whole. Shared, so that who reports the same to many, or
-    /// again, copies nothing.
+    /// A merge patch of the twin's `reported` section: `null` removes a property, and arrays are replaced whole. The
+    /// `Arc` lets several reports share a patch without copying it.
     pub patch: Arc<Value>,
     /// The report's position in its source, if it is replayed from one.
     pub source: Option<SourcePosition>,
 }
 
-/// A position in a source of reports, stored together with the report: after a crash the source goes on from
+/// A position in a source of reports, stored atomically with the report. After a crash, resume the source from
 /// [`crate::Gateway::position`], and no row takes effect twice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourcePosition {
-    /// Name of the source, e.g. of a file. At most 256 bytes.
+    /// The source's name, such as a file name. At most 256 bytes.
     pub source: Arc<str>,
-    /// Rises with each report of the source.
+    /// The position, which must increase with each report from the source.
     pub position: u64,
 }
 
 impl Report {
-    /// A report of a device.
+    /// Creates a report for a device.
     pub fn new(twin: TwinId, patch: impl Into<Arc<Value>>) -> Self {
         Self { twin, patch: patch.into(), source: None }
     }
@@ -94,9 +94,9 @@ fn encode_checked(
 
 fn checked(source: Option<SourcePosition>) -> Result<Option<(Arc<str>, u64)>, ReportError> {
     match source {
-        Some(SourcePosition { source, .. }) if source.is_empty() || source.len() > SOURCE_BYTES_MAX => Err(invalid(
-            format!("the name of a source has 1 to {SOURCE_BYTES_MAX} bytes, this one has {}", source.len()),
-        )),
+        Some(SourcePosition { source, .. }) if source.is_empty() || source.len() > SOURCE_BYTES_MAX => {
+            Err(invalid(format!("a source name must be 1 to {SOURCE_BYTES_MAX} bytes long, got {}", source.len())))
+        }
         source => Ok(source.map(|at| (at.source, at.position))),
     }
 }

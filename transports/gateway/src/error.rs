@@ -11,8 +11,8 @@ use crate::outbox::file::OutboxError;
 /// Why a gateway could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// An option.
-    #[error("option {name} is {value}: {rule}")]
+    /// An option is invalid.
+    #[error("invalid value {value} for option {name}: {rule}")]
     Option {
         /// The option's name.
         name: &'static str,
@@ -21,28 +21,28 @@ pub enum OpenError {
         /// The rule that the value must satisfy.
         rule: String,
     },
-    /// The outbox.
+    /// The outbox could not be opened.
     #[error(transparent)]
     Outbox(#[from] OutboxError),
-    /// The thread that writes the outbox.
-    #[error("cannot start the thread that writes the outbox: {0}")]
+    /// The outbox writer thread could not be started.
+    #[error("cannot start the outbox writer thread: {0}")]
     Thread(std::io::Error),
-    /// The system gave no random bytes.
+    /// The operating system provided no random bytes.
     #[error(transparent)]
     Entropy(#[from] twin_transports::entropy::EntropyError),
 }
 
-/// Why a message was not taken. Nothing changed, except where [`ReportError::NotDurable`] says otherwise.
+/// Why a message was not accepted. Nothing has changed, except possibly after [`ReportError::NotDurable`].
 #[derive(Debug, thiserror::Error)]
 pub enum ReportError {
-    /// The message breaks a rule for documents, names or payloads, so the node would refuse it.
+    /// The message violates a rule for documents, names or payloads, so the node would refuse it.
     #[error(transparent)]
     Invalid(#[from] Refusal),
-    /// The outbox does not take the message.
+    /// The outbox did not accept the message.
     #[error(transparent)]
     Append(#[from] AppendError),
     /// The message was accepted, but the disk failed before it was durable: whether it takes effect is unknown.
-    #[error("the disk failed before the message was durable, whether it takes effect is unknown: {message}")]
+    #[error("the disk failed before the message was durable, so the message may or may not take effect: {message}")]
     NotDurable {
         /// Description of the disk error.
         message: String,
@@ -56,7 +56,7 @@ impl From<RuleViolation> for ReportError {
 }
 
 impl ReportError {
-    /// Is there no room now, in the outbox, on its disk or in its flash budget, so that trying again later makes sense?
+    /// Returns whether the outbox, its disk or its flash budget is currently full, so that a retry may succeed.
     pub fn is_full(&self) -> bool {
         matches!(
             self,
@@ -64,7 +64,7 @@ impl ReportError {
         )
     }
 
-    /// When trying again makes sense, where that is known.
+    /// Returns how long to wait before retrying, if known.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Append(error) => error.retry_after(),
@@ -76,16 +76,16 @@ impl ReportError {
 /// Why twins could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GetError {
-    /// No session, or it ended and no other was opened in time.
+    /// There is no session, or the session ended and no new one opened in time.
     #[error("the gateway is not connected to the node")]
     NotConnected,
-    /// Too many readings are under way.
-    #[error("readings of {READINGS_MAX} twins are under way, which is as many as may be; wait for some of them")]
+    /// Too many reads are in progress.
+    #[error("too many concurrent reads (the limit is {READINGS_MAX} twins); wait for some to complete")]
     Busy,
-    /// The node said no.
+    /// The node refused the read.
     #[error(transparent)]
     Refused(Refusal),
-    /// No answer in time.
-    #[error("the node did not answer in time")]
+    /// The node did not respond in time.
+    #[error("timed out waiting for the node to respond")]
     TimedOut,
 }

@@ -34,7 +34,7 @@ use crate::status::Status;
 
 pub use desired::DesiredChanges;
 
-/// A gateway. Cheap to clone; all clones are the same one.
+/// A handle to a running gateway. Cheap to clone; all clones refer to the same gateway.
 #[derive(Clone)]
 pub struct Gateway {
     shared: Arc<GatewayShared>,
@@ -73,21 +73,21 @@ impl Drop for GatewayTasks {
 }
 
 impl Gateway {
-    /// Opens the outbox (its boot rises durably) and begins to connect. Works without the node: what is reported meanwhile
-    /// waits in the outbox. Call it within a tokio runtime.
+    /// Opens the outbox, durably increments its boot number, and starts connecting in the background. The node need not
+    /// be reachable: messages wait in the outbox until it is. Must be called within a tokio runtime.
     pub fn open(options: Options) -> Result<Self, OpenError> {
         if options.outbox_bytes_max < OUTBOX_BYTES_MIN {
             return Err(OpenError::Option {
                 name: "outbox_bytes_max",
                 value: options.outbox_bytes_max.to_string(),
-                rule: format!("it must be at least {OUTBOX_BYTES_MIN}"),
+                rule: format!("must be at least {OUTBOX_BYTES_MIN}"),
             });
         }
         if let Some(bytes) = options.flash_bytes_per_day.filter(|bytes| *bytes < FLASH_BYTES_PER_DAY_MIN) {
             return Err(OpenError::Option {
                 name: "flash_bytes_per_day",
                 value: bytes.to_string(),
-                rule: format!("it must be at least {FLASH_BYTES_PER_DAY_MIN}, or none"),
+                rule: format!("must be at least {FLASH_BYTES_PER_DAY_MIN}, or unset"),
             });
         }
         let nodes = NodeList::of_option(&options.node).map_err(|error| OpenError::Option {
@@ -118,8 +118,8 @@ impl Gateway {
         Ok(gateway)
     }
 
-    /// Opens the outbox in this folder and connects to nobody: for tools of the gateway's owner while it does not run. What is replayed
-    /// here goes when it runs again.
+    /// Opens the outbox in `state_dir` without connecting to a node, for maintenance tools that run while the gateway
+    /// is stopped. Dead letters replayed through this handle are sent when the gateway next runs.
     pub fn open_outbox(state_dir: impl Into<PathBuf>) -> Result<Self, OpenError> {
         Self::begin(LocalOptions {
             disk: Arc::new(DirectoryDisk::new(state_dir)),
@@ -165,26 +165,27 @@ impl Gateway {
         Ok(Self { shared, running })
     }
 
-    /// The gateway serves this device from now on. The node hears of it when there is a session; see [`Gateway::link`]. A report does it as
-    /// well.
+    /// Starts serving a device. The node is notified once there is a session; see [`Gateway::link`]. Reporting for a
+    /// device also attaches it.
     ///
-    /// A device that another gateway serves comes over once it is heard here, which a report says, or this, said again while the device
-    /// is in [`TwinLink::Conflict`]; or once that gateway has had no session for a minute.
+    /// If another gateway serves the device, this gateway takes over when it hears the device, or when the other
+    /// gateway has had no session for a minute. To signal that the device was heard, send a report, or call `attach`
+    /// again while the device is in [`TwinLink::Conflict`].
     pub fn attach(&self, twin: &TwinId) -> Result<(), ReportError> {
         Ok(self.shared.with(|core, now| core.attach(twin, now))?)
     }
 
-    /// The gateway serves this device no more. What is in the outbox still goes.
+    /// Stops serving a device. Its messages in the outbox are still sent.
     pub fn detach(&self, twin: &TwinId) {
         self.shared.with(|core, now| core.detach(twin, now));
     }
 
-    /// How a device stands with the node.
+    /// Returns a device's attachment state.
     pub fn link(&self, twin: &TwinId) -> TwinLink {
         self.shared.core.lock().link(twin)
     }
 
-    /// Sets the handler of a method, for all devices. A call is carried out at most once.
+    /// Sets the handler for a method, for all devices. Each call is handled at most once.
     pub fn on_method<F, Fut, A>(&self, name: &str, handler: F)
     where
         F: Fn(MethodCall) -> Fut + Send + Sync + 'static,
@@ -200,7 +201,8 @@ impl Gateway {
         );
     }
 
-    /// Sets the handler of all methods that have none of their own. It returns `None` if the device has no such method.
+    /// Sets the fallback handler for methods without their own handler. The handler returns `None` if the device has no
+    /// such method.
     pub fn on_other_methods<F, Fut>(&self, handler: F)
     where
         F: Fn(MethodCall) -> Option<Fut> + Send + Sync + 'static,
@@ -209,8 +211,8 @@ impl Gateway {
         *self.shared.methods.fallback.write() = Some(Arc::new(move |call| Some(Box::pin(handler(call)?))));
     }
 
-    /// Says how the box is: its uplink's signal, its battery. Operators see it after the next heartbeat, until it is said again; a value
-    /// that none can have changes nothing.
+    /// Sets the gateway's signal strength and battery state. Operators see the values from the next heartbeat until
+    /// they are set again. If a value is out of range, returns an error and changes nothing.
     pub fn set_health(&self, health: GatewayHealth) -> Result<(), HealthError> {
         let mut checked = Health::default();
         health.put_into(&mut checked);
@@ -219,7 +221,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// How the gateway is.
+    /// Returns a snapshot of the gateway's status.
     pub fn status(&self) -> Status {
         let now = self.shared.clock.monotonic();
         let (through, lan_failure) =
@@ -233,20 +235,23 @@ impl Gateway {
         &self.shared
     }
 
-    /// Returns the messages that the node refused permanently, oldest first. [`Gateway::dead_letter_page`] says how to name one, and what a
-    /// replay can do.
+    /// Returns the messages that the node refused permanently, oldest first. Use [`Gateway::dead_letter_page`] to also
+    /// get their ids and whether they can be replayed.
     pub fn dead_letters(&self) -> Vec<Arc<DeadLetter>> {
         self.shared.core.lock().dead.list()
     }
 
-    /// Waits until the outbox is empty: everything acked (or refused for good).
+    /// Waits until the outbox is empty, that is, until every message is acknowledged or permanently refused.
     pub async fn drained(&self) -> Result<(), ReportError> {
         self.shared.until(|core, _| if core.messages() == 0 { Some(Ok(())) } else { core.failure().map(Err) }).await
     }
 
-    /// Takes no more messages, waits for the outbox to drain (as long as the options say), stops. What is left goes when the
-    /// gateway is opened again. `true`: nothing is left. A gateway that others go through first hands them over to the next one, for some
-    /// seconds at most.
+    /// Shuts the gateway down: stops accepting messages, waits up to [`Options::drain_timeout`] for the outbox to
+    /// drain, and closes the session. Returns `true` if the outbox is empty. Remaining messages are sent when the
+    /// gateway is next opened.
+    ///
+    /// A gateway that relays other gateways' sessions first hands them over to the next proxy, which takes at most a
+    /// few seconds.
     pub async fn shutdown(&self) -> bool {
         let is_reachable = self.shared.with(|core, now| {
             core.closing = true;

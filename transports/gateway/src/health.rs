@@ -4,15 +4,15 @@ use std::sync::OnceLock;
 
 use twin_transports::frames::health::Health;
 
-/// Health figures of the box that the SDK cannot measure: `None` is "not known", or "has none". Operators see it from the next heartbeat
-/// on; see [`crate::Gateway::set_health`]. (What a *device* says of its battery and its radio belongs into its reported state.)
+/// Health data about the gateway's machine that the SDK cannot measure itself; see [`crate::Gateway::set_health`].
+/// `None` means unknown or not applicable. A *device's* battery and signal belong in its reported state instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GatewayHealth {
-    /// Signal of the box's own uplink radio in dBm, from -200 to 50.
+    /// Signal strength of the gateway's own uplink radio in dBm, from -200 to 50.
     pub rssi_dbm: Option<i16>,
-    /// Charge of its battery or UPS, from 0 to 100.
+    /// Charge of the gateway's battery or UPS in percent, from 0 to 100.
     pub battery_percent: Option<u8>,
-    /// Whether the gateway runs on its battery now.
+    /// Whether the gateway is currently running on battery.
     pub on_battery: Option<bool>,
 }
 

@@ -1,15 +1,26 @@
-//! The gateway SDK: what a box in a store links to let its devices' twins live.
+//! The gateway SDK: connects the devices behind a gateway to their twins on a Twinmesh node.
 //!
-//! [`Gateway::open`] opens the durable outbox and keeps a session with the node. What a device says is stamped, made durable and
-//! sent ([`Gateway::report`], [`Gateway::event`]); it leaves the outbox only when the node has committed it. What the back
-//! office desires comes as a stream ([`Gateway::desired`]), and method calls go to handlers ([`Gateway::on_method`]). Twins of the
-//! site are read with [`Gateway::get`] and [`Gateway::read_all`].
+//! [`Gateway::open`] opens a durable outbox and maintains a session with the node. Messages from devices
+//! ([`Gateway::report`], [`Gateway::event`]) are numbered, made durable and sent, and leave the outbox only after the
+//! node has committed them. Desired state changes arrive as a stream ([`Gateway::desired`]), and method calls go to
+//! handlers ([`Gateway::on_method`]). [`Gateway::get`] and [`Gateway::read_all`] read the site's twins.
 //!
-//! Promises, and where they are kept:
-//! - what `report` returned for is never lost (`outbox::writer`), and takes effect once (`stay`: numbers never repeat);
-//! - nothing blocks anything else: what is refused for good is a dead letter ([`Gateway::dead_letters`]), what must wait makes
-//!   only its own device wait (`core::refusals`);
-//! - everything has a bound ([`limits`]); at one the caller gets an error.
+//! # Guarantees
+//!
+//! - Once `report` returns `Ok`, the message is never lost (`outbox::writer`) and takes effect once, because sequence
+//!   numbers are never reused (`stay`).
+//! - One device never blocks another (`core::refusals`). A permanently refused message becomes a dead letter
+//!   ([`Gateway::dead_letters`]), and a message that must wait delays only its own device.
+//! - Every resource is bounded ([`limits`]). A call that would exceed a limit returns an error.
+//!
+//! # Terms
+//!
+//! - **Boot**: one run of the gateway on an outbox. The boot number increases each time the outbox is opened.
+//! - **Stay**: a period in which this gateway serves one device. Messages have sequence numbers within their stay.
+//! - **Attachment**: a stay that the node has accepted. Only a twin's latest attachment may write `reported`.
+//! - **Cap**: the outbox's size limit, [`Options::outbox_bytes_max`].
+//! - **Neighbour**: another gateway on the same LAN. The **proxy** is the gateway that holds the site's shared uplink
+//!   and relays its neighbours' sessions; see [`Lan`].
 
 mod backoff;
 mod contest;
@@ -62,7 +73,7 @@ pub use crate::update::{Property, Update};
 pub use redb;
 /// The span type passed to [`TraceBatch`].
 pub use tracing::Span;
-// What an application gives and gets here and other crates define: it needs none of them itself.
+// Types from other crates that appear in this API, so that applications need not depend on those crates.
 pub use twin_core::alarm::{Alarm, Severity};
 pub use twin_core::clock::{Clock, SystemClock};
 pub use twin_core::command::StateBody;
@@ -80,7 +91,7 @@ pub use twin_transports::auth::{
 pub use twin_transports::entropy::{Entropy, EntropyError, SystemEntropy};
 pub use twin_transports::frames::health::HealthError;
 
-/// The examples of the manual's page are compiled.
+/// Compiles the examples in the manual as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/gateway-sdk.md")]
 struct Manual;

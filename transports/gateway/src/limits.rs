@@ -1,114 +1,118 @@
-//! Every bound of the gateway, with its reason.
+//! The gateway's limits and timeouts, each with its rationale.
 
 use std::time::Duration;
 
-/// Bytes at the beginning of an outbox's file that are on the disk from its first start on, so that a start on a full disk has the dozen
-/// pages that its boot takes. redb begins with more, but in holes.
+/// Bytes preallocated at the start of the outbox file, so that a start on a full disk has the dozen pages that it
+/// needs. redb's initial file is larger, but sparse.
 pub const OUTBOX_KEPT_BYTES: u64 = 1024 * 1024;
-/// Bytes that opening a file may write before it is known to be an outbox: repairing a file after a crash takes some pages.
+/// Maximum bytes that opening a file may write before it is verified to be an outbox. Crash repair writes a few pages.
 pub const HELD_BACK_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Devices that one gateway keeps in mind. What the node accepts through one session.
+/// Maximum number of devices per gateway, which is the node's limit per session.
 pub const TWINS_MAX: usize = twin_transports::limits::SESSION_TWINS_MAX;
-/// Cap of the outbox unless the options say otherwise: a store's night without a link, on a box with 512 MB of flash to spare.
+/// Default outbox size limit: enough for a store's night offline, on a machine with 512 MB of spare flash.
 pub const OUTBOX_BYTES_MAX_DEFAULT: u64 = 64 * 1024 * 1024;
-/// Smallest cap: room for a few documents of full size.
+/// Minimum outbox size limit: enough for a few documents of maximum size.
 pub const OUTBOX_BYTES_MIN: u64 = 256 * 1024;
-/// Bytes charged per message on top of its encoded size, for its index entry and its row's share of the B-tree. It makes the cap bound
-/// memory, too.
+/// Bytes charged per message on top of its encoded size, for its index entry and its share of the B-tree. This makes
+/// the outbox size limit bound memory too.
 pub const MESSAGE_OVERHEAD_BYTES: u64 = 64;
-/// Past this share of the cap (in percent), unsent reports of a twin are coalesced.
+/// Outbox usage, in percent, above which a twin's unsent reports are merged.
 pub const COALESCE_FROM_PERCENT: u64 = 80;
-/// Most neighbours that one report is coalesced with: bounds the work of one call.
+/// Maximum number of adjacent reports that one report is merged with, which bounds the work per call.
 pub const COALESCE_NEIGHBOURS_MAX: usize = 64;
-/// Messages that share a row, at most: what one `report_many` of a batch's size needs.
+/// Maximum number of messages per outbox row: enough for a `report_many` of one full batch.
 pub const CHUNK_MESSAGES_MAX: usize = 256;
-/// Bytes of a row of several messages, at most; a larger message has one of its own.
+/// Maximum size of a row with several messages. A larger message gets its own row.
 pub const CHUNK_BYTES_MAX: usize = 128 * 1024;
-/// A row that is so many rows older than the newest lingers: what is done of it is noted with each commit.
+/// Age, in rows, after which a row's settled messages are recorded with every commit.
 pub const LINGER_CHUNKS: u64 = 32;
-/// Settled messages still in the file may take one part in this many of the cap before rows are rewritten without them.
+/// Rows are compacted once settled messages take more than 1/N of the outbox size limit.
 pub const GARBAGE_PART: u64 = 8;
-/// Rows rewritten at a time to get rid of what is done in them: bounds the work of one call.
+/// Maximum number of rows compacted at a time, which bounds the work per call.
 pub const REWRITES_MAX: usize = 8;
-/// Paths that have numbers. Beyond, a body carries its further paths itself and is translated when it is sent.
+/// Maximum number of paths in the dictionary. Further paths are stored inline in messages, and translated when sent.
 pub const DICTIONARY_PATHS_MAX: usize = 2048;
-/// Most bytes of the dictionary's paths: all of them fit a batch together with its messages.
+/// Maximum total size of the dictionary's paths, so that all of them fit in one batch along with its messages.
 pub const DICTIONARY_BYTES_MAX: usize = 128 * 1024;
-/// Rows kept in memory so that sending need not read the disk; beyond, the oldest are read when their turn comes.
+/// Bytes of rows cached in memory for sending. Beyond this, the oldest rows are read from disk when they are sent.
 pub const WINDOW_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Appends that may wait for one commit. Past it, callers wait their turn: the writer takes megabytes a second from flash.
+/// Maximum bytes waiting for one commit. Beyond this, callers wait, since flash writes only megabytes per second.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Longest that a row waits for the node's ack before it is written, unless the options say otherwise. Only acks of a node nearby
-/// that has much to do take so long: callers that report to it wait for it, and not for flash that would be written for nothing.
+/// Default for `Options::patience_max`: the longest that a row waits for an acknowledgement before it is written. Only
+/// a nearby but busy node takes this long, and waiting for it avoids needless flash writes.
 pub const PATIENCE_MAX_DEFAULT: Duration = Duration::from_millis(250);
-/// Shortest, where there is patience at all: a node nearby that answers within a millisecond may stand still for 20 now and then, as a
-/// virtual machine does whose host gives it no more of its cores. Writing then only takes from both.
+/// Minimum wait for an acknowledgement before writing, if the gateway waits at all. A node that usually responds within
+/// 1 ms may stall for 20 ms, for example on a throttled virtual machine, and writing then only slows both sides.
 pub const PATIENCE_MIN: Duration = Duration::from_millis(25);
-/// A node is nearby if the round trip, or an ack, takes no longer: about half of what a commit takes on flash.
+/// Maximum round-trip or acknowledgement time at which a node counts as nearby: about half of a commit on flash.
 pub const NEAR_ACK_MAX: Duration = Duration::from_millis(10);
 /// The amount by which one slow ack may raise the usual ack time, on top of doubling it.
 pub const ACK_TIME_STEP: Duration = Duration::from_millis(1);
-/// File size from which commits keep account of the file's pages, so that it is open at once after a kill: see
-/// `outbox/writer.rs`. Below, reopening takes about a millisecond for each megabyte.
+/// File size from which commits save the page allocation state, so that the file opens immediately after a crash; see
+/// `outbox/writer.rs`. Smaller files take about 1 ms per megabyte to reopen.
 pub const QUICK_REPAIR_FROM_BYTES: u64 = 16 * 1024 * 1024;
-/// Cache of the outbox file. Appends touch few pages.
+/// Size of the outbox file's page cache. Appends touch few pages.
 pub const OUTBOX_CACHE_BYTES: usize = 8 * 1024 * 1024;
-/// Removals of acked messages, and notes of them, wait this long for an append to ride along with: a commit of their own costs as
-/// much as one of many messages, and a crash before only sends them again.
+/// How long removals of acknowledged messages wait to share a commit with an append. A separate commit costs as much as
+/// a commit of many messages, and a crash before it only causes a resend.
 pub const IDLE_FLUSH_AFTER: Duration = Duration::from_millis(500);
 
 /// Interval between retries of a write that found the disk full.
 pub const DISK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Time before which a report that was refused for want of room need not be tried again: people make room.
+/// Retry delay for a report that was refused because the disk is full. Freeing space usually takes an operator.
 pub const DISK_FULL_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The disk's block size: bytes written are counted in whole blocks.
 pub const DISK_BLOCK_BYTES: u64 = 4096;
-/// Unwritten rows in memory while nothing can be written, or should: what is acked meanwhile never needs to be.
+/// Maximum bytes of rows held in memory while writes are impossible or deferred. Rows acknowledged meanwhile are never
+/// written.
 pub const UNWRITTEN_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Messages of a device that are looked at to see whether one of them waits for the disk; where more are unsent, one may.
+/// Maximum number of a device's unsent messages to check for a pending disk write. With more, one is assumed to be
+/// pending.
 pub const HELD_LOOK_MAX: usize = 64;
-/// Smallest budget of bytes written to flash a day: what some dozen restarts and some hundred commits take.
+/// Minimum daily flash budget: enough for a few dozen restarts and a few hundred commits.
 pub const FLASH_BYTES_PER_DAY_MIN: u64 = 16 * 1024 * 1024;
-/// Flash is scarce once less than this part of the day's budget is left.
+/// The flash budget counts as low once less than 1/N of it is left.
 pub const FLASH_SCARCE_PART: i64 = 2;
-/// Events keep one part in this many of the day's flash budget: state that would need a write is refused below it.
+/// The last 1/N of the daily flash budget is reserved for events: reports that need a write are then refused.
 pub const FLASH_RESERVE_PART: i64 = 8;
-/// The remaining flash budget is saved to the file whenever one part in this many has been used; each save costs a page.
+/// The remaining flash budget is saved each time 1/N of it has been used. Each save costs one page.
 pub const FLASH_STEP_PART: i64 = 64;
-/// Longest patience with acks where flash is scarce: a caller waits so long for a node that is busy or far, instead of a write.
+/// While the flash budget is low, the longest that a caller waits for a busy or distant node's acknowledgement to avoid
+/// a write.
 pub const FLASH_PATIENCE_MAX: Duration = Duration::from_secs(10);
-/// Longest time that a commit waits for more to go with it, where flash is scarce and there is no link.
+/// While the flash budget is low and the gateway is offline, the longest that a commit waits for more messages.
 pub const FLASH_GATHER_MAX: Duration = Duration::from_secs(1);
-/// How much longer removals wait there for a commit to ride along with: a crash before only sends again.
+/// While the flash budget is low, the longest extra time that removals wait to share a commit. A crash before then only
+/// causes a resend.
 pub const FLASH_IDLE_FLUSH_MAX: Duration = Duration::from_secs(60);
-/// Time before which a report that was refused for want of budget need not be tried again.
+/// Minimum retry delay for a report that was refused because the flash budget is exhausted.
 pub const FLASH_RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 
-/// Dead letters kept, the oldest go first (and are counted).
+/// Maximum number of stored dead letters. Beyond this, the oldest are dropped and counted.
 pub const DEAD_LETTERS_MAX: usize = 4096;
-/// Total bytes of dead letters that are kept.
+/// Maximum total size of stored dead letters.
 pub const DEAD_LETTERS_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Dead letters listed at once: some hundred KB.
+/// Maximum number of dead letters per page: a few hundred KB.
 pub const DEAD_LETTERS_PAGE_MAX: usize = 256;
-/// Refusals that receipts can still ask for, per twin; of older ones a receipt says that it was forgotten.
+/// Number of refusals remembered per twin for receipts. Older receipts return `NotAcked::Forgotten`.
 pub const REFUSALS_REMEMBERED_MAX: usize = 64;
-/// Longest name of a source of positions.
+/// Maximum length of a source name, in bytes.
 pub const SOURCE_BYTES_MAX: usize = 256;
-/// Sources whose positions are kept: one per replayed file.
+/// Maximum number of sources with a stored position. Each replayed file is one source.
 pub const SOURCES_MAX: usize = 65_536;
 
-/// Most bytes of messages in one batch: what is left of a frame after ids, paths and headers.
+/// Maximum bytes of messages per batch: the space left in a frame after ids, paths and headers.
 pub const BATCH_BYTES_MAX: u64 = 512 * 1024;
-/// Bytes that a session which goes through another gateway may have under way, alarms aside, however slow the way is: what a link by TCP leaves
-/// unsent.
+/// Minimum send window of a relayed session, excluding alarms. It matches the unsent data that a TCP connection
+/// buffers.
 pub const CARRIED_BYTES_MIN: u64 = 32 * 1024;
-/// Most bytes that a relayed session may have under way, however quick the way is: 100 Mbit/s for a third of a second.
+/// Maximum send window of a relayed session: a third of a second at 100 Mbit/s.
 pub const CARRIED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Data in flight on a relayed session may delay an alarm by about this long.
 pub const CARRIED_WAIT_MAX: Duration = Duration::from_millis(100);
-/// With this many batches under way, a further one is sent only if it is worth while. Where acks take no longer than
-/// [`GATHER_MAX`], with one.
+/// Number of batches in flight from which only batches of [`WORTHWHILE_MESSAGES`] are sent. The number is one if
+/// acknowledgements take no longer than [`GATHER_MAX`].
 pub const EAGER_BATCHES: usize = 2;
 /// On a long line, one small batch may be under way for each such part of the quickest ack, so that reports do not wait for earlier acks.
 pub(crate) const EAGER_BATCH_SPACING: Duration = Duration::from_millis(10);
@@ -116,186 +120,201 @@ pub(crate) const EAGER_BATCH_SPACING: Duration = Duration::from_millis(10);
 pub(crate) const EAGER_BATCHES_MAX: usize = twin_transports::limits::BATCHES_IN_FLIGHT_MAX - 2;
 /// Reports made while a batch has been in flight for no longer than this are gathered into the next batch.
 pub const GATHER_MAX: Duration = Duration::from_millis(5);
-/// Worth while: this many messages.
+/// Number of messages that justifies sending another batch; see [`EAGER_BATCHES`].
 pub const WORTHWHILE_MESSAGES: usize = 64;
-/// Attach requests under way at once: 4,096 devices.
+/// Maximum number of attach requests in flight, which covers 4,096 devices.
 pub const ATTACHES_IN_FLIGHT_MAX: usize = 16;
 
-/// Shortest delay before connecting again: a restarted node is back in about this time.
+/// Base reconnect delay: about the time that a node takes to restart.
 pub const RECONNECT_BASE: Duration = Duration::from_millis(50);
-/// Longest delay before connecting again while a node has only just gone; afterwards a quarter of its absence.
+/// Maximum reconnect delay just after losing the node. Later, the maximum is a quarter of the time offline.
 pub const RECONNECT_CAP_MIN: Duration = Duration::from_millis(500);
-/// Longest delay before connecting again. With the attempts' own time, 5,000 gateways then ask a node that is away some 130 to
-/// 200 times a second.
+/// Maximum reconnect delay. Including the time of each attempt, 5,000 gateways then try an offline node about 130 to
+/// 200 times per second.
 pub const RECONNECT_MAX: Duration = Duration::from_secs(30);
-/// Nodes that one gateway keeps: several times what a cluster has.
+/// Maximum number of nodes that a gateway remembers: several times the size of a typical cluster.
 pub const NODES_MAX: usize = 16;
-/// Longest address of a node: a host name has at most 253 bytes, and a port 5.
+/// Maximum length of a node address: a host name has at most 253 bytes, and a port 5.
 pub const NODE_ADDRESS_BYTES_MAX: usize = 260;
-/// Largest file of the nodes that the cluster named: so many with the longest names, and a CA.
+/// Maximum size of `nodes.json`: enough for the maximum number of nodes with the longest names, and a CA.
 pub const NODES_FILE_BYTES_MAX: u64 = 32 * 1024;
-/// Addresses that are asked in one search: two for each node.
+/// Maximum number of addresses tried in one search for the active node: two per node.
 pub const ADDRESSES_MAX: usize = 2 * NODES_MAX;
-/// The next address is asked so long after the one before, unless that has answered. Some round trips; nobody waits for a silent one.
+/// Delay before also trying the next address while the previous one has not responded: a few round trips.
 pub const NEXT_NODE_AFTER: Duration = Duration::from_millis(300);
-/// TCP is tried alongside QUIC once a node has not answered by QUIC for this long, over all attempts.
+/// TCP is tried alongside QUIC once a node has not responded over QUIC for this long, across all attempts.
 pub const QUIC_SILENCE_MAX: Duration = Duration::from_secs(2);
-/// Time by which QUIC is asked earlier than TCP in each attempt: some round trips.
+/// Head start of QUIC over TCP in each attempt: a few round trips.
 pub const QUIC_HEAD_START: Duration = Duration::from_millis(300);
-/// A session that goes by TCP tries QUIC again after this time, and then after twice as long each time.
+/// Initial delay before a TCP session retries QUIC. The delay doubles each time.
 pub const QUIC_AGAIN_MIN: Duration = Duration::from_secs(10);
-/// Longest pause before a session that goes by TCP tries QUIC again.
+/// Maximum delay before a TCP session retries QUIC.
 pub const QUIC_AGAIN_MAX: Duration = Duration::from_secs(10 * 60);
-/// How long a session whose stream has ended waits for the reason, which may come just after.
+/// How long a session whose stream has ended waits for the close reason, which may arrive just afterwards.
 pub const REASON_PAUSE: Duration = Duration::from_millis(100);
-/// How long a node may take at least from the hello to the welcome before another one is tried that is there as well.
+/// Minimum time that a node gets from `Hello` to `Welcome` before another responding node is tried.
 pub const WELCOME_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// The welcome may take this many times what the connection took, if that is longer than `WELCOME_TIMEOUT_MIN`: it is
-/// twice the round trips, and a commit.
+/// The timeout for `Welcome` as a multiple of the connection time, if that exceeds `WELCOME_TIMEOUT_MIN`. The exchange
+/// takes twice as many round trips, plus a commit.
 pub const WELCOME_CONNECTS: u32 = 4;
-/// Shortest pause before standbys are asked again whether one of them has become active.
+/// Minimum delay before checking again whether a standby has become active.
 pub const STANDBY_PAUSE_MIN: Duration = Duration::from_millis(250);
-/// Longest, unless there has been no active node for long: [`RECONNECT_CAP_MIN`] then says more.
+/// Maximum delay before checking standbys again. After a long time without an active node, the reconnect backoff
+/// applies instead; see [`RECONNECT_CAP_MIN`].
 pub const STANDBY_PAUSE_MAX: Duration = Duration::from_millis(1_250);
-/// For this long after a node has said that another one takes over, standbys are asked again after [`RECONNECT_BASE`], and ever longer
-/// pauses.
+/// For this long after a node announces a leadership transfer, standbys are retried with a backoff that starts at
+/// [`RECONNECT_BASE`].
 pub const HANDED_OVER_MAX: Duration = Duration::from_secs(1);
-/// How long the first attempt may take, welcome included; later ones have twice as long as the one before, up to
-/// [`CONNECT_TIMEOUT`]. Some round trips of a mobile network.
+/// Timeout of the first connection attempt, including `Welcome`: a few round trips on a mobile network. It doubles with
+/// each attempt, up to [`CONNECT_TIMEOUT`].
 pub const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// Delay, at least, before asking a node again that has more connections at its door than it takes.
+/// Minimum delay before retrying a node that has too many pending connections.
 pub const TURNED_AWAY_PAUSE: Duration = Duration::from_millis(500);
-/// Interval at which a gateway that awaits an answer checks for incoming traffic and sends a heartbeat to provoke a reply.
+/// Interval at which a gateway that awaits a response checks for incoming traffic, and sends a heartbeat to trigger a
+/// reply.
 pub const SILENCE_TICK: Duration = Duration::from_millis(200);
-/// A node that takes long to answer is asked at most this seldom whether it is there.
+/// Maximum interval between liveness probes to a node that is slow to respond.
 pub const ASK_EVERY_MAX: Duration = Duration::from_millis(800);
-/// After this long without a packet from the node, although one is due, a new connection is tried beside the old one. A half is
-/// added by chance. Many times the round trip of any network that gateways are on; a slower one is measured, see
-/// [`SILENCE_ROUND_TRIPS`].
+/// How long the node may stay silent while a packet is due before a second connection is tried, plus up to 50 % jitter.
+/// This is many times the usual round-trip time; for slower networks, see [`SILENCE_ROUND_TRIPS`].
 pub const SILENCE_MAX: Duration = Duration::from_millis(500);
-/// Round trips of silence that are usual, whatever [`SILENCE_MAX`] says.
+/// The silence timeout in round trips, if that exceeds [`SILENCE_MAX`].
 pub const SILENCE_ROUND_TRIPS: u32 = 6;
 /// Number of times that the silence timeout doubles when the node turns out to be alive: up to 8 s.
 pub const SILENCE_FALSE_ALARMS_MAX: u32 = 4;
-/// Delay after a refusal that only a person can mend (bad credential, revoked), at least.
+/// Minimum reconnect delay after a refusal that only an operator can fix, such as wrong or revoked credentials.
 pub const RECONNECT_REFUSED_MIN: Duration = Duration::from_secs(15);
-/// Longest time that a gateway stays away after another session has taken its place: two boxes with the same credentials then displace each
-/// other six times an hour.
+/// Maximum reconnect delay after another session replaced this one. Two gateways with the same credentials then replace
+/// each other six times an hour.
 pub const DISPLACED_PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
-/// A gateway that was left in peace for so many of the last pauses begins anew with the first one.
+/// The backoff after being replaced resets once a session has lasted this many times the last delay.
 pub const DISPLACED_SETTLED_PAUSES: u32 = 4;
 /// Interval at which a gateway waiting to reconnect checks whether its credentials were renewed, by reading three small files.
 pub const CREDENTIALS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between attempts to attach an unregistered device, which may be registered at any time.
 pub const UNREGISTERED_RETRY: Duration = Duration::from_secs(5);
-/// Delay before attaching again when the node forgot the attachment twice.
+/// Delay before attaching again after the node has lost the attachment twice.
 pub const REATTACH_AFTER: Duration = Duration::from_millis(200);
-/// First pause before a device is asked for again that another gateway serves, or took: twice as long each time.
+/// Initial delay before trying again to attach a device that another gateway serves or took over. The delay doubles
+/// each time.
 pub const CONTEST_PAUSE_MIN: Duration = Duration::from_secs(2);
-/// Longest pause after a loss: two gateways that both hear a device pass it on six times an hour.
+/// Maximum delay after losing a device. Two gateways that both hear a device then swap it six times an hour.
 pub const CONTEST_PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
-/// Longest pause between questions for a device of a gateway that may go away: devices that only listen wait no longer than this beyond the
-/// minute after which they may be taken over. A gateway that waits for a thousand devices asks for 17 a second.
+/// Maximum delay between attempts to attach a device whose gateway may go offline. A receive-only device waits at most
+/// this long after the minute from which it can be taken over. For 1,000 waiting devices, this is 17 attempts per
+/// second.
 pub const ASK_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// A device that was kept for so many of the last pauses is not contested any more: the next loss begins with the first pause.
+/// The backoff for a contested device resets once the device has been kept for this many times the last delay.
 pub const CONTEST_SETTLED_PAUSES: u32 = 4;
-/// A device that waits for the node for longer than this is named in the status and the log.
+/// A device that waits for the node longer than this is listed in the status and the log.
 pub const WAIT_TOLD_AFTER: Duration = Duration::from_secs(5);
-/// Most waiting devices that a status names.
+/// Maximum number of waiting devices listed in a status.
 pub const WAITS_NAMED_MAX: usize = 16;
-/// Longest delay that a refusal's retry time is believed.
+/// Upper bound on the retry delay that a refusal can request.
 pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
-/// How long a reading waits for its answer, whatever happens to the session meanwhile.
+/// Timeout of a twin read, including any reconnects.
 pub const GET_TIMEOUT: Duration = Duration::from_secs(10);
-/// Twins that are being read at once: four times what the node answers at once, and some megabytes of usual views.
+/// Maximum number of twins being read concurrently: four times what the node serves at once, and a few megabytes of
+/// typical views.
 pub const READINGS_MAX: usize = 8192;
-/// Twins of one call that are read at once; those beyond follow. All that the node answers at once to one gateway.
+/// Maximum number of twins that one call requests at a time, which is the node's limit per gateway. Further twins
+/// follow in chunks.
 pub const READ_CALL_MAX: usize = twin_transports::limits::READ_TWINS_MAX * twin_transports::limits::READS_IN_FLIGHT_MAX;
-/// Method handlers that run at once; beyond, a call is answered with status 503.
+/// Maximum number of concurrent method handlers. Further calls get status 503.
 pub const METHODS_RUNNING_MAX: usize = 256;
-/// Merged operations that wait for the application, per twin; beyond, it gets a snapshot.
+/// Maximum number of merged desired operations queued for the application, per twin. Beyond this, the application gets
+/// a snapshot.
 pub const DESIRED_OPS_MAX: usize = twin_core::limits::OPS_MAX;
-/// Answers to method calls that wait to be sent.
+/// Maximum number of method responses waiting to be sent.
 pub const CALL_RESULTS_MAX: usize = 1024;
-/// A session that lived this long ends the growth of the pauses between connections.
+/// A session that lasts this long resets the reconnect backoff.
 pub const SESSION_GOOD_AFTER: Duration = Duration::from_secs(10);
-/// How long the most patient attempt to connect may take, handshake included. A little more than the node grants.
+/// Maximum timeout of a connection attempt, including the handshake. Slightly longer than the node's timeout.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
-/// How long saying goodbye may take.
+/// Timeout for closing a session gracefully.
 pub const FAREWELL_TIMEOUT: Duration = Duration::from_millis(500);
-/// Interval at which a gateway asks the holder of its store's uplink for its status.
+/// Interval at which a gateway polls the status of its site's proxy.
 pub const HOLDER_ASK_EVERY: Duration = Duration::from_millis(300);
-/// A neighbour that has not answered within this time does not: many round trips of a LAN.
+/// Timeout for a neighbour's response: many LAN round trips.
 pub const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time that neighbours have to answer a count of those that reach a gateway: short, since the node waits for it.
+/// Timeout for counting the neighbours that can reach a gateway. It is short because the node waits for the result.
 pub const REACH_TIMEOUT: Duration = Duration::from_millis(150);
-/// A neighbour that asked within this time reaches the gateway: those that go through it ask ten times as often.
+/// A neighbour that polled the gateway within this time is known to reach it. Relayed neighbours poll ten times as
+/// often.
 pub const ASKED_LATELY: Duration = Duration::from_secs(3);
 /// Interval between attempts to listen on a LAN address that the machine does not have yet; each costs one system call.
 pub const LISTEN_AGAIN: Duration = Duration::from_secs(1);
-/// A neighbour's connection on which nothing is asked for this long is closed.
+/// Idle timeout of a neighbour's connection.
 pub const NEIGHBOUR_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Connections of neighbours: each has one to ask the holder, and one to go through it.
+/// Maximum number of connections from neighbours. Each neighbour has one for polling the proxy, and one for its relayed
+/// session.
 pub const LAN_CONNECTIONS_MAX: usize = 256;
-/// How long TLS with the node may take through another gateway.
+/// Timeout of the TLS handshake with the node through another gateway.
 pub const CARRIED_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval at which a gateway checks whether a holder that lost its link has one again.
+/// Interval at which a gateway checks whether a proxy that lost its uplink has reconnected.
 pub const HOLDER_BACK_LOOK: Duration = Duration::from_millis(50);
-/// How long a gateway that goes through another from now on waits for those that went through it to leave.
+/// How long a gateway that switches to a relay waits for the gateways that it relays to leave.
 pub const PASSENGERS_LEAVE_WITHIN: Duration = Duration::from_secs(5);
-/// A gateway that has found no node for this long asks its neighbours: a node that fails over needs less, and they find it as soon.
+/// How long a gateway searches for a node before trying its neighbours. A failover takes less, and neighbours would
+/// find the new node no sooner.
 pub const NEIGHBOURS_ASKED_AFTER: Duration = Duration::from_secs(3);
-/// Neighbours asked in each round. A gateway that knows of a possible relay starts asking after the time that its own link usually takes.
+/// Maximum number of neighbours tried per round. A gateway that knows a possible relay starts after its usual
+/// connection time.
 pub const NEIGHBOURS_ASKED_MAX: usize = 8;
-/// Neighbours that are tried at once.
+/// Number of neighbours tried concurrently.
 pub const NEIGHBOURS_AT_ONCE: usize = 4;
-/// Pause between rounds; twice as long each time that all were asked.
+/// Initial delay between rounds of trying neighbours. It doubles each time that all have been tried.
 pub const NEIGHBOURS_AGAIN_MIN: Duration = Duration::from_millis(100);
-/// Longest pause between rounds. A neighbour that was away and has a link again is asked at once.
+/// Maximum delay between rounds of trying neighbours. A neighbour that regains its connection is tried immediately.
 pub const NEIGHBOURS_AGAIN_MAX: Duration = Duration::from_secs(5);
-/// How long a gateway has to pass a neighbour on to the one that it goes through itself: less than [`NEIGHBOUR_TIMEOUT`], which is the asker's.
+/// Timeout for forwarding a neighbour to this gateway's own relay. It is shorter than the neighbour's
+/// [`NEIGHBOUR_TIMEOUT`].
 pub const PASSED_ON_WITHIN: Duration = Duration::from_millis(700);
-/// Pause after the neighbours were written down; twice as long each time.
+/// Initial delay between writes of `neighbours.json`. The delay doubles each time.
 pub const NEIGHBOURS_KEPT_AGAIN_MIN: Duration = Duration::from_secs(1);
-/// Longest pause after the neighbours were written down: a hundred small files a day where the uplink changes hands all
-/// the time.
+/// Maximum delay between writes of `neighbours.json`: about a hundred small writes a day if the proxy changes
+/// constantly.
 pub const NEIGHBOURS_KEPT_AGAIN_MAX: Duration = Duration::from_secs(10 * 60);
-/// Pause after another way was tried in vain; twice as long after each further time.
+/// Initial delay after a failed attempt to switch routes. The delay doubles each time.
 pub const OTHER_WAY_AGAIN_MIN: Duration = Duration::from_millis(500);
-/// Longest pause after another way was tried in vain.
+/// Maximum delay after a failed attempt to switch routes.
 pub const OTHER_WAY_AGAIN_MAX: Duration = Duration::from_secs(60);
-/// How long a gateway that stops waits for those who go through it to take another way: some handshakes and commits, and a node that fails over
-/// meanwhile.
+/// How long a stopping gateway waits for the gateways that it relays to switch routes: enough for a few handshakes and
+/// commits, and a node failover.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest interval between checks of whether the session should take another route.
 pub const OTHER_WAY_LOOK: Duration = Duration::from_secs(5);
-/// Largest file of the neighbours: so many with the longest names.
+/// Maximum size of `neighbours.json`: enough for the maximum number of neighbours with the longest names.
 pub const NEIGHBOURS_FILE_BYTES_MAX: u64 = 64 * 1024;
-/// Shortest and longest heartbeat interval that a node may ask for.
+/// The range of heartbeat intervals that a node may request.
 pub const HEARTBEAT_INTERVALS: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(60);
 
-/// Time by which relayed gateways send their heartbeats ahead of the uplink's holder: longer than they take in a LAN, so that all share a
-/// packet.
+/// How much earlier than the proxy the relayed gateways send their heartbeats. This exceeds the LAN latency, so that
+/// all heartbeats share a packet.
 pub const HEARTBEATS_LEAD: Duration = Duration::from_millis(18);
-/// From so much before it on they wait for it: two clocks may not agree to the millisecond.
+/// Relayed heartbeats that arrive within this time before the proxy's heartbeat are held for it. The margin allows for
+/// clock differences.
 pub const HEARTBEATS_GATHER: Duration = Duration::from_millis(20);
-/// Largest data that is held back for the holder's heartbeat: a heartbeat takes up to 130 bytes with TLS, and more with a report behind it.
+/// Maximum bytes held back for the proxy's heartbeat. A heartbeat takes up to 130 bytes with TLS, so larger data
+/// includes a report.
 pub const WAITING_BYTES_MAX: usize = 160;
-/// Bytes that are read at once of a neighbour that goes through this gateway.
+/// Size of the read buffer for a relayed neighbour.
 pub const CARRIED_READ_BYTES: usize = 8 * 1024;
 
-/// How long a stopping gateway leaves its last heartbeat before it closes the connection: some scheduling and one datagram.
+/// How long a stopping gateway waits after its last heartbeat before closing the connection: enough to send one
+/// datagram.
 pub const GOODBYE_PAUSE: Duration = Duration::from_millis(5);
 
-/// Notes of when messages were appended are this far apart at least: the age of a backlog is right by as much.
+/// Minimum interval between recorded append times, which is the precision of a queued report's age.
 pub const AGE_NOTE_EVERY: Duration = Duration::from_secs(1);
-/// Most notes of when messages were appended: 48 KiB, which dates the reports of a three-day outage to about five minutes.
+/// Maximum number of recorded append times: 48 KiB, which dates the reports of a three-day outage to about five
+/// minutes.
 pub const AGE_NOTES_MAX: usize = 2048;
 /// Age from which a report is sent with its age. Above [`AGE_NOTE_EVERY`], so that a fresh report costs no extra byte.
 pub const AGE_SENT_MIN: Duration = Duration::from_secs(2);
 
-/// Round trips that are timed to each node of a survey. The shortest counts: the others waited in some queue.
+/// Number of round trips timed to each node in a survey. The shortest counts, since the others include queueing.
 pub const PROBES: usize = 3;
-/// Longest wait for a probe: twice the round trip by a geostationary satellite.
+/// Timeout of a probe: twice the round-trip time over a geostationary satellite.
 pub const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);

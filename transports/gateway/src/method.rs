@@ -12,7 +12,7 @@ use twin_core::value::Value;
 
 use crate::limits::METHODS_RUNNING_MAX;
 
-/// A method call, for its handler.
+/// A method call, as passed to its handler.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MethodCall {
     /// The device.
@@ -23,17 +23,17 @@ pub struct MethodCall {
     pub payload: Value,
 }
 
-/// A handler's answer.
+/// A method handler's response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MethodAnswer {
-    /// HTTP-like: 200 is good.
+    /// An HTTP-like status code; 200 means success.
     pub status: u16,
     /// The payload for the caller.
     pub payload: Value,
 }
 
 impl MethodAnswer {
-    /// An answer.
+    /// Creates a response.
     pub fn new(status: u16, payload: impl Into<Value>) -> Self {
         Self { status, payload: payload.into() }
     }

@@ -6,7 +6,8 @@ use std::str::FromStr;
 
 use crate::limits::{NODE_ADDRESS_BYTES_MAX, NODES_MAX};
 
-/// Addresses of the nodes of one cluster: `host:port`, separated by commas. Hosts are names or addresses; one of IPv6 stands in brackets.
+/// The addresses of a cluster's nodes, as a comma-separated list of `host:port`. A host is a name or an IP address,
+/// with IPv6 addresses in brackets.
 ///
 /// ```
 /// let nodes: twin_gateway::NodeList = "n1:8443, n2:8443, [2001:db8::3]:8443".parse()?;
@@ -16,12 +17,12 @@ use crate::limits::{NODE_ADDRESS_BYTES_MAX, NODES_MAX};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeList(Vec<String>);
 
-/// Why a text is no list of nodes.
+/// Why a string is not a valid node list.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeListError {
     /// An address in the list is invalid.
     #[error(
-        "{address:?} is not the address of a node, {why}: give HOST:PORT, or several with commas between them, such as n1:8443,n2:8443"
+        "invalid node address {address:?} ({why}): use HOST:PORT, or a comma-separated list such as n1:8443,n2:8443"
     )]
     Address {
         /// The invalid address, truncated if it is long.
@@ -30,9 +31,9 @@ pub enum NodeListError {
         why: &'static str,
     },
     /// The list has too many nodes.
-    #[error("{count} nodes are more than a gateway asks: name {NODES_MAX} of them")]
+    #[error("too many nodes: {count} given, the limit is {NODES_MAX}")]
     TooMany {
-        /// How many there are.
+        /// The number of nodes given.
         count: usize,
     },
 }
@@ -86,31 +87,31 @@ pub(crate) fn is_node(address: &str) -> bool {
 
 fn check(address: &str) -> Result<(), &'static str> {
     if address.is_empty() {
-        return Err("as nothing stands there");
+        return Err("the address is empty");
     }
     if address.len() > NODE_ADDRESS_BYTES_MAX {
-        return Err("as it is too long");
+        return Err("the address is too long");
     }
     if address.contains('/') {
-        return Err("but looks like a URL or a path");
+        return Err("the address looks like a URL or a path");
     }
     if address.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        return Err("as it has a blank in it");
+        return Err("the address contains whitespace");
     }
     let port = if let Ok(address) = address.parse::<SocketAddr>() {
         Some(address.port())
     } else {
-        let (host, port) = address.rsplit_once(':').ok_or("as it has no port")?;
+        let (host, port) = address.rsplit_once(':').ok_or("the port is missing")?;
         if host.is_empty() {
-            return Err("as it has no host");
+            return Err("the host is missing");
         }
         // Without brackets it is clear as well what the last colon is for, if an address stands before it.
         if host.contains([':', '[', ']']) && host.parse::<Ipv6Addr>().is_err() {
-            return Err("as one of IPv6 is written [::1]:8443");
+            return Err("write an IPv6 address as [::1]:8443");
         }
         port.parse().ok()
     };
-    port.filter(|port| *port > 0).map(drop).ok_or("as a port is a number from 1 to 65535")
+    port.filter(|port| *port > 0).map(drop).ok_or("the port must be a number from 1 to 65535")
 }
 
 #[cfg(test)]
@@ -129,21 +130,22 @@ mod tests {
     #[test]
     fn what_is_no_address_is_named_with_what_is_wrong() {
         for (text, named, why) in [
-            ("", "\"\"", "nothing"),
-            ("n1:1,,n2:1", "\"\"", "nothing"),
-            ("n1:1,", "\"\"", "nothing"),
-            ("n1:1,n2", "\"n2\"", "no port"),
-            ("n1:1,:2", "\":2\"", "no host"),
+            ("", "\"\"", "empty"),
+            ("n1:1,,n2:1", "\"\"", "empty"),
+            ("n1:1,", "\"\"", "empty"),
+            ("n1:1,n2", "\"n2\"", "port is missing"),
+            ("n1:1,:2", "\":2\"", "host is missing"),
             ("n1:0,n2:1", "\"n1:0\"", "1 to 65535"),
             ("n1:70000", "\"n1:70000\"", "1 to 65535"),
             ("n1:http", "\"n1:http\"", "1 to 65535"),
             ("2001:db8::1", "\"2001:db8::1\"", "[::1]:8443"),
             ("[::1]", "\"[::1]\"", "[::1]:8443"),
             ("https://n1:8443", "\"https://n1:8443\"", "URL"),
-            ("n1:1 n2:1", "\"n1:1 n2:1\"", "blank"),
+            ("n1:1 n2:1", "\"n1:1 n2:1\"", "whitespace"),
         ] {
             let error = text.parse::<NodeList>().unwrap_err().to_string();
-            assert!(error.starts_with(named) && error.contains(why) && error.contains("HOST:PORT"), "{text}: {error}");
+            let named = format!("invalid node address {named}");
+            assert!(error.starts_with(&named) && error.contains(why) && error.contains("HOST:PORT"), "{text}: {error}");
         }
     }
 

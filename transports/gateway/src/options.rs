@@ -12,69 +12,74 @@ use crate::lan::Lan;
 use crate::limits::{OUTBOX_BYTES_MAX_DEFAULT, PATIENCE_MAX_DEFAULT};
 use crate::outbox::disk::OutboxDisk;
 
-/// Called with the span of each batch that is sent: gives the `traceparent` (W3C) to send with it if that span is sampled, so
-/// that the node's spans become part of the same trace. The SDK itself knows no tracing backend.
+/// A callback that receives the span of each outgoing batch. If the span is sampled, the callback returns the W3C
+/// `traceparent` to send with the batch, so that the node's spans join the same trace. The SDK itself depends on no
+/// tracing backend.
 pub type TraceBatch = Arc<dyn Fn(&tracing::Span) -> Option<String> + Send + Sync>;
 
-/// How a gateway is opened. Make them with [`Options::new`] and change what you need.
+/// A gateway's configuration. Create it with [`Options::new`], then change the fields that you need.
 #[derive(Clone)]
 pub struct Options {
-    /// The node, as `host:port`, or the nodes of a cluster, with commas between them (see [`crate::NodeList`]). Hosts are looked up for each
-    /// connection, so that they may move. All addresses are asked, and the gateway goes to the node that serves.
+    /// The node's address as `host:port`, or a comma-separated list of a cluster's nodes (see [`crate::NodeList`]).
+    /// Host names are resolved again for each connection. The gateway tries all addresses, and connects to the active
+    /// node.
     pub node: String,
     /// The credentials that identify the gateway.
     pub credentials: Credentials,
-    /// Folder of the outbox (`outbox.redb`); made if it is missing. One gateway at a time.
+    /// The directory of the outbox (`outbox.redb`), created if missing. Only one gateway can use it at a time.
     pub state_dir: PathBuf,
-    /// Replaces the state directory as the source of the outbox file: tests inject a failing disk here.
+    /// Provides the outbox file instead of `state_dir`. Tests use this to inject a failing disk.
     pub disk: Option<Arc<dyn OutboxDisk>>,
-    /// Cap of the outbox, in bytes; at least [`crate::limits::OUTBOX_BYTES_MIN`].
+    /// The outbox's size limit (its cap), in bytes. At least [`crate::limits::OUTBOX_BYTES_MIN`]. Default: 64 MiB.
     pub outbox_bytes_max: u64,
-    /// May unsent reports of a device be merged near the cap?
+    /// Whether a device's unsent reports may be merged when the outbox is nearly full. Default: `true`.
     pub coalesce: bool,
-    /// Whether `report` and its like wait rather than fail when the outbox is at its cap, the disk is full or the flash
-    /// budget is used up.
+    /// Whether `report` and similar calls wait, rather than fail, when the outbox or the disk is full or the flash
+    /// budget is exhausted. Default: `false`.
     pub wait_at_cap: bool,
-    /// May a message be sent while its append is on its way to the disk? It saves the time of an fsync, and where acks come soon the
-    /// fsync. A message that a crash forgets may then have had its effect: `report_at` never uses it.
+    /// Whether a message may be sent before its outbox write is durable. This hides the fsync latency, and avoids the
+    /// fsync if the node acknowledges quickly. However, a message that a crash removes from the outbox may already have
+    /// taken effect, so `report_at` ignores this option. Default: `true`.
     pub send_before_durable: bool,
-    /// How long `report` and its like wait at most for the ack of a node that is near but has much to do, before what they said is
-    /// written to the outbox instead. Usually it is four times what acks take. Longer means fewer writes to flash under load, and
-    /// that the promise takes as long as the ack does; shorter, that it takes a commit.
+    /// The longest time that `report` and similar calls wait for a nearby but busy node to acknowledge a message before
+    /// writing it to the outbox instead. The usual wait is four times the acknowledgement latency. A higher value means
+    /// fewer flash writes under load, but calls then take as long as the acknowledgement; with a lower value they take
+    /// as long as an outbox commit. Default: 250 ms.
     pub patience_max: Duration,
-    /// Bytes that may be written to the outbox file a day, for flash that wears out; `None`: as many as it takes. At least
-    /// [`crate::limits::FLASH_BYTES_PER_DAY_MIN`].
+    /// The daily budget for writes to the outbox file, in bytes, to limit flash wear. At least
+    /// [`crate::limits::FLASH_BYTES_PER_DAY_MIN`]. Default: `None`, which means unlimited.
     ///
-    /// A day's bytes can be spent at once, and come back evenly over the day; so in any number of days no more is written than in one
-    /// more day's budgets, but for what must be (below). What is left survives restarts, and time while the gateway is off does not
-    /// count. Counted are the blocks that redb writes, not what the file system adds.
+    /// A full day's budget can be spent at once, and refills evenly over the day. So in N days at most N + 1 daily
+    /// budgets are written, apart from the mandatory writes below. The remaining budget survives restarts, and does not
+    /// refill while the gateway is off. The budget counts the blocks that redb writes, not file system overhead.
     ///
-    /// - Once half of it is gone, commits become fewer: `report` and its like wait longer for the node's ack, which spares the write (up
-    ///   to 10 s), without a link up to 1 s for others to share the commit; removals wait up to a minute; without a link unsent
-    ///   reports of a device are merged, where `coalesce` allows it.
-    /// - Once 7/8 are gone, state that would need a write is refused ([`crate::AppendError::FlashBudget`], with the time to try again).
-    ///   What the node acks is still taken, as it needs none. The last eighth is for events; when it is gone, too, they are refused
-    ///   likewise.
-    /// - Nothing is dropped, and what was promised stays. What must be written for that (removals, dead letters, what was on its way when
-    ///   the link went) is written, and paid back before anything new is taken.
+    /// - Once half of the budget is used, the gateway commits less often. `report` and similar calls wait up to 10 s
+    ///   for the node's acknowledgement, which avoids the write. While offline they wait up to 1 s to share a commit,
+    ///   and a device's unsent reports are merged if `coalesce` allows it. Removals of acknowledged messages wait up to
+    ///   a minute.
+    /// - Once 7/8 is used, reports that need a write fail with [`crate::AppendError::FlashBudget`], which includes a
+    ///   retry delay. Reports that the node acknowledges in time need no write, and are still accepted. The last eighth
+    ///   is reserved for events, which fail in the same way once it is used too.
+    /// - Accepted messages are never dropped. Mandatory writes (removals, dead letters, and messages in flight when
+    ///   the connection was lost) may overdraw the budget, which must then refill before new messages are accepted.
     pub flash_bytes_per_day: Option<u64>,
-    /// How long [`crate::Gateway::shutdown`] waits for the outbox to drain.
+    /// How long [`crate::Gateway::shutdown`] waits for the outbox to drain. Default: 5 s.
     pub drain_timeout: Duration,
-    /// Name and version of the software, for people. At most 128 bytes.
+    /// The application's name and version, shown to operators. At most 128 bytes.
     pub agent: String,
-    /// Lets the other gateways of the store go through this one, and this one through them; `None`: it has a link of its own and carries
-    /// nobody.
+    /// Lets the site's gateways relay each other's sessions. With `None`, the default, the gateway connects directly
+    /// and relays for no other gateway.
     pub lan: Option<Lan>,
-    /// Traces batches from being sent to being acknowledged; `None`: no spans are made.
+    /// Traces each batch from sending to acknowledgement. With `None`, the default, no spans are created.
     pub trace_batch: Option<TraceBatch>,
-    /// Time.
+    /// The source of time. Default: the system clock.
     pub clock: Arc<dyn Clock>,
-    /// Chance.
+    /// The source of randomness. Default: the operating system.
     pub entropy: Arc<dyn Entropy>,
 }
 
 impl Options {
-    /// The usual ones.
+    /// Creates options with the default settings.
     pub fn new(node: impl Into<String>, credentials: Credentials, state_dir: impl Into<PathBuf>) -> Self {
         Self {
             node: node.into(),

@@ -234,7 +234,12 @@ impl PendingReads {
         let Some(mut sent) = self.sent.remove(&request) else { return (Vec::new(), false) };
         if first as usize != sent.answered {
             // Out of order: as good as no answer. It is asked again with what is left.
-            tracing::warn!(request, first, expected = sent.answered, "views came out of order");
+            tracing::warn!(
+                request,
+                first,
+                expected = sent.answered,
+                "twin read results arrived out of order; retrying"
+            );
             self.later(now, rest(sent));
             return (Vec::new(), true);
         }

@@ -10,7 +10,7 @@ use crate::core::append::MessageStamp;
 use crate::outbox::format::Class;
 use crate::shared::GatewayShared;
 
-/// A message in the outbox. Costs nothing unless it is asked.
+/// A handle for awaiting the outcome of one message. It costs nothing if unused.
 #[derive(Clone)]
 pub struct Receipt {
     pub(crate) shared: Arc<GatewayShared>,
@@ -20,22 +20,23 @@ pub struct Receipt {
     pub(crate) number: Seq,
 }
 
-/// Why a message will not be acked.
+/// Why a message was not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAcked {
-    /// Refused for good; it is among the dead letters.
-    #[error("refused for good: {0}")]
+    /// The node refused the message permanently, and it is now a dead letter.
+    #[error("permanently refused: {0}")]
     Refused(Arc<Refusal>),
-    /// The message was settled so long ago, and so many were refused since, that its outcome is no longer known. Look into the dead letters.
-    #[error("settled too long ago to know whether it was acked or refused; look into the dead letters")]
+    /// The outcome is no longer known, because too many later messages have been refused. Check the dead letters.
+    #[error("the message is too old to tell whether it was acknowledged or refused; check the dead letters")]
     Forgotten,
-    /// The gateway was shut down first. The message is in the outbox and goes on when it is opened again.
-    #[error("the gateway was shut down before the ack; the message stays in the outbox")]
+    /// The gateway was shut down first. The message stays in the outbox, and is sent when the gateway is next opened.
+    #[error("the gateway was shut down before the node acknowledged the message, which stays in the outbox")]
     ShutDown,
 }
 
 impl Receipt {
-    /// Waits until the node has committed it (or a later report that it was merged into), or refused it for good.
+    /// Waits until the node has committed the message (or a later report that it was merged into), or has refused it
+    /// permanently.
     pub async fn acked(&self) -> Result<(), NotAcked> {
         let receiver = {
             let mut core = self.shared.core.lock();
@@ -48,17 +49,17 @@ impl Receipt {
         self.shared.told(receiver).await
     }
 
-    /// The message's outcome so far; `None` while it is still in the outbox.
+    /// Returns the message's outcome without waiting, or `None` while it is still in the outbox.
     pub fn fate(&self) -> Option<Result<(), NotAcked>> {
         self.shared.core.lock().twin_mut(self.twin).fate(self.class, self.stay, self.number)
     }
 
-    /// The stay that stamped the message.
+    /// Returns the stay in which the message was numbered.
     pub fn stay(&self) -> Stay {
         self.stay
     }
 
-    /// The message's number within its stay.
+    /// Returns the message's sequence number within its stay.
     pub fn number(&self) -> Seq {
         self.number
     }
@@ -72,7 +73,8 @@ pub struct Receipts {
 }
 
 impl Receipts {
-    /// Waits until the node has committed all of them, as [`Receipt::acked`]; or says why one will not be, by the first such.
+    /// Waits until the node has committed all of the messages, like [`Receipt::acked`]. Returns the error of the first
+    /// message that is not acknowledged.
     pub async fn acked(&self) -> Result<(), NotAcked> {
         let mut settled = 0;
         loop {
@@ -94,12 +96,12 @@ impl Receipts {
         }
     }
 
-    /// How many messages.
+    /// Returns the number of messages.
     pub fn len(&self) -> usize {
         self.stamped.len()
     }
 
-    /// Are there no messages?
+    /// Returns whether the receipt covers no messages.
     pub fn is_empty(&self) -> bool {
         self.stamped.is_empty()
     }

@@ -21,7 +21,8 @@ use crate::outbox::dictionary::{DictionaryLengthNeeded, INLINE, PathDictionary, 
 use crate::outbox::format::Class;
 use crate::patch::leaf;
 
-/// A property of `reported`, prepared by [`crate::Gateway::property`]. Cheap to clone; good for that gateway only.
+/// A property of `reported`, prepared by [`crate::Gateway::property`]. Cheap to clone. Valid only for the gateway that
+/// prepared it.
 #[derive(Clone, Debug)]
 pub struct Property(Arc<PreparedProperty>);
 
@@ -40,7 +41,9 @@ impl Property {
         let path = Path::from_pointer(pointer).map_err(|error| invalid(error.to_string()))?;
         check_path(&path, SectionKind::Reported)?;
         if path.is_root() {
-            return Err(invalid("a property is not the whole section: name one, e.g. \"/temperature\"".into()));
+            return Err(invalid(
+                "the pointer must name a property, such as \"/temperature\", not the whole section".into(),
+            ));
         }
         let mut dictionary = dictionary.write();
         let index = dictionary.intern(&path);
@@ -54,7 +57,8 @@ impl Property {
     }
 }
 
-/// A device's report, built property by property, in order. The cheapest way to report: see [`crate::Gateway::update`].
+/// A device's report, built from prepared properties and applied in order. This is the cheapest way to report; see
+/// [`crate::Gateway::update`].
 #[derive(Debug)]
 pub struct Update {
     twin: TwinId,
@@ -67,24 +71,24 @@ pub struct Update {
 }
 
 impl Update {
-    /// Creates an empty update of a device.
+    /// Creates an empty update for a device.
     pub fn new(twin: TwinId) -> Self {
         Self::with_capacity(twin, 0)
     }
 
-    /// Creates an update like [`Update::new`], with room for `bytes` of values and their heads, to allocate once.
+    /// Like [`Update::new`], but preallocates `bytes` for the encoded values and their headers.
     pub fn with_capacity(twin: TwinId, bytes: usize) -> Self {
         Self { twin, ops: Vec::with_capacity(bytes), count: 0, paths: 0, json_bytes: 2, dictionary: 0, wrong: None }
     }
 
-    /// Sets a property to a number, a boolean, a text or an array, or replaces it with an object. A value that breaks a rule
-    /// is refused when the update is given to the gateway, which then takes none of it.
+    /// Sets a property to a number, boolean, string or array, or replaces it with an object. If a value violates a
+    /// document rule, the gateway refuses the whole update when it is submitted.
     #[must_use]
     pub fn set(self, property: &Property, value: impl Into<Value>) -> Self {
         self.op(property, &value.into())
     }
 
-    /// Sets a property to a text, without a copy of it in between.
+    /// Sets a property to a string, without an intermediate copy.
     #[must_use]
     pub fn set_text(mut self, property: &Property, text: &str) -> Self {
         if text.len() > twin_core::limits::STRING_BYTES_MAX {
@@ -96,7 +100,7 @@ impl Update {
         self
     }
 
-    /// Removes a property, and all below it.
+    /// Removes a property and everything nested in it.
     #[must_use]
     pub fn remove(mut self, property: &Property) -> Self {
         self.begin(property);
@@ -107,8 +111,9 @@ impl Update {
     fn begin(&mut self, property: &Property) {
         let PreparedProperty { dictionary, path, index, json_bytes } = &*property.0;
         if self.count > 0 && self.dictionary != *dictionary && self.wrong.is_none() {
-            self.wrong =
-                Some(invalid(format!("the property {path} was prepared by another gateway than the one before it")));
+            self.wrong = Some(invalid(format!(
+                "property {path} was prepared by a different gateway than the update's previous property"
+            )));
         }
         self.dictionary = *dictionary;
         self.count += 1;
@@ -155,7 +160,7 @@ impl Update {
         }
         if self.count > 0 && self.dictionary != dictionary {
             return Err(invalid(
-                "the update's properties were prepared by another gateway: prepare them by this one".into(),
+                "the update's properties were prepared by another gateway: prepare them with this gateway".into(),
             ));
         }
         if self.count > OPS_MAX {

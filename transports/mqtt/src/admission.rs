@@ -108,7 +108,7 @@ mod tests {
         assert!(why(Some(WallTime::new(100)), Some(own.clone())).unwrap().contains("token"));
         assert!(why(None, Some(DeviceCredentials { is_disabled: true, ..own.clone() })).unwrap().contains("disabled"));
         let other = DeviceCredentials { proof: AuthenticationMethod::Certificate([1; 32]), is_disabled: false };
-        assert!(why(None, Some(other)).unwrap().contains("other credentials"));
+        assert!(why(None, Some(other)).unwrap().contains("credentials have changed"));
         let (old, new) = ([1; 32], [2; 32]);
         let key = Some(MasterKey::new(&old).device(&lamp));
         let admission = LoginEvidence { key, credentials: own.clone(), token_ends_at: None };

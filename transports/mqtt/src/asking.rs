@@ -110,5 +110,5 @@ async fn answer(
 }
 
 pub(crate) fn unexpected(answer: &CommandAnswer) -> Refusal {
-    Refusal::Invalid { message: format!("unexpected answer {answer:?}") }
+    Refusal::Invalid { message: format!("unexpected response: {answer:?}") }
 }

@@ -58,7 +58,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             if qos != QoS::Level0 {
                 self.unconfirmed.take_back();
             }
-            tracing::info!(device = %self.login.device, bytes, "a desired state is larger than the device takes");
+            tracing::info!(device = %self.login.device, bytes, "desired state not sent: it exceeds the device's maximum packet size");
         } else if qos == QoS::Level0 {
             self.unheard = Some(UnackedDesiredChange { version, sent_at: Instant::now() });
         }

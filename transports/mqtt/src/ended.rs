@@ -12,34 +12,34 @@ pub(crate) const REPLACED: &str = "the device has signed in anew";
 pub(crate) const STOPPING: &str = "the node stops";
 
 /// Reason for closing a connection whose SAS token has expired.
-pub(crate) const TOKEN_ENDED: &str = "the device's token has ended";
+pub(crate) const TOKEN_ENDED: &str = "the device's token has expired";
 /// Reason for closing a connection whose key was derived from a master key that works no longer.
 pub(crate) const KEY_REPLACED: &str = "the device's key was replaced";
 /// Reason for closing a connection whose device was locked out.
 pub(crate) const DISABLED: &str = "the device is disabled";
 /// Reason for closing a connection whose device was registered with other credentials.
-pub(crate) const OTHER_CREDENTIALS: &str = "the device has other credentials by now";
+pub(crate) const OTHER_CREDENTIALS: &str = "the device's credentials have changed";
 
 /// Why a session is over.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DisconnectReason {
     #[error("the connection was lost")]
     Lost,
-    #[error("the device took its leave")]
+    #[error("the device sent DISCONNECT")]
     Left,
     #[error("{0}")]
     Closed(String),
-    #[error("the device was silent for {0:?}")]
+    #[error("keep-alive timeout: the device was silent for {0:?}")]
     Silent(Duration),
-    #[error("the device does not read what it is sent")]
+    #[error("the device is not reading the data sent to it")]
     Slow,
     #[error(transparent)]
     Frame(#[from] FrameError),
-    #[error("a message with QoS 2: use 1")]
+    #[error("QoS 2 is not supported: use QoS 1")]
     QoS2,
     #[error("{0}")]
     Forbidden(String),
-    #[error("a message could not be taken: {0}")]
+    #[error("the node could not accept a message: {0}")]
     NotTaken(Refusal),
 }
 

@@ -21,21 +21,21 @@ const CONNECT: u8 = 0x10;
 /// The reasons why received bytes are not a packet that a device may send.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
-    #[error("a packet of {bytes} bytes, the limit is {max}")]
+    #[error("the packet has {bytes} bytes, the limit is {max}")]
     TooLarge { bytes: usize, max: usize },
-    #[error("not MQTT 3.1.1: {0}")]
+    #[error("malformed MQTT 3.1.1 packet: {0}")]
     Malformed(#[from] mqtt_proto::Error),
-    #[error("not MQTT 5: {0}")]
+    #[error("malformed MQTT 5 packet: {0}")]
     Malformed5(ErrorV5),
-    #[error("bytes behind the end of a packet")]
+    #[error("trailing bytes after the end of a packet")]
     Trailing,
-    #[error("a packet that only a server sends, or one of QoS 2")]
+    #[error("unexpected packet type: server-only and QoS 2 packets are not accepted")]
     NotForServers,
-    #[error("a topic alias, and none was offered")]
+    #[error("topic aliases are not supported")]
     TopicAlias,
-    #[error("a subscription identifier, which this server does not take")]
+    #[error("subscription identifiers are not supported")]
     SubscriptionId,
-    #[error("against the protocol: {0}")]
+    #[error("protocol violation: {0}")]
     Forbidden(&'static str),
 }
 

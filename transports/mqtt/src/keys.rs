@@ -80,13 +80,13 @@ impl fmt::Debug for DeviceKey {
 /// Why a token does not hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TokenError {
-    #[error("the password is no SAS token: it looks like SharedAccessSignature sr=...&sig=...&se=...")]
+    #[error("the password is not a SAS token: expected SharedAccessSignature sr=...&sig=...&se=...")]
     Form,
-    #[error("the token is for another device, or for no device")]
+    #[error("the token was not issued for this device")]
     Device,
-    #[error("the token is signed with another key")]
+    #[error("the token is not signed with the device's key")]
     Signature,
-    #[error("the token has ended by this node's clock")]
+    #[error("the token has expired according to this node's clock")]
     Ended,
 }
 

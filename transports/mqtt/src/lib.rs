@@ -1,14 +1,14 @@
-//! Devices that speak MQTT 3.1.1 or 5 to a node: Azure IoT device SDKs and plain clients.
+//! The node's MQTT 3.1.1 and 5 server, for Azure IoT device SDKs, AWS device shadow clients and plain MQTT clients.
 //!
-//! [`MqttOptions`] -> [`MqttServer`]. A device is served as any device behind a gateway is: the node itself is a gateway of each site
-//! that has such devices, named [`GATEWAY_NAME`], with a session, an outbox and stays of its own (`site.rs`). So numbering, attachments,
-//! limits and events are those of all twins.
+//! [`MqttOptions`] -> [`MqttServer`]. An MQTT device is handled like a device behind a gateway: in each site with MQTT
+//! devices, the node acts as a gateway named [`GATEWAY_NAME`], with its own session, outbox id and stays (`site.rs`).
+//! Sequence numbers, attachments, limits and events therefore work as for any other twin.
 //!
-//! **Invariant:** a PUBACK leaves after the commit of what it stands for, or after a refusal that is for good. One message of a device is
-//! under way at a time, which is all the queue that there is.
+//! **Invariant:** a PUBACK is sent only after its message is committed or permanently refused. Each device has one
+//! message in flight at a time, and there is no other queue.
 //!
-//! **Invariant:** before a device has signed in, nothing is reserved for what it says that it will send, and its time and the number of its
-//! kind are bounded (`unauthenticated.rs`).
+//! **Invariant:** until a device has authenticated, no memory is reserved for the packet length that it declares.
+//! Unauthenticated connections are limited in number and duration (`unauthenticated.rs`).
 
 mod admission;
 mod asking;

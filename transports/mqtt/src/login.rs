@@ -68,17 +68,18 @@ impl LoginContext<'_> {
             AuthenticationMethod::Certificate(sha256) => *sha256 == shown.sha256,
             AuthenticationMethod::Thumbprints(thumbprints) => thumbprints.iter().any(|one| shown.thumbprints.has(one)),
             AuthenticationMethod::DerivedKey | AuthenticationMethod::Keys(_) => {
-                let why = "it showed a certificate and no password, and no certificate of the device is registered";
+                let why =
+                    "the client presented a certificate and no password, but the device has no registered certificate";
                 return Err(why.to_owned());
             }
         };
         if !is_its {
-            return Err("the certificate is not the device's".to_owned());
+            return Err("the certificate is not registered for this device".to_owned());
         }
         match shown.ends_at.filter(|ends_at| *ends_at <= self.now) {
             Some(ended) => {
                 let (ended, now) = (rfc3339(ended), rfc3339(self.now));
-                Err(format!("the device's certificate ended at {ended}, and this node's clock says {now}: renew it"))
+                Err(format!("the device's certificate expired at {ended} (this node's time is {now}): renew it"))
             }
             None => Ok(()),
         }
@@ -100,8 +101,8 @@ pub(crate) fn login(
     let refused = |denial, why: String| ConnectRefusal { denial, device: id.chars().take(128).collect(), why };
     let unauthorized = |why: String| refused(ConnackFailure::Unauthorized, why);
     if let Some(id) = registration(user) {
-        let why = "it asks for Azure's Device Provisioning Service, which is not served here: give it a connection string, as `twinctl azure device` \
-                   prints it";
+        let why = "Azure's Device Provisioning Service is not supported: configure the device with the connection string that \
+             `twinctl azure device` prints";
         return Err(ConnectRefusal {
             denial: ConnackFailure::Identifier,
             device: id.chars().take(128).collect(),
@@ -109,10 +110,12 @@ pub(crate) fn login(
         });
     }
     let device = TwinId::new(id)
-        .map_err(|error| refused(ConnackFailure::Identifier, format!("the user name {user:?}: {error}")))?;
+        .map_err(|error| refused(ConnackFailure::Identifier, format!("invalid user name {user:?}: {error}")))?;
     if dialect == TopicDialect::Azure && *connect.client_id != *id {
-        let why =
-            format!("client id {:?} is not the device of the user name; modules are not served", connect.client_id);
+        let why = format!(
+            "client id {:?} does not match the device id in the user name; modules are not supported",
+            connect.client_id
+        );
         return Err(refused(ConnackFailure::Identifier, why));
     }
     // Azure's SDKs let firmware set one, which goes nowhere there and must not lock it out.
@@ -120,18 +123,19 @@ pub(crate) fn login(
     if let Some(MqttWill { qos, topic, .. }) = &will {
         if !plain::said(topic, &device).is_some_and(|kind| kind.can_be_will()) {
             let topic = &**topic;
-            return Err(unauthorized(format!("its will is for {topic:?}, and the device may not publish to that")));
+            return Err(unauthorized(format!("the device may not publish to its will topic {topic:?}")));
         }
         if *qos == QoS::Level2 {
-            return Err(unauthorized("its will has QoS 2: use 1".to_owned()));
+            return Err(unauthorized("a will with QoS 2 is not supported: use QoS 1".to_owned()));
         }
     }
     let Some(master) = &known.keys else {
-        return Err(unauthorized("no device was registered for MQTT yet".to_owned()));
+        return Err(unauthorized("no device has been registered for MQTT yet".to_owned()));
     };
     let credentials = known.certificates.of_device(&device);
-    let credentials = credentials
-        .ok_or_else(|| refused(ConnackFailure::Unavailable, "the device's keys cannot be read now".to_owned()))?;
+    let credentials = credentials.ok_or_else(|| {
+        refused(ConnackFailure::Unavailable, "the device's keys are temporarily unavailable".to_owned())
+    })?;
     let DeviceCredentials { proof, is_disabled } = &credentials;
     let password = connect.password.as_deref().unwrap_or_default();
     let token = std::str::from_utf8(password).unwrap_or_default();
@@ -139,7 +143,9 @@ pub(crate) fn login(
     if let Some(certificate) = certificate.filter(|_| password.is_empty()) {
         known.check_certificate(certificate, proof).map_err(unauthorized)?;
     } else if proof.is_certificate() {
-        return Err(unauthorized("the device signs in with its certificate, and no longer with a key".to_owned()));
+        return Err(unauthorized(
+            "the device must authenticate with its certificate; its key is no longer accepted".to_owned(),
+        ));
     } else if dialect == TopicDialect::Azure || token.starts_with("SharedAccessSignature ") {
         let checked = keys.iter().map(|key| key.check_token(token, &device, known.now));
         // What is wrong with a token says the key that signed it.
@@ -243,14 +249,14 @@ mod tests {
         };
         assert_eq!(why("lamp-7", "", shown(1, 1001)).unwrap().dialect, TopicDialect::Azure);
         assert!(login(&connect("lamp-7", "any", ""), Some(shown(1, 1001)), &known()).is_ok());
-        assert!(why("lamp-7", "", shown(1, 1000)).unwrap_err().contains("ended at 1970-01-01T00:00:01"));
-        assert!(why("lamp-7", "", shown(2, 1001)).unwrap_err().contains("not the device's"));
-        assert!(why("lamp-8", "", shown(1, 1001)).unwrap_err().contains("no certificate of the device"));
+        assert!(why("lamp-7", "", shown(1, 1000)).unwrap_err().contains("expired at 1970-01-01T00:00:01"));
+        assert!(why("lamp-7", "", shown(2, 1001)).unwrap_err().contains("not registered for this device"));
+        assert!(why("lamp-8", "", shown(1, 1001)).unwrap_err().contains("no registered certificate"));
         assert!(why("lamp-5", "", shown(1, 1001)).is_ok() && why("lamp-5", "", shown(9, 1001)).is_ok());
-        assert!(why("lamp-5", "", shown(2, 1001)).unwrap_err().contains("not the device's"));
+        assert!(why("lamp-5", "", shown(2, 1001)).unwrap_err().contains("not registered for this device"));
         let key = MasterKey::new(&[7; 32]).device(&TwinId::new("lamp-7").unwrap()).to_base64();
         let by_key = login(&connect("lamp-7", "any", &key), None, &known()).unwrap_err();
-        assert!(by_key.why.contains("no longer with a key"), "{by_key:?}");
+        assert!(by_key.why.contains("key is no longer accepted"), "{by_key:?}");
     }
 
     #[test]

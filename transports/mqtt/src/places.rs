@@ -46,11 +46,11 @@ impl RejectionReason {
     /// Advice for the log, on what no client can mend. Refused credentials and failures of TLS are in the audit log.
     fn advice(self) -> Option<&'static str> {
         match self {
-            Self::Full => Some("MQTT clients are turned away: as many are connected as may be"),
-            Self::Files => Some(
-                "MQTT clients are turned away: the process has too many files open; raise its limit (LimitNOFILE, `ulimit -n`)",
-            ),
-            Self::Crowded => Some("MQTT clients had to make room while they signed in: more came at once than may"),
+            Self::Full => Some("refusing MQTT clients: connection limit reached"),
+            Self::Files => {
+                Some("refusing MQTT clients: too many open files; raise the process limit (LimitNOFILE, `ulimit -n`)")
+            }
+            Self::Crowded => Some("dropping unauthenticated MQTT connections: too many clients are connecting at once"),
             Self::Tls | Self::Credentials | Self::Unavailable => None,
         }
     }

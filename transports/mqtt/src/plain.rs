@@ -85,15 +85,15 @@ pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<PlainMessageKi
 /// gateway's alarm is the gateway's.
 pub(crate) fn alarm(name: &str, message: Value, now: WallTime) -> Result<Alarm, Refusal> {
     let invalid = |why: &str| Err(Refusal::Invalid { message: format!("alarm {name:?}: {why}") });
-    let Value::Object(mut members) = message else { return invalid("it is an object with severity and payload") };
+    let Value::Object(mut members) = message else { return invalid("must be an object with severity and payload") };
     let severity = match members.remove("severity") {
         None => Some(Severity::default()),
         Some(given) => Severity::ALL.into_iter().find(|severity| given.as_str() == Some(severity.name())),
     };
-    let Some(severity) = severity else { return invalid("its severity is info, warning, major or critical") };
+    let Some(severity) = severity else { return invalid("severity must be info, warning, major or critical") };
     let payload = members.remove("payload").unwrap_or_default();
     if !members.is_empty() {
-        return invalid("it has severity and payload, and no other members");
+        return invalid("only the members severity and payload are allowed");
     }
     Ok(Alarm { name: name.to_owned(), severity, raised_at: now, payload })
 }

@@ -124,7 +124,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
 
     /// Reports a refused publish to the audit log.
     fn tell_refused(&self, topic: &str, refusal: &Refusal) {
-        self.asking.tell_refused(&format!("to {topic:?}: {refusal}"));
+        self.asking.tell_refused(&format!("publish to {topic:?} refused: {refusal}"));
     }
 
     /// Merges a patch into `reported`, and waits for the commit.

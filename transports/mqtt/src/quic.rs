@@ -58,7 +58,7 @@ pub(crate) async fn run<B: SessionBackend>(
             }
         });
     }
-    endpoint.close(0_u32.into(), b"the node stops");
+    endpoint.close(0_u32.into(), b"the node is shutting down");
     let _idle_or_late = timeout(LEAVE_TIMEOUT, endpoint.wait_idle()).await;
 }
 
@@ -78,7 +78,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         let (connection, (send, recv)) = match opened {
             Ok(Ok(opened)) => opened,
             Ok(Err(error)) => {
-                tracing::debug!(%peer, %error, "an MQTT connection ended in its QUIC handshake");
+                tracing::debug!(%peer, %error, "MQTT connection closed during the QUIC handshake");
                 let distrusts = matches!(error, quinn::ConnectionError::ConnectionClosed(_));
                 return self.tls_failed(peer, refusal_of_tls(&error).map(|why| TlsFailure { distrusts, why }));
             }

@@ -28,7 +28,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         let PreLoginConnection { stream: mut wire, client, place, until, .. } = stranger;
         let (peer, said) = (client.addr, wire.untaken().to_vec());
         let Ok(Some(ClientPacket::Connect(_))) = wire.take() else {
-            return tracing::debug!(%peer, "an MQTT connection did not begin with a CONNECT");
+            return tracing::debug!(%peer, "MQTT connection did not start with a CONNECT packet");
         };
         let Some(_place) = self.places.take() else { return wire.deny(ConnackFailure::Unavailable).await };
         let reached = tokio::select! {
@@ -38,13 +38,13 @@ impl<B: SessionBackend> MqttServerState<B> {
         let (sent_on, answer) = match reached.map_err(io::Error::from).flatten() {
             Ok(reached) => reached,
             Err(error) => {
-                tracing::debug!(%peer, %error, "no other node serves an MQTT device that came here");
+                tracing::debug!(%peer, %error, "failed to forward MQTT connection to the active node");
                 self.count(ConnackFailure::Unavailable);
                 return wire.deny(ConnackFailure::Unavailable).await;
             }
         };
         drop(place);
-        tracing::debug!(%peer, "an MQTT device is served by the active node");
+        tracing::debug!(%peer, "forwarding MQTT connection to the active node");
         let client = wire.stream();
         if client.write_all(&answer).await.is_ok() {
             carry(client, sent_on).await;
@@ -63,7 +63,10 @@ async fn reach(
     sent_on.stream.write_all(said).await?;
     let mut answer = Vec::with_capacity(READ_BYTES);
     match sent_on.stream.read_buf(&mut answer).await? {
-        0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it knows nothing of devices that are sent on")),
+        0 => Err(io::Error::new(
+            io::ErrorKind::UnexpectedEof,
+            "the active node closed the stream; its release may not support forwarded MQTT connections",
+        )),
         _ => Ok((sent_on, answer)),
     }
 }

@@ -92,7 +92,7 @@ impl<B: SessionBackend> Drop for SiteDeviceGuard<B> {
         let TwinCommandSender { backend, device, link, sender } = &self.asking;
         self.site.leave(device, link);
         // Nothing waits here from now on, and what does was never sent.
-        link.end("the connection is gone");
+        link.end("the connection was closed");
         while let Some(call) = link.next_call() {
             let result = CallResult { twin: device.clone(), call: call.call, outcome: CallOutcome::NotHere };
             backend.call_answered(&sender.gateway, result);
@@ -118,7 +118,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         let stream = match agreed {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => {
-                tracing::debug!(%peer, %error, "an MQTT connection ended in its TLS handshake");
+                tracing::debug!(%peer, %error, "MQTT connection closed during the TLS handshake");
                 return self.tls_failed(peer, TlsFailure::of(&error));
             }
             Err(_) => return,
@@ -141,7 +141,7 @@ impl<B: SessionBackend> MqttServerState<B> {
                     Ok(Ok(SniffedConnection::Http(stream))) => return serve(stream, peer),
                     Ok(Ok(SniffedConnection::Refused(why))) => return self.websocket_refused(peer, why),
                     Ok(Err(_)) | Err(_) => {
-                        return tracing::debug!(%peer, "an HTTPS connection ended before its first request");
+                        return tracing::debug!(%peer, "HTTPS connection closed before its first request");
                     }
                 }
             }
@@ -161,7 +161,7 @@ impl<B: SessionBackend> MqttServerState<B> {
             begun = timeout_at(until, wire.begun()) => begun,
         };
         if !matches!(begun, Ok(Ok(()))) {
-            return tracing::debug!(%peer, "an MQTT connection did not begin with a CONNECT");
+            return tracing::debug!(%peer, "MQTT connection did not start with a CONNECT packet");
         }
         let nodes = self.nodes_of(&wire, client.certificate);
         if !is_sent_on && !nodes.serves() {
@@ -186,7 +186,7 @@ impl<B: SessionBackend> MqttServerState<B> {
                     Refusal::NotFound { .. } | Refusal::GatewayNotFound { .. } => ConnackFailure::Unauthorized,
                     _ => ConnackFailure::Unavailable,
                 };
-                tracing::info!(%device, %peer, %refusal, "an MQTT device was not let in");
+                tracing::info!(%device, %peer, %refusal, "MQTT device connection refused");
                 self.count(denial);
                 if denial == ConnackFailure::Unauthorized {
                     let (device, why) = (device.to_string(), refusal.to_string());
@@ -210,7 +210,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         let had_will = self.options.nodes.will(&session.login.device).is_some();
         if let Err(ended) = session.begin(had_will).await {
             session.forget_will().await;
-            return tracing::info!(%device, %peer, %ended, "an MQTT device left while it was let in");
+            return tracing::info!(%device, %peer, %ended, "MQTT device disconnected during session setup");
         }
         tracing::info!(%device, %peer, resumed = session.is_resumed, "MQTT device connected");
         let ended = session.run().await;
@@ -234,7 +234,7 @@ impl<B: SessionBackend> MqttServerState<B> {
                 return None;
             }
             Ok(_) | Err(_) => {
-                tracing::debug!(%peer, "an MQTT connection did not begin with a CONNECT");
+                tracing::debug!(%peer, "MQTT connection did not start with a CONNECT packet");
                 return None;
             }
         };
@@ -250,7 +250,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         let mut signed_in = self.look_up(&connect, certificate, peer);
         if matches!(&signed_in, Err(refused) if refused.denial == ConnackFailure::Unauthorized) {
             if let Err(refusal) = nodes.committed_before().await {
-                tracing::debug!(%peer, %refusal, "whether an MQTT client may come in is not known now");
+                tracing::debug!(%peer, %refusal, "MQTT authentication is temporarily unavailable");
                 self.count(ConnackFailure::Unavailable);
                 wire.deny(ConnackFailure::Unavailable).await;
                 return None;
@@ -310,14 +310,14 @@ impl<B: SessionBackend> MqttServerState<B> {
 
     /// A client asked for a WebSocket that is not served.
     fn websocket_refused(&self, peer: SocketAddr, why: String) {
-        tracing::info!(%peer, %why, "a WebSocket was refused");
+        tracing::info!(%peer, %why, "WebSocket request refused");
         self.count(ConnackFailure::Unauthorized);
-        (self.options.on_happened)(MqttIncident::Refused { device: "a client over WebSockets".to_owned(), peer, why });
+        (self.options.on_happened)(MqttIncident::Refused { device: "WebSocket client".to_owned(), peer, why });
     }
 
     pub(crate) fn made_room(&self, peer: SocketAddr) {
         self.options.stats.count(RejectionReason::Crowded);
-        tracing::debug!(%peer, "an MQTT connection that had not signed in made room");
+        tracing::debug!(%peer, "dropped an unauthenticated MQTT connection to make room for a new one");
     }
 
     /// Finds the device's site, and attaches the device through this connection.
@@ -325,7 +325,8 @@ impl<B: SessionBackend> MqttServerState<B> {
         let device = login.device.clone();
         let view = self.view(&device).await?;
         let office = view.office().ok().flatten();
-        let office = office.ok_or_else(|| Refusal::Invalid { message: "the twin's view says no site".to_owned() })?;
+        let office =
+            office.ok_or_else(|| Refusal::Invalid { message: "the twin's view is missing its site".to_owned() })?;
         let site = self.sites.open(&office.site, self.addr).await?;
         let (link, before) = site.enter(&device, peer)?;
         link.admit(login.admission.clone());

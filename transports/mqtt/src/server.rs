@@ -225,7 +225,7 @@ impl<B: SessionBackend> AcceptLoop<B> {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     // Mostly that there are no more files: connections that end make room.
-                    tracing::warn!(%error, "an MQTT connection could not be accepted");
+                    tracing::warn!(%error, "failed to accept MQTT connection");
                     sleep_until(Instant::now() + Duration::from_millis(100)).await;
                     continue;
                 }

@@ -164,7 +164,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
                 Err(DisconnectReason::Left)
             }
             ClientPacket::DisconnectWithWill => Err(DisconnectReason::Left),
-            ClientPacket::Connect(_) => Err(DisconnectReason::Forbidden("a second CONNECT".to_owned())),
+            ClientPacket::Connect(_) => Err(DisconnectReason::Forbidden("received a second CONNECT packet".to_owned())),
         }
     }
 
@@ -266,7 +266,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Publishes with QoS 0, as answers and calls are sent: they are of use on this connection only.
     pub(crate) async fn send_publish(&mut self, topic: &str, payload: Vec<u8>) -> Result<(), DisconnectReason> {
         if !self.wire.publish(QosPid::Level0, false, topic, payload).await? {
-            tracing::info!(device = %self.login.device, topic, "an answer is larger than the device takes");
+            tracing::info!(device = %self.login.device, topic, "dropping message that exceeds the device's maximum packet size");
         }
         Ok(())
     }

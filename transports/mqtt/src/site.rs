@@ -83,7 +83,7 @@ impl SiteGateway {
         if same().count() > CERTIFICATE_CLIENTS_MAX
             && let Some(oldest) = same().min_by_key(|link| link.number)
         {
-            oldest.end("its certificate has too many connections: this was the oldest");
+            oldest.end("too many connections with this certificate: closing the oldest");
         }
         drop(clients);
         Ok(entered)
@@ -154,7 +154,7 @@ impl Downlink for SiteGateway {
 
     fn roamed(&self, twin: &TwinId, held: LatestAttachment) {
         if let Some(link) = self.link(twin) {
-            link.end(&format!("gateway {} serves the device", held.gateway));
+            link.end(&format!("gateway {} now serves the device", held.gateway));
         }
     }
 
@@ -182,7 +182,7 @@ impl Downlink for SiteGateway {
             self.closed.cancel();
             (std::mem::take(&mut *links), std::mem::take(&mut *clients))
         };
-        tracing::info!(gateway = %self.gateway, code, message, devices = links.len(), "MQTT devices of a site lose their session");
+        tracing::info!(gateway = %self.gateway, code, message, devices = links.len(), "site's MQTT session closed; disconnecting its devices");
         for link in links.into_values().chain(clients.into_values()) {
             link.end(message);
         }

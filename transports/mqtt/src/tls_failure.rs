@@ -16,13 +16,13 @@ impl TlsFailure {
         let error = error.get_ref()?.downcast_ref::<rustls::Error>()?;
         let distrusts = matches!(error, rustls::Error::AlertReceived(_));
         let advice = match error {
-            rustls::Error::AlertReceived(_) => ": give it the present ca.pem",
+            rustls::Error::AlertReceived(_) => ": give the client the current ca.pem",
             rustls::Error::InvalidCertificate(_) => {
-                ": its certificate must be of X.509 version 3 (`openssl x509 -req` makes one with -extfile)"
+                ": the client certificate must be X.509 version 3 (`openssl x509 -req` creates one with -extfile)"
             }
             _ => "",
         };
-        Some(Self { distrusts, why: format!("TLS failed, {error}{advice}") })
+        Some(Self { distrusts, why: format!("TLS handshake failed: {error}{advice}") })
     }
 }
 

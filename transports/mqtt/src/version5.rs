@@ -29,7 +29,7 @@ pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(ConnectPacket, Connecti
     all_of(body, *at)?;
     let asked = connect.properties;
     if asked.receive_max == Some(0) || asked.max_packet_size == Some(0) {
-        return Err(FrameError::Forbidden("a receive maximum or maximum packet size of 0"));
+        return Err(FrameError::Forbidden("Receive Maximum and Maximum Packet Size must not be 0"));
     }
     let terms = ConnectionParameters {
         version: MqttVersion::Five,
@@ -93,7 +93,9 @@ pub(crate) fn decode(first: u8, body: &[u8], terms: &mut ConnectionParameters) -
             let Disconnect { reason_code, properties } = Disconnect::decode(body, at, header)?;
             let asked = properties.session_expiry_interval;
             if terms.session_seconds == 0 && asked.is_some_and(|seconds| seconds > 0) {
-                return Err(FrameError::Forbidden("a session that was to end is to be kept"));
+                return Err(FrameError::Forbidden(
+                    "DISCONNECT cannot set a Session Expiry Interval if it was 0 in CONNECT",
+                ));
             }
             terms.session_seconds = asked.unwrap_or(terms.session_seconds);
             // With any other code something is wrong.

@@ -165,7 +165,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         let (bytes, max) = (packet.as_ref().len(), self.terms().packet_bytes_max);
         if bytes > max {
             return Err(DisconnectReason::Forbidden(format!(
-                "the client takes {max} bytes at most, and an answer has {bytes}"
+                "a response of {bytes} bytes exceeds the client's maximum packet size of {max}"
             )));
         }
         self.write(packet.as_ref()).await

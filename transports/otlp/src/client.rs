@@ -36,9 +36,9 @@ impl OtlpHttpClient {
             return;
         }
         if let Some(cause) = failure {
-            tracing::warn!(collector = to, cause, "traces are not exported; each batch is tried anew");
+            tracing::warn!(collector = to, cause, "failed to export traces; will try again with each new batch");
         } else {
-            tracing::info!(collector = to, "traces are exported again");
+            tracing::info!(collector = to, "trace export has recovered");
         }
     }
 }
@@ -52,7 +52,7 @@ impl HttpClient for OtlpHttpClient {
         let answer = answer.map_err(HttpError::from).and_then(|answer| answer);
         let failure = match &answer {
             Ok(answer) if answer.status().is_success() => None,
-            Ok(answer) => Some(format!("it answers {}", answer.status())),
+            Ok(answer) => Some(format!("the collector responded with {}", answer.status())),
             Err(error) => Some(error.to_string()),
         };
         self.log_change(&to, failure);
@@ -99,7 +99,7 @@ fn tls() -> Result<TlsConfig, HttpError> {
     };
     let roots = certificates(&pem);
     if roots.is_empty() {
-        return Err(format!("{} has no certificate in it", file.display()).into());
+        return Err(format!("{} contains no certificate", file.display()).into());
     }
     let own = match (of_exporter("CLIENT_CERTIFICATE"), of_exporter("CLIENT_KEY")) {
         (Some(chain), Some(key)) => {

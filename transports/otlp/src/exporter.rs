@@ -30,7 +30,7 @@ pub struct ExporterOptions<'a> {
 #[derive(Debug, thiserror::Error)]
 pub enum OtlpError {
     /// The exporter.
-    #[error("cannot export traces to {endpoint:?}: {cause}; the endpoint looks like http://127.0.0.1:4318")]
+    #[error("cannot export traces to {endpoint:?}: {cause}; expected an endpoint such as http://127.0.0.1:4318")]
     Endpoint {
         /// As given.
         endpoint: String,
@@ -38,13 +38,13 @@ pub enum OtlpError {
         cause: String,
     },
     /// The ratio.
-    #[error("a sample ratio is a number from 0 to 1, not {0:?}")]
+    #[error("the sample ratio must be a number from 0 to 1, not {0:?}")]
     Ratio(String),
 }
 
 /// Exports spans. Flush it at the end with [`SpanExporterHandle::shutdown`].
 #[derive(Debug)]
-#[must_use = "spans that were not sent are lost without shutdown"]
+#[must_use = "unsent spans are lost unless `shutdown` is called"]
 pub struct SpanExporterHandle {
     provider: SdkTracerProvider,
 }

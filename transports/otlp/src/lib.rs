@@ -1,7 +1,8 @@
-//! Spans on their way to an OpenTelemetry collector, over HTTP or HTTPS.
+//! Exports spans to an OpenTelemetry collector over HTTP or HTTPS.
 //!
-//! What is exported and where to is read from the specification's `OTEL_` variables, of which an empty one is none; options of a command
-//! line come before them. A collector that cannot be reached stops nobody: it is said in the log once, and once more when it is back.
+//! The standard `OTEL_` environment variables configure the exporter. An empty variable counts as unset, and
+//! command-line options take precedence. An unreachable collector blocks nothing: the failure is logged once, and so is
+//! the recovery.
 
 mod client;
 mod exporter;

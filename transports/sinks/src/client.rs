@@ -64,7 +64,7 @@ impl SinkClient {
     /// # Errors
     /// [`SendError::Configuration`] if the sink has no URL, or its host is not allowed.
     pub fn new(sink: &Sink, allowed: &[AllowedHost], nonce: u64, clock: Arc<dyn Clock>) -> Result<Self, SendError> {
-        let missing = || SendError::Configuration("the sink has no url; put it again with one".to_owned());
+        let missing = || SendError::Configuration("the sink has no url; update the sink with a url".to_owned());
         let target = sink.target.clone().ok_or_else(missing)?;
         let endpoint = Endpoint::parse(&target.url, sink.format).map_err(SendError::Configuration)?;
         endpoint.check_allowed(allowed).map_err(SendError::Configuration)?;
@@ -100,7 +100,7 @@ impl SinkClient {
             };
             self.send_on(connection, batch).await
         };
-        let timed_out = |_| Err(SendError::Connection(format!("no answer within {} s", REQUEST_TIMEOUT.as_secs())));
+        let timed_out = |_| Err(SendError::Connection(format!("no response within {} s", REQUEST_TIMEOUT.as_secs())));
         timeout(REQUEST_TIMEOUT, sent).await.unwrap_or_else(timed_out)
     }
 

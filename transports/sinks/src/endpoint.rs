@@ -55,7 +55,7 @@ impl Endpoint {
             return Err(format!("url has more than {URL_BYTES_MAX} bytes"));
         }
         let url = Url::parse(text)
-            .map_err(|error| format!("url is invalid ({error}); it looks like https://ops.example/hook"))?;
+            .map_err(|error| format!("url is invalid ({error}); expected a URL such as https://ops.example/hook"))?;
         let default_port = match (format == SinkFormat::Mqtt, url.scheme()) {
             (false, "http") => 80,
             (false, "https") => 443,
@@ -65,7 +65,7 @@ impl Endpoint {
             (true, _) => return Err("the url of an mqtt sink must begin with mqtt:// or mqtts://".to_owned()),
         };
         if format == SinkFormat::Mqtt && (!matches!(url.path(), "" | "/") || url.query().is_some()) {
-            return Err("the url of an mqtt sink has no path; set topic instead".to_owned());
+            return Err("the url of an mqtt sink must not have a path; set topic instead".to_owned());
         }
         // Parsed again, as the host of a URL with an unknown scheme is not normalised.
         let host = url.host_str().and_then(|host| Host::parse(host).ok()).ok_or("url has no valid host")?;

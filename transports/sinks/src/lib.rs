@@ -1,10 +1,11 @@
-//! Delivers the items of sinks to other systems: webhooks, chats, Alertmanager, InfluxDB and MQTT brokers.
+//! Delivers sink items to external systems: webhooks, chat services, Alertmanager, InfluxDB and MQTT brokers.
 //!
-//! A [`SinkClient`] sends one batch of [`Delivery`]s at a time, in a sink's format. Queues and retries are the caller's.
+//! A [`SinkClient`] sends one batch of [`Delivery`]s at a time, in the sink's format. The caller handles queueing and
+//! retries.
 //!
 //! **Invariants**
 //! - A client connects only to a host and port on the node's list of [`AllowedHost`]s, and follows no redirect.
-//! - No error names more of a URL than its scheme, host and port, and none contains a response body.
+//! - An error shows only the scheme, host and port of a URL, and never contains a response body.
 
 mod client;
 mod connect;

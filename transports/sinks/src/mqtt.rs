@@ -72,5 +72,5 @@ fn invalid(error: mqtt_proto::Error) -> SendError {
 }
 
 fn unexpected() -> SendError {
-    SendError::Connection("the server does not answer as an MQTT 3.1.1 broker".to_owned())
+    SendError::Connection("the server did not respond as an MQTT 3.1.1 broker".to_owned())
 }

@@ -72,7 +72,7 @@ impl Thumbprints {
 pub enum CertificateError {
     /// Too large.
     #[error(
-        "a certificate has {bytes} bytes, the limit is {CERTIFICATE_BYTES_MAX}: issue one with fewer names and extensions"
+        "the certificate has {bytes} bytes, the limit is {CERTIFICATE_BYTES_MAX}: reissue it with fewer names and extensions"
     )]
     TooLarge {
         /// The input's size, in bytes.
@@ -80,7 +80,8 @@ pub enum CertificateError {
     },
     /// Too many in the chain.
     #[error(
-        "the chain has {certificates} certificates, the limit is {CERTIFICATE_CHAIN_MAX}: the gateway's own one is enough"
+        "the chain has {certificates} certificates, the limit is {CERTIFICATE_CHAIN_MAX}: only the gateway's own \
+         certificate is needed"
     )]
     ChainTooLong {
         /// How many.
@@ -88,30 +89,30 @@ pub enum CertificateError {
     },
     /// Together too large.
     #[error(
-        "the chain has {bytes} bytes, the limit is {CERTIFICATE_CHAIN_BYTES_MAX}: the gateway's own certificate is enough"
+        "the chain has {bytes} bytes, the limit is {CERTIFICATE_CHAIN_BYTES_MAX}: only the gateway's own certificate is needed"
     )]
     ChainTooLarge {
         /// Size of the whole chain, in bytes.
         bytes: usize,
     },
     /// The text is not PEM, or has no certificate.
-    #[error("this is not the PEM text of a certificate: {message}")]
+    #[error("not a PEM certificate: {message}")]
     Pem {
         /// Description of the PEM error.
         message: String,
     },
     /// A private key where it should never be.
-    #[error("a private key is beside the certificate: it stays with the gateway, send the certificate alone")]
+    #[error("the PEM text contains a private key: keep the key on the gateway and send only the certificate")]
     PrivateKey,
     /// Not an X.509 version 3 certificate that this node can read.
-    #[error("this is not an X.509 version 3 certificate that can be used: {message}")]
+    #[error("not a usable X.509 version 3 certificate: {message}")]
     Unreadable {
         /// The reason why the certificate cannot be read.
         message: String,
     },
     /// A key with which no signature can be verified here.
     #[error(
-        "the certificate's key is of a kind that is not taken: use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 8192 bits"
+        "the certificate's key type is not supported: use ECDSA P-256 or P-384, Ed25519, or RSA with 2048 to 8192 bits"
     )]
     KeyKind,
 }
@@ -124,7 +125,7 @@ pub fn read_certificate(certificate: &CertificateDer<'_>) -> Result<CertificateK
     }
     let parsed = ParsedCertificate::try_from(certificate).map_err(|error| unreadable(error.to_string()))?;
     let spki = parsed.subject_public_key_info();
-    let (algorithm, key) = der::public_key(&spki).ok_or_else(|| unreadable("its key cannot be read".into()))?;
+    let (algorithm, key) = der::public_key(&spki).ok_or_else(|| unreadable("cannot parse the public key".into()))?;
     let known: [AlgorithmIdentifier; 4] =
         [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ED25519, alg_id::RSA_ENCRYPTION];
     let is_rsa = algorithm == &*alg_id::RSA_ENCRYPTION;
@@ -134,7 +135,7 @@ pub fn read_certificate(certificate: &CertificateDer<'_>) -> Result<CertificateK
     let ends_at = match der::not_after(certificate) {
         Some(der::CertificateExpiry::At(ends_at)) => Some(ends_at),
         Some(der::CertificateExpiry::Never) => None,
-        None => return Err(unreadable("its validity cannot be read".into())),
+        None => return Err(unreadable("cannot parse the validity period".into())),
     };
     Ok(CertificateKey { sha256: sha256(&spki), ends_at, thumbprints: Thumbprints::of(certificate) })
 }
@@ -155,7 +156,7 @@ pub(crate) fn chain_of(pem: &str) -> Result<Vec<CertificateDer<'static>>, Certif
     let chain = CertificateDer::pem_slice_iter(pem.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| failed(error.to_string()))?;
-    if chain.is_empty() { Err(failed("no certificate in it".into())) } else { Ok(chain) }
+    if chain.is_empty() { Err(failed("no certificate found".into())) } else { Ok(chain) }
 }
 
 /// The bounds of a chain.

@@ -11,22 +11,22 @@ use super::credentials_format::{FORMAT_VERSION, FORMAT_VERSION_CERTIFICATE};
 use super::identity::Identity;
 use super::secret::SecretError;
 
-/// Everything that a gateway needs to speak for its site.
+/// The credentials with which a gateway authenticates to its site.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
     /// The gateway's site.
     pub site: SiteId,
     /// The gateway's name in the site.
     pub name: GatewayName,
-    /// Product key.
+    /// The cluster's product key, which must match the node's.
     pub product_key: String,
     /// The secret or certificate with which the gateway authenticates.
     pub identity: Identity,
-    /// PEM text of the CA that signs the node's certificate. Nothing else is trusted.
+    /// The CA certificate that signs the node's certificate, in PEM format. No other CA is trusted.
     pub ca: String,
     /// The name in the node's certificate.
     pub server_name: String,
-    /// The file that they were read from, which is looked at again by [`Self::renewed`].
+    /// The file that the credentials were loaded from, which [`Self::renewed`] rereads.
     pub file: Option<PathBuf>,
 }
 
@@ -40,7 +40,7 @@ impl Credentials {
 /// Why credentials could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    /// The file.
+    /// The file could not be read or written.
     #[error("credentials file {path}: {source}")]
     File {
         /// The file's path.
@@ -49,14 +49,14 @@ pub enum CredentialsError {
         source: SmallFileError,
     },
     /// The text is not a credentials file.
-    #[error("these are not gateway credentials: {message}; make new ones with `twinctl gateway add`")]
+    #[error("invalid gateway credentials: {message}; create new credentials with `twinctl gateway add`")]
     Format {
         /// Description of the format error.
         message: String,
     },
-    /// A format of another release.
+    /// The file's format version is not supported.
     #[error(
-        "credentials of format version {found}, this release reads {FORMAT_VERSION} and {FORMAT_VERSION_CERTIFICATE}"
+        "the credentials have format version {found}, but this release reads {FORMAT_VERSION} and {FORMAT_VERSION_CERTIFICATE}"
     )]
     Version {
         /// The version found.
@@ -65,29 +65,30 @@ pub enum CredentialsError {
     /// The secret has the wrong length.
     #[error(transparent)]
     Secret(#[from] SecretError),
-    /// The CA is none.
+    /// The CA certificate is invalid.
     #[error(
-        "field \"ca\" must be the node's CA certificate as PEM text, but {message}; make new credentials with `twinctl gateway add`"
+        "field \"ca\" must be the node's CA certificate in PEM format ({message}); create new credentials with \
+         `twinctl gateway add`"
     )]
     Ca {
         /// The reason why the CA certificate is unusable.
         message: String,
     },
-    /// The certificate.
+    /// The gateway's certificate is unusable.
     #[error("the gateway's certificate cannot be used: {message}")]
     Certificate {
         /// The reason why the certificate is unusable.
         message: String,
     },
     /// The certificate's private key is unusable.
-    #[error("the key of the gateway's certificate cannot be used: {message}")]
+    #[error("the private key of the gateway's certificate cannot be used: {message}")]
     Key {
         /// The reason why the key is unusable.
         message: String,
     },
-    /// The file is another gateway's now.
+    /// The file now holds another gateway's credentials.
     #[error(
-        "these are the credentials of gateway {found} now, and this is {expected}, which it stays until it is started again"
+        "the credentials now belong to gateway {found}, but this process is running as {expected}: restart it to switch"
     )]
     OtherGateway {
         /// The gateway that the credentials name now.

@@ -11,8 +11,8 @@ use crate::limits::CREDENTIALS_BYTES_MAX;
 use crate::private_file;
 
 impl Credentials {
-    /// Reads a file, and a certificate and key that it names: a relative name is one beside it. What could never lead to a session is
-    /// refused here, before any connection.
+    /// Loads a credentials file, and the certificate and key files that it names. Relative paths are resolved against
+    /// the file's directory. Malformed credentials fail here, before any connection attempt.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, CredentialsError> {
         let loaded = Self::read(path.as_ref())?;
         loaded.warn_if_exposed();
@@ -53,8 +53,8 @@ impl Credentials {
             .map_err(|error| CredentialsError::File { path: path.to_owned(), source: error.into() })
     }
 
-    /// Rereads the credentials, if they came from files; `None`: they are unchanged. Files that cannot be used are an error (also
-    /// while they are written), and so is one that is another gateway's now.
+    /// Rereads the credentials if they came from files, and returns `None` if they are unchanged. Fails if a file is
+    /// unusable (which includes partly written), or now belongs to another gateway.
     pub fn renewed(&self) -> Result<Option<Self>, CredentialsError> {
         let now = match (&self.file, self.identity.certificate().and_then(ClientCertificate::files)) {
             (Some(file), _) => Self::read(file)?,
@@ -236,9 +236,7 @@ pub(super) mod tests {
         let (of, key) = (folder.path().join("gw.crt"), folder.path().join("gw.key"));
         let ((pem, pem_key), (_, other_key)) = (certificate(), certificate());
         std::fs::write(&of, &pem).unwrap();
-        for (text, word) in
-            [("", "not a PEM private key"), (&pem, "not a PEM private key"), (&other_key, "is not the key of")]
-        {
+        for (text, word) in [("", "unencrypted PEM"), (&pem, "unencrypted PEM"), (&other_key, "does not match")] {
             std::fs::write(&key, text).unwrap();
             let error = ClientCertificate::load(&of, &key).unwrap_err();
             assert!(matches!(&error, CredentialsError::Content { path, .. } if *path == key), "{error}");

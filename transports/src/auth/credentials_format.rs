@@ -106,17 +106,18 @@ impl CredentialsFile {
 }
 
 impl Credentials {
-    /// Parses the text of a credentials file. Names of a certificate's files are as seen from the current directory.
+    /// Parses the text of a credentials file. Relative certificate and key paths are resolved against the current
+    /// directory.
     pub fn from_json(text: &str) -> Result<Self, CredentialsError> {
         CredentialsFile::read(text)?.into_credentials(ClientCertificate::load)
     }
 
-    /// Parses the text of a credentials file, with a certificate that is not in files.
+    /// Parses the text of a credentials file, using the given certificate instead of the files that it names.
     pub fn from_json_with(text: &str, certificate: ClientCertificate) -> Result<Self, CredentialsError> {
         CredentialsFile::read(text)?.into_credentials(|_, _| Ok(certificate))
     }
 
-    /// The file's text. Holds the secret, if there is one.
+    /// Returns the text of the credentials file, including the secret if there is one.
     pub fn to_json(&self) -> String {
         let (site, name) = (self.site.clone(), self.name.clone());
         let (product_key, ca, server_name) = (self.product_key.clone(), self.ca.clone(), self.server_name.clone());

@@ -18,14 +18,14 @@ use crate::tls::{TlsError, certified};
 /// The means by which a gateway authenticates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
-    /// A secret that the node made.
+    /// A secret issued by the node.
     Secret(GatewaySecret),
-    /// A certificate of the owner's PKI, and its key.
+    /// A certificate from your own PKI, with its private key.
     Certificate(ClientCertificate),
 }
 
 impl Identity {
-    /// Signs a proof by the secret; `None`: there is none, as TLS proves a certificate.
+    /// Signs `input` with the secret. Returns `None` for a certificate, which TLS authenticates instead.
     pub fn sign(&self, input: &[u8]) -> Option<Vec<u8>> {
         match self {
             Self::Secret(secret) => Some(secret.sign(input)),
@@ -33,7 +33,7 @@ impl Identity {
         }
     }
 
-    /// The certificate that TLS shows, where there is one.
+    /// Returns the TLS client certificate, if there is one.
     pub fn certificate(&self) -> Option<&ClientCertificate> {
         match self {
             Self::Secret(_) => None,
@@ -65,14 +65,15 @@ impl fmt::Debug for ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// Parses a certificate and its key from PEM texts. Its dates are not looked at: a gateway may boot in 1970.
+    /// Parses a certificate and its key from PEM. The validity period is not checked, since a gateway may boot with its
+    /// clock at 1970.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, CredentialsError> {
         Self::made(chain_from(certificate)?, key_from(key)?)
             .map_err(|error| CredentialsError::Key { message: error.to_string() })
     }
 
-    /// Loads a certificate and its key from files. An error names the one that it is about: where the two do not go
-    /// together, the key's.
+    /// Loads a certificate and its key from files. An error names the file at fault, or the key file if the two do not
+    /// match.
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, CredentialsError> {
         let in_file = |path: &Path| {
             let path = path.to_owned();
@@ -81,7 +82,7 @@ impl ClientCertificate {
         let chain = chain_from(&read(certificate)?).map_err(in_file(certificate))?;
         let made = Self::made(chain, key_from(&read(key)?).map_err(in_file(key))?).map_err(|error| {
             let of = certificate.display();
-            let message = format!("it is not the key of the certificate in {of} ({error})");
+            let message = format!("the key does not match the certificate in {of} ({error})");
             in_file(key)(CredentialsError::Key { message })
         })?;
         Ok(Self { files: Some((certificate.to_owned(), key.to_owned())), ..made })
@@ -125,9 +126,8 @@ fn chain_from(pem: &str) -> Result<Vec<CertificateDer<'static>>, CredentialsErro
 }
 
 fn key_from(pem: &str) -> Result<PrivateKeyDer<'static>, CredentialsError> {
-    PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| CredentialsError::Key {
-        message: format!("it is not a PEM private key without a password: {error}"),
-    })
+    PrivateKeyDer::from_pem_slice(pem.as_bytes())
+        .map_err(|error| CredentialsError::Key { message: format!("not an unencrypted PEM private key: {error}") })
 }
 
 fn read(path: &Path) -> Result<String, CredentialsError> {

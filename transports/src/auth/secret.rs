@@ -11,9 +11,9 @@ pub const SECRET_BYTES: usize = 32;
 /// Length of an Ed25519 public key.
 pub const PUBLIC_KEY_BYTES: usize = 32;
 
-/// A secret that is none.
+/// A secret has the wrong length. The field is the length found, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a gateway's secret has {SECRET_BYTES} bytes (in base64: 44 characters), this one has {0}")]
+#[error("a gateway secret must be {SECRET_BYTES} bytes (44 characters in base64), got {0}")]
 pub struct SecretError(pub usize);
 
 /// The seed of a gateway's Ed25519 key pair. Never shown by `Debug`.
@@ -21,7 +21,7 @@ pub struct SecretError(pub usize);
 pub struct GatewaySecret([u8; SECRET_BYTES]);
 
 impl GatewaySecret {
-    /// A new secret.
+    /// Generates a random secret.
     pub fn generate(entropy: &dyn Entropy) -> Result<Self, EntropyError> {
         random_array(entropy).map(Self)
     }

@@ -4,7 +4,9 @@
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// Longer than the limit that holds for this stream now. Nothing was allocated for it.
-    #[error("a frame claims {claimed_bytes} bytes, the limit is {limit_bytes}; split the batch or shorten the text")]
+    #[error(
+        "frame length of {claimed_bytes} bytes exceeds the limit of {limit_bytes}; split the batch or shorten the text"
+    )]
     TooLong {
         /// The size that the frame's length prefix claims.
         claimed_bytes: u64,

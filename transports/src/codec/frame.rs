@@ -131,7 +131,7 @@ impl Frame {
         };
         if count > max {
             return Err(FrameError::malformed(format!(
-                "a {} has {count} {what}, the limit is {max}",
+                "{} frame has {count} {what}, the limit is {max}",
                 self.kind_name()
             )));
         }
@@ -146,7 +146,7 @@ pub fn encode(frame: &Frame, limit_bytes: usize, out: &mut BytesMut) -> Result<(
         let from = out.len();
         frame
             .serialize_into((&mut *out).writer())
-            .map_err(|error| FrameError::malformed(format!("{} cannot be encoded: {error}", frame.kind_name())))?;
+            .map_err(|error| FrameError::malformed(format!("cannot encode {} frame: {error}", frame.kind_name())))?;
         if frame.carries_payload() { skim(&out[from..]) } else { Ok(()) }
     })
 }
@@ -178,7 +178,7 @@ pub fn decode(bytes: &[u8]) -> Result<Option<Frame>, FrameError> {
     skim(bytes)?;
     let (kind, body_at) = head(bytes)?;
     let frame = Frame::deserialize_body(kind, &bytes[body_at..])
-        .map_err(|error| FrameError::malformed(format!("body of kind {kind}: {error}")))?;
+        .map_err(|error| FrameError::malformed(format!("invalid body of frame kind {kind}: {error}")))?;
     if let Some(frame) = &frame {
         frame.check_counts()?;
     }
@@ -225,7 +225,9 @@ pub fn decode_reading(bytes: &Bytes) -> Result<Option<Frame>, FrameError> {
 fn skip_behind(bytes: &[u8], kind: u64) -> Result<(), FrameError> {
     let mut behind = MsgpackReader::new(bytes);
     while !behind.is_at_end() {
-        behind.raw().map_err(|error| FrameError::malformed(format!("behind the body of kind {kind}: {error}")))?;
+        behind.raw().map_err(|error| {
+            FrameError::malformed(format!("invalid data after the body of frame kind {kind}: {error}"))
+        })?;
     }
     Ok(())
 }

@@ -109,7 +109,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             return Err(FrameError::TooLong { claimed_bytes, limit_bytes: self.limit_bytes });
         }
         if claimed_bytes == 0 {
-            return Err(FrameError::malformed("a frame of no bytes"));
+            return Err(FrameError::malformed("the frame is empty"));
         }
         Ok(claimed_bytes as usize)
     }

@@ -25,10 +25,10 @@ pub(super) fn skim(bytes: &[u8]) -> Result<(), FrameError> {
         let elements = cursor.element()?;
         if elements > 0 {
             if elements > cursor.left() {
-                return Err(cursor.error("an array or map claims more elements than there are bytes"));
+                return Err(cursor.error("an array or map declares more elements than the frame has bytes"));
             }
             if depth == FRAME_DEPTH_MAX {
-                return Err(cursor.error("nested too deep"));
+                return Err(cursor.error("nested too deeply"));
             }
             depth += 1;
             left[depth] = elements;
@@ -43,12 +43,10 @@ pub(super) fn head(bytes: &[u8]) -> Result<(u64, usize), FrameError> {
         marker @ 0x90..=0x9f => u64::from(marker & 0x0f),
         0xdc => cursor.uint(2)?,
         0xdd => cursor.uint(4)?,
-        _ => return Err(FrameError::malformed("a frame is an array [kind, body]")),
+        _ => return Err(FrameError::malformed("a frame must be an array [kind, body]")),
     };
     if elements < 2 {
-        return Err(FrameError::malformed(format!(
-            "a frame is an array [kind, body], this one has {elements} elements"
-        )));
+        return Err(FrameError::malformed(format!("a frame must be an array [kind, body], got {elements} elements")));
     }
     let kind = match cursor.byte()? {
         marker @ 0x00..=0x7f => u64::from(marker),
@@ -56,7 +54,7 @@ pub(super) fn head(bytes: &[u8]) -> Result<(u64, usize), FrameError> {
         0xcd => cursor.uint(2)?,
         0xce => cursor.uint(4)?,
         0xcf => cursor.uint(8)?,
-        _ => return Err(FrameError::malformed("a frame's kind is a number from 0 up")),
+        _ => return Err(FrameError::malformed("the frame kind must be a non-negative integer")),
     };
     Ok((kind, cursor.at))
 }
@@ -76,7 +74,7 @@ impl SkimCursor<'_> {
     }
 
     fn at_end(&self) -> Result<(), FrameError> {
-        if self.left() == 0 { Ok(()) } else { Err(self.error("bytes follow the frame's value")) }
+        if self.left() == 0 { Ok(()) } else { Err(self.error("trailing bytes after the frame's value")) }
     }
 
     fn byte(&mut self) -> Result<u8, FrameError> {
@@ -95,7 +93,7 @@ impl SkimCursor<'_> {
 
     fn skip(&mut self, count: u64) -> Result<u64, FrameError> {
         if count > self.left() {
-            return Err(self.error("a value claims more bytes than the frame has"));
+            return Err(self.error("a value declares more bytes than the frame has"));
         }
         self.at += count as usize;
         Ok(0)
@@ -120,7 +118,7 @@ impl SkimCursor<'_> {
             0xde => Ok(2 * self.uint(2)?),
             0xdf => Ok(2 * self.uint(4)?),
             // 0xc1 is reserved; extension types have no meaning here.
-            0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 => Err(self.error("extension types are not part of the protocol")),
+            0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 => Err(self.error("MessagePack extension types are not supported")),
         }
     }
 }
@@ -134,7 +132,7 @@ mod tests {
         // array32 of 4 billion elements; map32 likewise; str32 likewise.
         for marker in [0xdd_u8, 0xdf, 0xdb] {
             let error = skim(&[marker, 0xff, 0xff, 0xff, 0xff, 0x01]).unwrap_err();
-            assert!(error.to_string().contains("claims more"), "{error}");
+            assert!(error.to_string().contains("declares more"), "{error}");
         }
     }
 
@@ -149,7 +147,7 @@ mod tests {
 
     #[test]
     fn bytes_behind_the_value_are_refused() {
-        assert!(skim(&[0x01, 0x02]).unwrap_err().to_string().contains("bytes follow"));
+        assert!(skim(&[0x01, 0x02]).unwrap_err().to_string().contains("trailing bytes"));
         assert!(skim(&[]).is_err());
     }
 }

@@ -34,17 +34,17 @@ record! {
     }
 }
 
-/// A value that none can have.
+/// A health value is out of range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{what} is {value}, but it is from {min} to {max}")]
+#[error("{what} is {value}, but must be from {min} to {max}")]
 pub struct HealthError {
     /// The name of the invalid field.
     pub what: &'static str,
     /// The invalid value.
     pub value: i64,
-    /// Lowest value.
+    /// The minimum allowed value.
     pub min: i64,
-    /// Highest value.
+    /// The maximum allowed value.
     pub max: i64,
 }
 
@@ -74,7 +74,7 @@ mod tests {
         let fine = Health { rssi_dbm: Some(-67), battery_percent: Some(100), ..Health::default() };
         assert_eq!((fine.check(), Health::default().check()), (Ok(()), Ok(())));
         let error = Health { battery_percent: Some(101), ..fine }.check().unwrap_err();
-        assert_eq!(error.to_string(), "battery_percent is 101, but it is from 0 to 100");
+        assert_eq!(error.to_string(), "battery_percent is 101, but must be from 0 to 100");
         for wrong in [
             Health { rssi_dbm: Some(-201), ..fine },
             Health { rssi_dbm: Some(51), ..fine },

@@ -62,7 +62,7 @@ pub enum IncomingBody {
 pub(crate) fn read(body: &Bytes) -> Result<(IncomingBatch, usize), FrameError> {
     FrameBodyDecoder { bytes: body }
         .batch()
-        .map_err(|wrong| FrameError::malformed(format!("body of kind {STATE_BATCH_KIND}: {wrong}")))
+        .map_err(|wrong| FrameError::malformed(format!("invalid body of frame kind {STATE_BATCH_KIND}: {wrong}")))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -133,7 +133,7 @@ impl<'a> FrameBodyDecoder<'a> {
 
 /// A record has at least these fields; what a newer release adds is at its end.
 fn small(reader: &mut MsgpackReader<'_>) -> Result<u32, MalformedMsgpack> {
-    u32::try_from(reader.unsigned()?).map_err(|_| MalformedMsgpack::Expected("a number of 32 bits"))
+    u32::try_from(reader.unsigned()?).map_err(|_| MalformedMsgpack::Expected("a 32-bit integer"))
 }
 
 fn serde<'a, T: Deserialize<'a>>(reader: &mut MsgpackReader<'a>) -> Result<T, BatchDecodeError> {

@@ -107,7 +107,9 @@ pub(crate) fn read_get(body: &[u8]) -> Result<(Get, usize), FrameError> {
         skip(&mut reader, fields - 2)?;
         Ok((Get { request, twins }, reader.at()))
     };
-    read().map_err(|wrong: ReadingDecodeError| FrameError::malformed(format!("body of kind {GET_KIND}: {wrong}")))
+    read().map_err(|wrong: ReadingDecodeError| {
+        FrameError::malformed(format!("invalid body of frame kind {GET_KIND}: {wrong}"))
+    })
 }
 
 /// Reads the body of a [`Views`], whose views stay the frame's bytes; says how many bytes it took, too.
@@ -116,7 +118,7 @@ pub(crate) fn read_views(body: &Bytes) -> Result<(Views, usize), FrameError> {
         let mut reader = MsgpackReader::new(body);
         let fields = fields(&mut reader, 3, "Views")?;
         let request = reader.unsigned()?;
-        let first = u32::try_from(reader.unsigned()?).map_err(|_| MalformedMsgpack::Expected("a number of 32 bits"))?;
+        let first = u32::try_from(reader.unsigned()?).map_err(|_| MalformedMsgpack::Expected("a 32-bit integer"))?;
         let count = reader.array()?;
         if count > READ_TWINS_MAX {
             return Err(ReadingDecodeError::TooMany(count));
@@ -126,7 +128,7 @@ pub(crate) fn read_views(body: &Bytes) -> Result<(Views, usize), FrameError> {
             results.push(if reader.pass(&OK) {
                 match reader.next_item()? {
                     MsgpackToken::Binary(view) => Ok(body.slice_ref(view)),
-                    _ => return Err(MalformedMsgpack::Expected("the bytes of a view").into()),
+                    _ => return Err(MalformedMsgpack::Expected("a binary twin view").into()),
                 }
             } else {
                 let mut deserializer = rmp_serde::Deserializer::from_read_ref(reader.raw()?);
@@ -137,7 +139,9 @@ pub(crate) fn read_views(body: &Bytes) -> Result<(Views, usize), FrameError> {
         skip(&mut reader, fields - 3)?;
         Ok((Views { request, first, results }, reader.at()))
     };
-    read().map_err(|wrong: ReadingDecodeError| FrameError::malformed(format!("body of kind {VIEWS_KIND}: {wrong}")))
+    read().map_err(|wrong: ReadingDecodeError| {
+        FrameError::malformed(format!("invalid body of frame kind {VIEWS_KIND}: {wrong}"))
+    })
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -150,7 +154,7 @@ enum ReadingDecodeError {
     Serde(#[from] rmp_serde::decode::Error),
     #[error(transparent)]
     Record(#[from] BadRecord),
-    #[error("{0} twins, the limit is {READ_TWINS_MAX}")]
+    #[error("the frame has {0} twins, the limit is {READ_TWINS_MAX}")]
     TooMany(usize),
 }
 

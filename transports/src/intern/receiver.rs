@@ -19,16 +19,22 @@ use crate::limits::{INTERNED_BYTES_MAX, INTERNED_PATHS_MAX, INTERNED_TWINS_MAX};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InternError {
     /// Too many twin ids.
-    #[error("a stream's table has at most {INTERNED_TWINS_MAX} twin ids, this batch makes it {0}; reset first")]
+    #[error(
+        "the batch grows the stream's intern table to {0} twin ids, the limit is {INTERNED_TWINS_MAX}; reset the table first"
+    )]
     TooManyTwins(usize),
     /// Too many paths.
-    #[error("a stream's table has at most {INTERNED_PATHS_MAX} paths, this batch makes it {0}; reset first")]
+    #[error(
+        "the batch grows the stream's intern table to {0} paths, the limit is {INTERNED_PATHS_MAX}; reset the table first"
+    )]
     TooManyPaths(usize),
     /// Too many bytes.
-    #[error("a stream's tables have at most {INTERNED_BYTES_MAX} bytes, this batch makes it {0}; reset first")]
+    #[error(
+        "the batch grows the stream's intern tables to {0} bytes, the limit is {INTERNED_BYTES_MAX}; reset the tables first"
+    )]
     TooManyBytes(usize),
     /// An index that no id was added under.
-    #[error("there is no twin id {index}, the table has {known}")]
+    #[error("twin id index {index} is out of range: the intern table has {known} entries")]
     UnknownTwin {
         /// The index.
         index: u32,
@@ -36,7 +42,7 @@ pub enum InternError {
         known: usize,
     },
     /// An index that no path was added under.
-    #[error("there is no path {index}, the table has {known}")]
+    #[error("path index {index} is out of range: the intern table has {known} entries")]
     UnknownPath {
         /// The index.
         index: u32,
@@ -47,7 +53,7 @@ pub enum InternError {
     #[error(transparent)]
     Report(#[from] ReportError),
     /// Numbers begin at 1 and fit 64 bits.
-    #[error("a message covers {first} and {more} more: numbers begin at 1 and end at 2^64 - 1")]
+    #[error("invalid sequence range {first} + {more}: sequence numbers must be from 1 to 2^64 - 1")]
     BadRange {
         /// First number.
         first: Seq,
@@ -163,7 +169,7 @@ impl InternReceiver {
             IncomingBody::Other(WireBody::Alarm(alarm)) => ReceivedBody::Alarm(alarm),
             // A report whose map or key is not in its shortest form.
             IncomingBody::Other(WireBody::Report(_)) => {
-                return Err(ReportError::from(MalformedMsgpack::Expected("a report in its shortest form")).into());
+                return Err(ReportError::from(MalformedMsgpack::Expected("a report in its shortest encoding")).into());
             }
         };
         Ok(ReceivedState { twin: self.twin(twin)?.clone(), stay, first, last, body })

@@ -23,13 +23,13 @@ use crate::limits::{BATCH_MESSAGES_MAX, FRAME_BYTES_MAX, INTERNED_BYTES_MAX, INT
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PushError {
     /// The batch is full: take it, send it, and push the message again.
-    #[error("the batch is full: take it and push the message again")]
+    #[error("the batch is full: send it, then push the message again")]
     Full,
     /// The message fits no frame, even alone.
-    #[error("the message needs more than a frame's {FRAME_BYTES_MAX} bytes; split it")]
+    #[error("the message exceeds the frame limit of {FRAME_BYTES_MAX} bytes; split it")]
     TooLarge,
     /// `last` is before `first`, or `first` is 0.
-    #[error("numbers begin at 1 and a range does not end before it begins")]
+    #[error("invalid sequence range: the first number must be at least 1 and no greater than the last")]
     BadRange,
 }
 

@@ -35,7 +35,7 @@ impl LinkState {
     /// Closes the link from this side. The other side hears the refusal, if there is one.
     pub(super) fn close(&self, refused: Option<Refused>) {
         *self.refused.lock() = refused;
-        drop(self.error.set(LinkError::Lost("closed by this side".into())));
+        drop(self.error.set(LinkError::Lost("connection closed locally".into())));
         // The link's own stream says goodbye before it ends with the others.
         self.closing.cancel();
         self.ended.cancel();
@@ -55,7 +55,7 @@ impl LinkState {
     /// Waits until the link is over.
     pub(super) async fn ended(&self) -> LinkError {
         self.ended.cancelled().await;
-        self.error().unwrap_or_else(|| LinkError::Lost("the link is gone".into()))
+        self.error().unwrap_or_else(|| LinkError::Lost("connection lost".into()))
     }
 
     /// Resolves when it is over, for those who keep it.
@@ -88,6 +88,6 @@ pub(super) struct LinkGoneGuard {
 
 impl Drop for LinkGoneGuard {
     fn drop(&mut self) {
-        self.life.end(LinkError::Lost("the link's task ended".into()));
+        self.life.end(LinkError::Lost("the connection's task ended".into()));
     }
 }

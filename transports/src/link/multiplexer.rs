@@ -158,7 +158,7 @@ impl MultiplexerDriver {
             match ready!(self.connection.poll_next_inbound(cx)) {
                 Some(Ok(stream)) => self.accept(stream),
                 Some(Err(error)) => return Poll::Ready(error.to_string()),
-                None => return Poll::Ready("the other side closed the connection".into()),
+                None => return Poll::Ready("the peer closed the connection".into()),
             }
         }
     }

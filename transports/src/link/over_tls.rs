@@ -25,10 +25,10 @@ pub enum HandshakeFailure {
     #[error("the node is a standby")]
     Standby,
     /// The other side does not take the certificate that this one showed.
-    #[error("the other side does not take the certificate: {0}")]
+    #[error("the peer refused the certificate: {0}")]
     Refused(io::Error),
     /// This side does not take the other side's certificate.
-    #[error("the other side's certificate is not taken: {0}")]
+    #[error("the peer's certificate is not trusted: {0}")]
     NotTrusted(io::Error),
     /// The TLS session gives no channel binding.
     #[error(transparent)]
@@ -67,7 +67,8 @@ fn is_of_certificate(alert: AlertDescription) -> bool {
 pub(super) fn refusal_in(error: &io::Error) -> Option<LinkError> {
     let Some(TlsFailure::AlertReceived(alert)) = failure(error) else { return None };
     is_of_certificate(*alert).then(|| {
-        let refusal = SessionRefusal::new(RefusalCode::BadCertificate, format!("the node refuses it: {error}"));
+        let refusal =
+            SessionRefusal::new(RefusalCode::BadCertificate, format!("the node refused the certificate: {error}"));
         LinkError::Refused(refusal.to_frame())
     })
 }

@@ -42,7 +42,7 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
         stream = stream => stream,
         _ = life.closing() => return closed(),
     };
-    let Ok(stream) = stream else { return LinkError::Lost("the link has no stream of its own".into()) };
+    let Ok(stream) = stream else { return LinkError::Lost("failed to open the connection's management stream".into()) };
     let (recv, send) = tokio::io::split(stream);
     let mut reader = FrameReader::new(recv, FRAME_BYTES_MAX_UNAUTHENTICATED);
     let mut writer = FrameWriter::new(send, FRAME_BYTES_MAX_UNAUTHENTICATED);
@@ -89,7 +89,7 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
                     // The session knows what is wrong with it. Where it has not read the ones before, this one is lost.
                     _ => drop(incoming.try_send(bytes)),
                 },
-                Ok(None) => return LinkError::Lost("the other side closed the link".into()),
+                Ok(None) => return LinkError::Lost("the peer closed the connection".into()),
                 Err(error) => return LinkError::Lost(error.to_string()),
             },
             flushed = writer.flush(), if can_write && has_some => can_write = flushed.is_ok(),
@@ -105,7 +105,7 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
             () = sleep_until(due) => {
                 if traffic.heard_at() == heard {
                     if asked.is_some_and(|(_, as_of)| as_of == heard) {
-                        return LinkError::Lost(format!("nothing was heard for {:?}", heard.elapsed()));
+                        return LinkError::Lost(format!("no data received for {:?}", heard.elapsed()));
                     }
                     asked = Some((Instant::now(), heard));
                     put(&mut writer, Ping { stamp: traffic.stamp() });
@@ -116,12 +116,12 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
 }
 
 fn closed() -> LinkError {
-    LinkError::Lost("closed by this side".into())
+    LinkError::Lost("connection closed locally".into())
 }
 
 /// Frames of this stream are short, but a refusal's words may not be: then the end alone must do.
 fn put<W: tokio::io::AsyncWrite + Unpin>(writer: &mut FrameWriter<W>, frame: impl Into<Frame>) {
     if let Err(error) = writer.put(&frame.into()) {
-        tracing::debug!(%error, "not said");
+        tracing::debug!(%error, "failed to send frame on the connection's management stream");
     }
 }

@@ -114,10 +114,10 @@ impl StreamLink {
         // A quick peer has sent the first frames of the multiplexer already.
         let (recv, ahead) = reader.into_parts();
         let (RecvStream::Stream(recv), SendStream::Stream(send)) = (recv, writer.into_inner()) else {
-            return Err(lost("the streams are those of another link"));
+            return Err(lost("the streams belong to another connection"));
         };
         if !recv.is_pair_of(&send) {
-            return Err(lost("the streams are those of two links"));
+            return Err(lost("the streams belong to two different connections"));
         }
         let life = Arc::clone(&self.0.life);
         let noted = MeteredStream::new(recv.unsplit(send), ahead, Arc::clone(&life.traffic));
@@ -127,7 +127,7 @@ impl StreamLink {
             Multiplexer::of_gateway(noted, life).await?
         };
         if self.0.multiplexer.set(multiplexer).is_err() {
-            return Err(lost("the gateway was welcomed twice"));
+            return Err(lost("the session handshake completed twice"));
         }
         let (send, recv) = split(control);
         let mut reader = FrameReader::new(recv, FRAME_BYTES_MAX);
@@ -136,7 +136,9 @@ impl StreamLink {
         if self.0.is_node {
             match reader.next().await {
                 Ok(Some(Frame::Open(open))) if open == control => {}
-                other => return Err(LinkError::Lost(format!("the control stream began with {other:?}"))),
+                other => {
+                    return Err(LinkError::Lost(format!("unexpected first frame on the control stream: {other:?}")));
+                }
             }
         } else {
             writer.send(control).await.map_err(|error| LinkError::Lost(error.to_string()))?;

@@ -42,7 +42,7 @@ pub enum ServerError {
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
     /// The socket has no address.
-    #[error("the socket tells no address: {0}")]
+    #[error("cannot get the socket's local address: {0}")]
     Address(std::io::Error),
     /// The system gave no random bytes.
     #[error(transparent)]
@@ -97,7 +97,7 @@ impl ServerHandle {
     /// one end with [`RefusalCode::Unavailable`] and a short retry time, which is longer where they are thousands.
     pub fn serve_gateways(&self, serves: bool) {
         if self.serving.set(serves) {
-            tracing::info!(serves, "serving gateways");
+            tracing::info!(serves, "gateway serving state changed");
         }
     }
 
@@ -198,7 +198,7 @@ impl<B: SessionBackend> GatewayServer<B> {
         }
         tasks.close();
         let _ended_or_late = tokio::time::timeout(SHUTDOWN_TIMEOUT, tasks.wait()).await;
-        let refusal = SessionRefusal::new(RefusalCode::ShuttingDown, "the node stops");
+        let refusal = SessionRefusal::new(RefusalCode::ShuttingDown, "the node is shutting down");
         endpoint.close(refusal.code.close_number().into(), refusal.code.as_str().as_bytes());
         let _idle_or_late = tokio::time::timeout(FAREWELL_TIMEOUT, endpoint.wait_idle()).await;
     }
@@ -228,7 +228,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             let connection = match connected {
                 Ok(connection) => connection,
                 Err(ConnectionError::TransportError(error)) if is_of_certificate(error.code) => {
-                    tracing::info!(%error, "connection refused: its certificate is not taken");
+                    tracing::info!(%error, "connection refused: client certificate not accepted");
                     return stats.count_refusal(RefusalCode::BadCertificate);
                 }
                 Err(ConnectionError::TransportError(error)) if is_of_standby(error.code) => {
@@ -251,7 +251,7 @@ impl<B: SessionBackend> GatewayServer<B> {
     pub(super) async fn serve(&self, link: &Link, unauthenticated: HandshakeSlot, period: &CancellationToken) {
         let stats = &self.handle.stats;
         let deadline = tokio::time::Instant::now() + self.options.handshake_timeout;
-        let too_late = || SessionRefusal::new(RefusalCode::HandshakeTimeout, "the handshake took too long");
+        let too_late = || SessionRefusal::new(RefusalCode::HandshakeTimeout, "the handshake timed out");
         let serving = &self.handle.serving;
         let refuse = |refusal: &SessionRefusal| {
             tracing::info!(code = refusal.code.as_str(), message = refusal.message, "connection refused");
@@ -295,7 +295,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             // Nothing but the handshake, before it is over.
             second = link.accept() => Err(match second {
                 Ok(_) => {
-                    let message = "a second stream was opened before the handshake was over";
+                    let message = "a second stream was opened before the handshake completed";
                     SessionRefusal::new(RefusalCode::NotAuthenticated, message).into()
                 }
                 Err(_) => HandshakeError::Gone,
@@ -371,7 +371,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             Ok(Ok(open)) => open,
             Ok(Err(refusal)) => return Err(not_opened(refusal).into()),
             Err(failed) => {
-                tracing::error!(error = %failed, "opening the session failed");
+                tracing::error!(error = %failed, "failed to open session");
                 return Err(SessionRefusal::new(RefusalCode::Internal, "the node failed to open the session").into());
             }
         };

@@ -67,7 +67,7 @@ impl<B: SessionBackend> ServerSession<B> {
             Frame::SurveyAnswer(answer) => self.backend.survey_answered(&self.gateway, answer),
             other => {
                 let message =
-                    format!("a {} does not belong on the control stream of an open session", other.kind_name());
+                    format!("unexpected {} frame on the control stream of an open session", other.kind_name());
                 return Err(SessionRefusal::new(RefusalCode::BadFrame, message));
             }
         }
@@ -81,7 +81,7 @@ impl<B: SessionBackend> ServerSession<B> {
             AnswerCollector::new(AttachAnswerSink { request: attach.request, open, downlink: self.downlink.clone() });
         for (index, item) in attach.items.into_iter().enumerate() {
             if self.downlink.twins.lock().begin_attach(&item.twin).is_err() {
-                let what = format!("devices attached through one session (at most {SESSION_TWINS_MAX})");
+                let what = format!("the session's quota of {SESSION_TWINS_MAX} attached devices");
                 collector.settle_now(index, Err(Refusal::Busy { what, retry_after_ms: 60_000 }));
                 continue;
             }
@@ -117,7 +117,7 @@ impl<B: SessionBackend> ServerSession<B> {
 }
 
 fn unexpected(answer: &CommandAnswer) -> Refusal {
-    Refusal::Invalid { message: format!("unexpected answer: {answer:?}") }
+    Refusal::Invalid { message: format!("unexpected response: {answer:?}") }
 }
 
 /// Outcomes in the order of the items, and the request's permit, until the last outcome is in.
@@ -154,7 +154,7 @@ impl AnswerSink for AttachAnswerSink {
         let settled: Vec<(TwinId, Stay, Version, AttachOutcome)> = items
             .into_iter()
             .map(|(twin, stay, knows, outcome)| {
-                let never = || (Err(Refusal::Invalid { message: "the attach was not carried out".into() }), None);
+                let never = || (Err(Refusal::Invalid { message: "the attach request was not processed".into() }), None);
                 (twin, stay, knows, outcome.unwrap_or_else(never))
             })
             .collect();
@@ -206,7 +206,7 @@ impl AnswerSink for DetachAnswerSink {
     fn finish(&self) {
         let (results, permit) = std::mem::take(&mut *self.open.lock());
         let Some(permit) = permit else { return };
-        let never = || Err(Refusal::Invalid { message: "the detach was not carried out".into() });
+        let never = || Err(Refusal::Invalid { message: "the detach request was not processed".into() });
         let results = results.into_iter().map(|result| result.unwrap_or_else(never)).collect();
         self.downlink.out.send(DetachResults { request: self.request, results }, permit);
     }

@@ -167,12 +167,12 @@ impl SessionDownlink {
                     // As operations it is too large: a snapshot is not.
                     twins.unsendable(fetch, delta.snapshot);
                     self.stats.frames_unsendable.add(1);
-                    tracing::error!(twin = %fetch.twin, snapshot = delta.snapshot, "a delta is too large to be sent");
+                    tracing::error!(twin = %fetch.twin, snapshot = delta.snapshot, "desired state delta is too large to send");
                 }
             }
             Ok(_) => twins.failed(fetch, true),
             Err(refusal) => {
-                tracing::debug!(twin = %fetch.twin, %refusal, "desired not fetched");
+                tracing::debug!(twin = %fetch.twin, %refusal, "failed to fetch desired state");
                 twins.failed(fetch, refusal.retry_after().is_some());
             }
         }

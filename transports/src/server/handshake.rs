@@ -82,11 +82,12 @@ impl ProofVerifier {
         check_hello(&hello)?;
         let gateway = GatewayId { site: hello.site.clone(), name: hello.name.clone() };
         if link.carried_by().is_some_and(|carrier| carrier.site != hello.site) {
-            let message = "this gateway goes through one of another site: take one of its own, or a link of its own";
+            let message =
+                "the relaying gateway belongs to another site: connect through a gateway of the same site, or directly";
             backend.credential_refused(
                 &gateway,
                 link.remote_address(),
-                &and_through("it is of another site", link.carried_by()),
+                &and_through("the relaying gateway belongs to another site", link.carried_by()),
             );
             return Err(SessionRefusal::new(RefusalCode::OtherSite, message).into());
         }
@@ -147,7 +148,7 @@ impl ProofVerifier {
         if let Some(key) = current.or(before).filter(|_| product) {
             return Ok(key);
         }
-        let how = and_through("its secret or product key is wrong", link.carried_by());
+        let how = and_through("wrong secret or product key", link.carried_by());
         backend.credential_refused(gateway, link.remote_address(), &how);
         Err(SessionRefusal::bad_credential().into())
     }
@@ -168,8 +169,7 @@ async fn by_certificate<B: SessionBackend>(
         HandshakeError::from(SessionRefusal::new(code, message))
     };
     let Some(certificate) = link.peer_certificate() else {
-        let message =
-            "the hello is by certificate, but the connection showed none: give the gateway its certificate and key";
+        let message = "the gateway requested certificate authentication but presented no certificate: configure its certificate and key";
         return Err(refused(RefusalCode::CertificateMissing, message.into()));
     };
     let shown =
@@ -178,7 +178,8 @@ async fn by_certificate<B: SessionBackend>(
     let sha256 = hex(&shown.sha256);
     let unknown = || {
         let message = format!(
-            "the certificate's public key (SHA-256 {sha256}) is not registered for gateway {gateway}: register the certificate, or show the one that is"
+            "the certificate's public key (SHA-256 {sha256}) is not registered for gateway {gateway}: register this \
+             certificate, or use the registered one"
         );
         refused(RefusalCode::CertificateUnknown, message)
     };
@@ -189,12 +190,13 @@ async fn by_certificate<B: SessionBackend>(
     }
     if credential.product_key != hello.product_key {
         let message =
-            "the certificate is right, but the product key is another cluster's: get the credentials file anew";
+            "the certificate is valid, but the product key belongs to another cluster: get a new credentials file";
         return Err(refused(RefusalCode::BadCredential, message.into()));
     }
     if shown.ends_at.is_some_and(|ends_at| ends_at <= credential.now) {
         let message = format!(
-            "the certificate (public key SHA-256 {sha256}) has ended by the node's clock: renew it; for the same key nothing needs to be told to the node"
+            "the certificate (public key SHA-256 {sha256}) has expired according to the node's clock: renew it; a \
+             renewal with the same key needs no new registration"
         );
         return Err(refused(RefusalCode::CertificateExpired, message));
     }
@@ -203,7 +205,7 @@ async fn by_certificate<B: SessionBackend>(
 
 /// Adds the relaying gateway, if any, to a message for operators, since the address shown is the relay's.
 pub(super) fn and_through(how: &str, carrier: Option<&GatewayId>) -> String {
-    carrier.map_or_else(|| how.to_owned(), |carrier| format!("{how}; it came through gateway {carrier}"))
+    carrier.map_or_else(|| how.to_owned(), |carrier| format!("{how}; relayed by gateway {carrier}"))
 }
 
 async fn next(reader: &mut FrameReader<RecvStream>) -> Result<Frame, HandshakeError> {
@@ -211,14 +213,14 @@ async fn next(reader: &mut FrameReader<RecvStream>) -> Result<Frame, HandshakeEr
 }
 
 fn unexpected(expected: &str, found: &Frame) -> HandshakeError {
-    let message = format!("the handshake expects a {expected} here, not a {}", found.kind_name());
+    let message = format!("expected a {expected} frame in the handshake, got {}", found.kind_name());
     SessionRefusal::new(RefusalCode::NotAuthenticated, message).into()
 }
 
 fn check_hello(hello: &Hello) -> Result<(), SessionRefusal> {
     if hello.protocol != PROTOCOL_VERSION {
         let message = format!(
-            "this node speaks protocol {PROTOCOL_VERSION}, the gateway speaks {}; bring both to the same release",
+            "this node uses protocol version {PROTOCOL_VERSION}, but the gateway uses {}; run the same release on both",
             hello.protocol
         );
         return Err(SessionRefusal::new(RefusalCode::UnsupportedProtocol, message));
@@ -230,7 +232,7 @@ fn check_hello(hello: &Hello) -> Result<(), SessionRefusal> {
         ("LAN address", lan, LAN_ADDRESS_BYTES_MAX),
     ] {
         if text.len() > max {
-            let message = format!("the {what} in the hello has {} bytes, the limit is {max}", text.len());
+            let message = format!("the {what} in the Hello frame has {} bytes, the limit is {max}", text.len());
             return Err(SessionRefusal::new(RefusalCode::BadFrame, message));
         }
     }

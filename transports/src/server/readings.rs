@@ -53,7 +53,7 @@ pub(super) async fn readings<B: SessionBackend>(
             match frame {
                 Frame::Get(get) => submit(&session, get, permit, answers.clone()),
                 other => {
-                    let message = format!("a {} does not belong on a stream of readings", other.kind_name());
+                    let message = format!("unexpected {} frame on a stream for twin reads", other.kind_name());
                     return ending.refuse(SessionRefusal::new(RefusalCode::BadFrame, message));
                 }
             }
@@ -120,7 +120,7 @@ struct ViewAnswerSink {
 }
 
 fn busy() -> Refusal {
-    Refusal::Busy { what: "the memory for readings".into(), retry_after_ms: READ_AGAIN_AFTER_MS }
+    Refusal::Busy { what: "the memory budget for twin reads".into(), retry_after_ms: READ_AGAIN_AFTER_MS }
 }
 
 impl AnswerSink for ViewAnswerSink {
@@ -136,7 +136,7 @@ impl AnswerSink for ViewAnswerSink {
                 Ok(view.packed().clone())
             }
             Ok(CommandAnswer::View { .. }) => Err(busy()),
-            Ok(other) => Err(Refusal::Invalid { message: format!("unexpected answer to a reading: {other:?}") }),
+            Ok(other) => Err(Refusal::Invalid { message: format!("unexpected response to a twin read: {other:?}") }),
             Err(refusal) => Err(clipped(refusal)),
         };
         if let Some(slot) = open.results.get_mut(index) {
@@ -150,7 +150,7 @@ impl AnswerSink for ViewAnswerSink {
         let settle = |result: Option<ViewResult>| match (result, &waiting) {
             (Some(Ok(_)), None) => Err(busy()),
             (Some(result), _) => result,
-            (None, _) => Err(Refusal::Invalid { message: "the reading was not carried out".into() }),
+            (None, _) => Err(Refusal::Invalid { message: "the read request was not processed".into() }),
         };
         let results = results.into_iter().map(settle).collect();
         let waiting = waiting.unwrap_or_default();
@@ -200,7 +200,7 @@ async fn write_answers(
             let (frame, later) = rest.split_at(fitting(rest));
             if let Err(error) = writer.put_encoded(|out| write_views(out, answered.request, first, frame)) {
                 // Views and refusals are bounded so that this cannot be.
-                tracing::error!(%error, "views cannot be sent");
+                tracing::error!(%error, "failed to send twin read results");
                 return ending.refuse(SessionRefusal::new(RefusalCode::Internal, error.to_string()));
             }
             stats.frames_sent.add(1);

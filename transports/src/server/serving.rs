@@ -139,9 +139,9 @@ impl ServingSwitch {
     /// Why the period of a connection is over. `session` is its number, if it has become one.
     pub(super) fn over(&self, session: u64) -> SessionRefusal {
         if self.stop.is_cancelled() {
-            return SessionRefusal::new(RefusalCode::ShuttingDown, "the node stops");
+            return SessionRefusal::new(RefusalCode::ShuttingDown, "the node is shutting down");
         }
-        let message = "the node has become a standby: another one serves gateways, or will in a moment";
+        let message = "the node has become a standby: another node serves gateways, or will shortly";
         let retry_after = Some(next_node_after(session, self.state.lock().sessions_ended));
         SessionRefusal { retry_after, ..SessionRefusal::new(RefusalCode::Unavailable, message) }
     }

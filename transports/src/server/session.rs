@@ -102,7 +102,7 @@ pub(super) async fn run_session<B: SessionBackend>(
             None
         }
         () = silence(link) => {
-            tracing::info!("nothing is heard of the gateway");
+            tracing::info!("gateway is not responding; closing the session");
             link.close("");
             None
         }
@@ -126,7 +126,7 @@ pub(super) async fn run_session<B: SessionBackend>(
             farewell(writer, refusal).await;
         }
     } else {
-        tracing::info!("session ended: the gateway is gone");
+        tracing::info!("session ended: gateway disconnected");
     }
     // Others that go on this link move to the gateway's next one first.
     if let Some(carrying) = session.carrying.as_ref().filter(|carrying| carrying.passengers() > 0)
@@ -198,7 +198,7 @@ async fn open_stream<B: SessionBackend>(session: Arc<ServerSession<B>>, send: Se
         Ok(Some(other)) => {
             let kind = other.kind_name();
             let message = format!(
-                "a further stream begins with Open(State), Open(Alarms), Open(Telemetry) or Open(Readings), this one with {kind}"
+                "a new stream must start with Open(State), Open(Alarms), Open(Telemetry) or Open(Readings), got {kind}"
             );
             session.downlink.ending.refuse(SessionRefusal::new(RefusalCode::BadFrame, message));
         }

@@ -118,7 +118,7 @@ pub(super) fn bind(
             Ok(listener) => return Ok((endpoint, Some(listener))),
             Err(_) if tries > 0 => {}
             Err(error) => {
-                tracing::warn!(%address, %error, "gateways reach this node by UDP only: its port is taken for TCP");
+                tracing::warn!(%address, %error, "failed to bind TCP port; gateways can reach this node over UDP only");
                 return Ok((endpoint, None));
             }
         }
@@ -139,10 +139,10 @@ async fn accepted(listener: Option<&TcpListener>) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok(accepted) if open_files::may_keep(&accepted.0) => return accepted,
-            Ok((_, peer)) => tracing::warn!(%peer, "a gateway was turned away: the process has too many files open"),
+            Ok((_, peer)) => tracing::warn!(%peer, "gateway connection refused: too many open files"),
             Err(error) => {
                 // It has gone already, or there are no files left: then others have to go first.
-                tracing::debug!(%error, "no TCP connection accepted");
+                tracing::debug!(%error, "failed to accept TCP connection");
                 sleep_until(Instant::now() + ACCEPT_PAUSE).await;
             }
         }
@@ -177,7 +177,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             let link = match linked {
                 Ok(link) => link,
                 Err(HandshakeFailure::NotTrusted(error)) => {
-                    tracing::info!(%error, "connection refused: its certificate is not taken");
+                    tracing::info!(%error, "connection refused: client certificate not accepted");
                     return stats.count_refusal(RefusalCode::BadCertificate);
                 }
                 Err(HandshakeFailure::Standby) => return stats.standby_refusals.add(1),

@@ -126,10 +126,10 @@ impl UplinkStream {
                 self.submit_events(session, batch, permit)
             }
             (class, UplinkFrame::State(_)) => {
-                Err(bad_frame(format!("a StateBatch does not belong on a {class:?} stream")))
+                Err(bad_frame(format!("unexpected StateBatch frame on a {class:?} stream")))
             }
             (class, UplinkFrame::Other(frame)) => {
-                Err(bad_frame(format!("a {} does not belong on a {class:?} stream", frame.kind_name())))
+                Err(bad_frame(format!("unexpected {} frame on a {class:?} stream", frame.kind_name())))
             }
         }
     }
@@ -145,7 +145,7 @@ impl UplinkStream {
         let messages = self.tables.receive(batch).map_err(bad_index)?;
         if let Some(message) = messages.iter().find(|message| !belongs(self.class, &message.body)) {
             let (class, twin, first) = (self.class, &message.twin, message.first);
-            return Err(bad_frame(format!("message {first} of {twin} is not of the class of its stream, {class:?}")));
+            return Err(bad_frame(format!("message {first} of {twin} has the wrong class for a {class:?} stream")));
         }
         let span = session.batch_span(self.class, number, messages.len(), trace.as_deref());
         let applied = messages.iter().enumerate().filter_map(|(index, message)| match &message.body {
@@ -214,7 +214,9 @@ impl UplinkStream {
 
     fn check_number(&mut self, batch: u64) -> Result<(), SessionRefusal> {
         if let Some(last) = self.last_batch.filter(|last| last.checked_add(1) != Some(batch)) {
-            return Err(bad_frame(format!("batch {batch} follows batch {last}: numbers rise by one on a stream")));
+            return Err(bad_frame(format!(
+                "batch {batch} follows batch {last}: batch numbers on a stream must increase by one"
+            )));
         }
         self.last_batch = Some(batch);
         Ok(())
@@ -292,7 +294,7 @@ impl<B: SessionBackend> AnswerSink for BatchAnswerSink<B> {
         let refusal = match result {
             Ok(CommandAnswer::Done) => return,
             Ok(CommandAnswer::Duplicate) => return self.session.downlink.stats.messages_duplicate.add(1),
-            Ok(other) => Refusal::Invalid { message: format!("unexpected answer to a message: {other:?}") },
+            Ok(other) => Refusal::Invalid { message: format!("unexpected response to a message: {other:?}") },
             Err(refusal) => refusal,
         };
         self.open.lock().0.push((index as u32, clipped(refusal)));
@@ -355,7 +357,7 @@ async fn write_acks(
             };
             if let Err(error) = writer.put(&frame) {
                 // Refusals are clipped so that this cannot be; an ack that never comes would block the stream for ever.
-                tracing::error!(%error, "an ack cannot be sent");
+                tracing::error!(%error, "failed to send acknowledgement");
                 return ending.refuse(SessionRefusal::new(RefusalCode::Internal, error.to_string()));
             }
             stats.frames_sent.add(1);

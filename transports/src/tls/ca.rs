@@ -105,15 +105,15 @@ pub(super) fn open_ca(
         None => {
             if let Err(error) = options.remember(&found) {
                 // A full disk keeps no node from starting.
-                tracing::warn!(%error, "which CA is this node's own is not noted yet: the next start tries again");
+                tracing::warn!(%error, "failed to record the fingerprint of this node's CA; will retry at the next start");
             }
         }
     }
     match seal {
         Some(seal) if !is_sealed(&text) => match write_key(&key_path, &key, Some(seal)) {
-            Ok(()) => tracing::info!(path = %key_path.display(), "the CA's key was not sealed, and is from now on"),
+            Ok(()) => tracing::info!(path = %key_path.display(), "sealed the previously unsealed CA key"),
             // As above.
-            Err(error) => tracing::warn!(%error, "the CA's key is not sealed yet: the next start tries again"),
+            Err(error) => tracing::warn!(%error, "failed to seal the CA key; will retry at the next start"),
         },
         _ => warn_if_exposed(&key_path),
     }
@@ -125,7 +125,7 @@ pub(super) fn open_ca(
     if absent == MissingCaPolicy::IsRefused {
         tracing::warn!(
             path = %pem_path.display(),
-            "the CA's certificate was missing and is made again of its key: gateways trust it as before"
+            "recreated the missing CA certificate from its key; gateways still trust it"
         );
     }
     Ok((key, pem))
@@ -170,7 +170,7 @@ fn read_key(path: &Path, text: &str, seal: Option<&CaKeyCipher>) -> Result<KeyPa
     let pem = unsealed(path, text, seal)?;
     KeyPair::from_pem(&pem).map_err(|error| {
         let why = match PrivateKeyDer::from_pem_slice(pem.as_bytes()) {
-            Ok(_) => format!("the key in it cannot be used: {error}"),
+            Ok(_) => format!("the key cannot be used: {error}"),
             Err(error) => in_words(&error, "private key"),
         };
         TlsError::KeyDamaged { path: path.to_owned(), why }
@@ -180,9 +180,9 @@ fn read_key(path: &Path, text: &str, seal: Option<&CaKeyCipher>) -> Result<KeyPa
 /// Describes a PEM error without quoting the file, which may be most of a key.
 fn in_words(error: &pem::Error, what: &str) -> String {
     match error {
-        pem::Error::NoItemsFound => format!("there is no {what} in PEM form in it"),
-        pem::Error::MissingSectionEnd { .. } => format!("its {what} is cut short"),
-        _ => format!("its {what} is not written as PEM text is"),
+        pem::Error::NoItemsFound => format!("no PEM {what} found"),
+        pem::Error::MissingSectionEnd { .. } => format!("the {what} is truncated"),
+        _ => format!("the {what} is not valid PEM"),
     }
 }
 
@@ -210,7 +210,7 @@ fn warn_if_exposed(key_path: &Path) {
     if let Some(mode) = private_file::exposed(key_path) {
         let path = key_path.display();
         tracing::warn!(
-            "others on this machine can read the CA's key {path} (its mode is {mode:03o}), and with it pass for this node: run `chmod 600 {path}`"
+            "the CA key {path} has mode {mode:03o}, so other users can read it and impersonate this node: run `chmod 600 {path}`"
         );
     }
 }
@@ -229,7 +229,7 @@ fn is_key_of(key: &KeyPair, path: &Path, pem: &str) -> Result<bool, TlsError> {
             Ok(_) => return Ok(true),
             Err(rustls::Error::InconsistentKeys(_)) => {}
             Err(rustls::Error::InvalidCertificate(error)) => {
-                return Err(damaged(format!("its certificate cannot be read: {error}")));
+                return Err(damaged(format!("cannot parse the certificate: {error}")));
             }
             Err(other) => return Err(other.into()),
         }

@@ -19,8 +19,8 @@ pub enum TlsError {
     },
     /// `ca.pem` is there, but its key is not.
     #[error(
-        "{path} is missing or empty but ca.pem is there: restore it from a backup, or, if it is lost, remove ca.pem too and start once with \
-         --new-ca (every gateway then needs new credentials)"
+        "{path} is missing or empty, but ca.pem exists: restore the key from a backup; if it is lost, remove ca.pem \
+         too and start once with --new-ca (every gateway then needs new credentials)"
     )]
     KeyMissing {
         /// The expected path of the key.
@@ -28,9 +28,9 @@ pub enum TlsError {
     },
     /// The directory was a node's, and the CA that its gateways trust is not in it.
     #[error(
-        "{pem} and {key} are missing or empty, but this directory is in use, and its gateways trust only the CA that was in them: put both \
-         back, from a backup if need be (`twind restore` writes them), or, to go on with a new CA, start once with --new-ca (every gateway \
-         then needs new credentials)"
+        "{pem} and {key} are missing or empty, but this directory is in use and its gateways trust only that CA: \
+         restore both files, from a backup if necessary (`twind restore` writes them), or start once with --new-ca \
+         to create a new CA (every gateway then needs new credentials)"
     )]
     CaLost {
         /// The expected path of the certificate.
@@ -40,8 +40,8 @@ pub enum TlsError {
     },
     /// Asked to begin a new CA where there is one.
     #[error(
-        "--new-ca was given, but {present} is there: start without it, or, if no gateway is to trust that CA any more, move ca.pem and \
-         ca.key away first"
+        "--new-ca was given, but {present} exists: start without --new-ca, or, if gateways should no longer trust \
+         that CA, move ca.pem and ca.key away first"
     )]
     CaPresent {
         /// The CA file that exists.
@@ -49,8 +49,9 @@ pub enum TlsError {
     },
     /// A new CA was asked for, but the old certificate is still there without its key, and the node cannot start with that.
     #[error(
-        "--new-ca was given, but {pem} is there, and only its key {key} is lost: put that back from a backup and start without --new-ca, or, \
-         if it cannot be had, move ca.pem away and start with --new-ca again (every gateway then needs new credentials)"
+        "--new-ca was given, but {pem} exists and only its key {key} is missing: restore the key from a backup and \
+         start without --new-ca; if the key is lost, move ca.pem away and start with --new-ca again (every gateway \
+         then needs new credentials)"
     )]
     CaKeyLost {
         /// The certificate.
@@ -60,9 +61,9 @@ pub enum TlsError {
     },
     /// The CA of another node, or an older one.
     #[error(
-        "{pem} and {key} are not the CA of this directory, and its gateways trust no other (SHA-256 of the public key: {found} is there, \
-         {known} is the directory's own): put the directory's own two files back, from a backup if need be (`twind restore` writes them), \
-         or, if this CA is to take the place of the other, start once with --new-ca (gateways that trust the old one then need new \
+        "{pem} and {key} are not this directory's CA, the only CA that its gateways trust (public key SHA-256: found \
+         {found}, expected {known}): restore the original files, from a backup if necessary (`twind restore` writes \
+         them), or start once with --new-ca to switch to this CA (gateways that trust the old CA then need new \
          credentials)"
     )]
     CaOfAnother {
@@ -77,8 +78,9 @@ pub enum TlsError {
     },
     /// The files were changed under a node that runs.
     #[error(
-        "{pem} and {key} are not those of the CA that this node uses: put the two back, from an earlier backup if need be, or reload the \
-         certificates if this CA is to take its place (gateways that trust the old one then need new credentials)"
+        "{pem} and {key} do not match the CA that this node uses: restore both files, from an earlier backup if \
+         necessary, or reload the certificates to switch to this CA (gateways that trust the old CA then need new \
+         credentials)"
     )]
     CaNotInUse {
         /// The certificate.
@@ -88,8 +90,8 @@ pub enum TlsError {
     },
     /// `ca.key` is not what was written.
     #[error(
-        "{path} is damaged ({why}): put it back from a backup (`twind restore` writes it), or, if it is lost, move it and ca.pem away and \
-         start once with --new-ca (every gateway then needs new credentials)"
+        "{path} is corrupt ({why}): restore it from a backup (`twind restore` writes it); if the key is lost, move \
+         this file and ca.pem away and start once with --new-ca (every gateway then needs new credentials)"
     )]
     KeyDamaged {
         /// The key.
@@ -99,8 +101,8 @@ pub enum TlsError {
     },
     /// `ca.pem` is not what was written.
     #[error(
-        "{path} is damaged ({why}): put it back from a backup, or move it away and start, which makes it again of ca.key beside it (gateways \
-         trust it as before)"
+        "{path} is corrupt ({why}): restore it from a backup, or move it away and start the node, which recreates it \
+         from ca.key (gateways still trust it)"
     )]
     CaDamaged {
         /// The certificate.
@@ -110,9 +112,9 @@ pub enum TlsError {
     },
     /// The key of another CA.
     #[error(
-        "{path} is not the key of ca.pem beside it, so no gateway would trust this node: put the two that belong together here, from one backup \
-         (`twind restore --from FILE --data-dir DIR` writes them), or move both away and start once with --new-ca (every gateway then needs \
-         new credentials)"
+        "{path} does not match ca.pem, so no gateway would trust this node: restore both files from the same backup \
+         (`twind restore --from FILE --data-dir DIR` writes them), or move both away and start once with --new-ca \
+         (every gateway then needs new credentials)"
     )]
     KeyMismatch {
         /// The key.
@@ -127,7 +129,7 @@ pub enum TlsError {
         why: UnsealError,
     },
     /// A certificate and key that do not go together, or are none.
-    #[error("{path} {message}; the certificate in use stays")]
+    #[error("{path} {message}; keeping the current certificate")]
     Pair {
         /// The file.
         path: PathBuf,
@@ -135,7 +137,7 @@ pub enum TlsError {
         message: String,
     },
     /// `ca.pem` is gone.
-    #[error("{path} is missing: restore it; the certificate in use stays")]
+    #[error("{path} is missing: restore it; keeping the current certificate")]
     CaMissing {
         /// The expected path of the CA's file.
         path: PathBuf,
@@ -144,7 +146,7 @@ pub enum TlsError {
     #[error(transparent)]
     Entropy(#[from] EntropyError),
     /// A certificate could not be made.
-    #[error("making a certificate: {0}")]
+    #[error("cannot create a certificate: {0}")]
     Make(#[from] rcgen::Error),
     /// The text is not PEM, or has no certificate.
     #[error("the CA is not a PEM certificate: {message}")]

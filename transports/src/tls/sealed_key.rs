@@ -38,22 +38,23 @@ impl fmt::Debug for CaKeyCipher {
 pub enum UnsealError {
     /// The key is sealed, and no state key was given.
     #[error(
-        "is sealed, and no state key was given: give the one that it was sealed with (--state-key-file FILE, TWIND_STATE_KEY in the \
-         environment, or the systemd credential state.key), or, if that is lost, put back a ca.key that is not sealed, or move it and \
-         ca.pem away and start once with --new-ca (every gateway then needs new credentials)"
+        "is sealed, but no state key was given: provide the state key that sealed it (--state-key-file FILE, the \
+         environment variable TWIND_STATE_KEY, or the systemd credential state.key); if the state key is lost, \
+         restore an unsealed ca.key, or move ca.key and ca.pem away and start once with --new-ca (every gateway then \
+         needs new credentials)"
     )]
     KeyMissing,
     /// The file was sealed with another key.
     #[error(
-        "is sealed with another state key than the one given: give that one, or put back the ca.key that belongs to this node, from a backup \
-         if need be"
+        "is sealed with a different state key: provide the matching state key, or restore this node's own ca.key, \
+         from a backup if necessary"
     )]
     KeyWrong,
     /// The key was sealed by a newer release.
-    #[error("is sealed in format {0:?}, this release reads {VERSION}: start the release that wrote it")]
+    #[error("is sealed in format {0:?}, but this release reads format {VERSION}: start the release that wrote it")]
     Newer(String),
     /// The sealed key is damaged.
-    #[error("is sealed and damaged: put it back from a backup (`twind restore` writes it)")]
+    #[error("is sealed and corrupt: restore it from a backup (`twind restore` writes it)")]
     Damaged,
 }
 

@@ -247,7 +247,7 @@ async fn a_link_that_is_cut_is_over_in_ten_seconds_and_one_that_is_idle_is_not()
     way.allow(0);
     let cut_at = Instant::now();
     let error = node.closed().await;
-    assert!(error.to_string().contains("nothing was heard"), "{error}");
+    assert!(error.to_string().contains("no data received"), "{error}");
     assert!(cut_at.elapsed() <= LINK_SILENCE_MAX + Duration::from_secs(1), "{:?}", cut_at.elapsed());
 }
 

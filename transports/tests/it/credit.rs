@@ -131,6 +131,6 @@ async fn a_gateway_that_ignores_its_credit_is_refused_by_name() {
     writer.send(batch(2)).await.unwrap();
     let refused = gateway.refused().await;
     assert_eq!(refused.code, "credit-exceeded");
-    assert!(refused.message.contains("the stream has credit up to"), "{}", refused.message);
+    assert!(refused.message.contains("flow-control credit exceeded"), "{}", refused.message);
     assert_eq!(server.backend.commands.lock().len(), 1, "nothing of it is submitted");
 }

@@ -109,7 +109,7 @@ async fn another_protocol_version_is_refused_by_name() {
     gateway.writer.send(newer).await.unwrap();
     let refused = gateway.refused().await;
     assert_eq!((refused.code.as_str(), refused.retry_after_ms), ("unsupported-protocol", None));
-    assert!(refused.message.contains("protocol 1") && refused.message.contains('7'), "{}", refused.message);
+    assert!(refused.message.contains("protocol version 1") && refused.message.contains('7'), "{}", refused.message);
     server.refused_once(RefusalCode::UnsupportedProtocol).await;
     assert!(server.backend.saw_nothing());
 }

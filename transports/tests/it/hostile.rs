@@ -134,9 +134,13 @@ async fn bad_batch(batches: Vec<StateBatch>, words: &str) {
 #[tokio::test]
 async fn an_unknown_index_is_refused_with_the_whole_batch() {
     let good = message(0, WireBody::Lost);
-    bad_batch(vec![batch(1, vec!["esl-1"], vec![good.clone(), message(1, WireBody::Lost)])], "no twin id 1").await;
+    bad_batch(
+        vec![batch(1, vec!["esl-1"], vec![good.clone(), message(1, WireBody::Lost)])],
+        "twin id index 1 is out of range",
+    )
+    .await;
     let unknown_path = message(0, WireBody::Report(vec![(5, WireOp::Remove)]));
-    bad_batch(vec![batch(1, vec!["esl-1"], vec![good, unknown_path])], "no path 5").await;
+    bad_batch(vec![batch(1, vec!["esl-1"], vec![good, unknown_path])], "path index 5 is out of range").await;
 }
 
 #[tokio::test]
@@ -218,7 +222,7 @@ async fn a_message_of_another_class_than_its_stream_is_refused_with_the_whole_ba
     wrong.first = Seq::new(3);
     writer.send(batch(2, vec![], vec![good[1].clone(), wrong])).await.unwrap();
     let refused = gateway.refused().await;
-    assert!(refused.message.contains("class of its stream"), "{}", refused.message);
+    assert!(refused.message.contains("wrong class"), "{}", refused.message);
     assert!(server.backend.commands.lock().is_empty(), "nothing of a bad batch is submitted");
 }
 

@@ -173,8 +173,8 @@ async fn a_large_answer_comes_in_several_frames_and_what_is_too_much_is_to_be_as
 async fn what_does_not_belong_on_the_stream_ends_the_session() {
     for (wrong, what) in [
         (Frame::from(get(1, 0..READ_TWINS_MAX)), None),
-        (crate::control::attach(1, 0..1, 0).into(), Some("does not belong on a stream of readings")),
-        (Views { request: 1, first: 0, results: vec![] }.into(), Some("does not belong")),
+        (crate::control::attach(1, 0..1, 0).into(), Some("frame on a stream for twin reads")),
+        (Views { request: 1, first: 0, results: vec![] }.into(), Some("unexpected Views frame")),
     ] {
         let server = server();
         let credentials = server.gateway("store-1", "gw-1");

@@ -1,6 +1,8 @@
-//! Wires between processes on this machine, for tests and the demo. UDP packets pass through them, late or not at all if that is wanted.
+//! Simulated network links between local processes, for tests and the demo. A wire relays UDP packets, and can delay or
+//! drop them.
 //!
-//! Each end is known by the address of its own socket, so a node is cut off from all others at once, in one direction or in both.
+//! Each endpoint is identified by its socket address, so one call partitions a node from all others, in one direction
+//! or both.
 #![allow(clippy::disallowed_methods, reason = "packets are late by the machine's clock")]
 
 pub mod receiver;

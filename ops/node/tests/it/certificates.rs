@@ -129,7 +129,7 @@ async fn a_ca_that_was_replaced_by_a_reload_is_the_directorys_own_from_then_on()
     let refused = client_of(&node).send("POST", "backup", &[], None);
     assert_eq!(refused.problem(409), "bad-certificate");
     let detail = refused.json()["detail"].to_string();
-    assert!(detail.contains("ca.key are not those of the CA that this node uses"), "{detail}");
+    assert!(detail.contains("ca.key do not match the CA that this node uses"), "{detail}");
     assert!(node.reload_certificates("signal").await.unwrap().ca_changed);
     assert_eq!(client_of(&node).open("POST", "backup").0, 200);
     let ca = node.ca_pem();
@@ -168,7 +168,7 @@ async fn a_certificate_from_elsewhere_is_read_again_and_one_that_does_not_fit_it
     assert_ne!(changed.quic_sha256, changed.rest_sha256, "gateways see the node's own");
     write(&second.0, &first.1);
     let refused = node.reload_certificates("signal").await.unwrap_err().to_string();
-    assert!(refused.contains("rest.key") && refused.contains("stays"), "{refused}");
+    assert!(refused.contains("rest.key") && refused.contains("keeping the current certificate"), "{refused}");
     write("no PEM", &first.1);
     assert!(node.reload_certificates("signal").await.is_err());
     node.shutdown().await;

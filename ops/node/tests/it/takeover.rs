@@ -148,7 +148,7 @@ async fn a_replacement_under_another_name_gets_the_devices_of_a_box_that_is_gone
     // The other box may only have been started again, and nothing says that this device is here.
     elsewhere(&gateway, &listens);
     shop.pass(Duration::from_secs(10));
-    assert!(why(&gateway, &listens).contains("gateway g1 serves it"), "{:?}", gateway.status().waiting);
+    assert!(why(&gateway, &listens).contains("gateway g1 serves the device"), "{:?}", gateway.status().waiting);
     let told =
         || shop.client.get("sites/store").expect(200).json()["gateways"][1]["status"]["devicesElsewhere"].clone();
     until(told, |devices| *devices == 1);
@@ -193,7 +193,7 @@ async fn an_old_box_that_is_plugged_in_after_weeks_takes_nothing_and_holds_up_no
     assert_eq!(letters, ["superseded", "superseded"]);
     elsewhere(&old, &label);
     shop.pass(Duration::from_secs(10));
-    assert!(why(&old, &listens).contains("gateway g2 serves it"), "{:?}", old.status().waiting);
+    assert!(why(&old, &listens).contains("gateway g2 serves the device"), "{:?}", old.status().waiting);
     assert_eq!((attached(&gateway, &label), attached(&gateway, &listens)), numbers);
     assert_eq!((shop.reported(&label, "price"), shop.reported(&listens, "price")), (json!(2.99), Value::Null));
 

@@ -63,7 +63,7 @@ fn a_ca_that_is_gone_is_not_silently_replaced() {
     assert!(made[0] != before[0] && made[1] != before[1]);
     // The option is for one start: left where it is, it must not wait for the next loss.
     let said = refused(dir.path(), &["--new-ca"]);
-    assert!(said.contains("ca.pem is there") && said.contains("start without it"), "{said}");
+    assert!(said.contains("ca.pem exists") && said.contains("start without --new-ca"), "{said}");
     Twind::start(dir.path()).kill();
     assert_eq!(read(dir.path()), made);
 }
@@ -76,13 +76,13 @@ fn a_key_that_is_gone_is_refused_and_a_certificate_that_is_gone_is_made_of_its_k
     let before = read(&data);
     std::fs::remove_file(data.join("ca.key")).unwrap();
     let said = refused(&data, &[]);
-    for text in ["ca.key is missing", "ca.pem is there", "restore", "--new-ca"] {
+    for text in ["ca.key is missing", "ca.pem exists", "restore", "--new-ca"] {
         assert!(said.contains(text), "{text} in {said}");
     }
     let said = refused(&data, &["--new-ca"]);
     // Without the option it would not start either.
     assert!(
-        said.contains("ca.pem is there") && said.contains("only its key") && said.contains("move ca.pem away"),
+        said.contains("ca.pem exists") && said.contains("only its key") && said.contains("move ca.pem away"),
         "{said}"
     );
     write(&data, &before);
@@ -92,7 +92,7 @@ fn a_key_that_is_gone_is_refused_and_a_certificate_that_is_gone_is_made_of_its_k
     let log = dir.path().join("log");
     Twind::start_logging(&data, File::create(&log).unwrap()).kill();
     let said = std::fs::read_to_string(&log).unwrap();
-    assert!(said.contains("ca.pem") && said.contains("made again of its key"), "{said}");
+    assert!(said.contains("ca.pem") && said.contains("recreated the missing CA certificate from its key"), "{said}");
     assert_eq!(read(&data)[1], before[1]);
 }
 
@@ -119,7 +119,7 @@ fn a_backup_without_keys_is_restored_and_started_with_its_ca_or_an_explicit_new_
     Twind::start(&another).kill();
     write(&second, &read(&another));
     let said = refused(&second, &[]);
-    assert!(said.contains("not the CA of this directory"), "{said}");
+    assert!(said.contains("not this directory's CA"), "{said}");
     write(&second, &read(&first));
     let node = Twind::start(&second);
     assert_eq!(node.request("GET", "twins/t", None).0, 200);
@@ -181,7 +181,7 @@ fn another_nodes_ca_is_refused_with_both_fingerprints_unless_it_is_said_to_be_th
     let (own, others) = (read(&data), read(&other));
     let refusal = || {
         let said = refused(&data, &[]);
-        for text in ["ca.pem and", "ca.key are not the CA of this directory", "backup", "--new-ca", "new credentials"] {
+        for text in ["ca.pem and", "ca.key are not this directory's CA", "backup", "--new-ca", "new credentials"] {
             assert!(said.contains(text), "{text} in {said}");
         }
         assert!(said.contains(&fingerprint(&data)) && said.contains(&fingerprint(&other)), "{said}");
@@ -208,10 +208,10 @@ fn another_nodes_ca_is_refused_with_both_fingerprints_unless_it_is_said_to_be_th
     write(&data, &others);
     Twind::start_with(&data, &["--new-ca"]).kill();
     assert_eq!((read(&data), fingerprint(&data)), (others, fingerprint(&other)));
-    assert!(refused(&data, &["--new-ca"]).contains("ca.pem is there"));
+    assert!(refused(&data, &["--new-ca"]).contains("ca.pem exists"));
     Twind::start(&data).kill();
     write(&data, &own);
-    assert!(refused(&data, &[]).contains("are not the CA of this directory"));
+    assert!(refused(&data, &[]).contains("are not this directory's CA"));
 }
 
 #[test]
@@ -222,14 +222,14 @@ fn a_damaged_ca_is_named_with_what_is_wrong_and_the_way_out() {
     let [pem, key] = &before;
     let framed = |what: &str| format!("-----BEGIN {what}-----\nAAAA\n-----END {what}-----\n");
     for (at, content, told) in [
-        (1, "no key".to_owned(), "there is no private key in PEM form in it"),
-        (1, key[..key.len() / 2].to_owned(), "its private key is cut short"),
-        (1, key.replacen("\nM", "\n\u{7}", 1), "its private key is not written as PEM text is"),
-        (1, framed("PRIVATE KEY"), "the key in it cannot be used"),
-        (0, "no certificate".to_owned(), "there is no certificate in PEM form in it"),
-        (0, pem[..pem.len() / 2].to_owned(), "its certificate is cut short"),
-        (0, framed("CERTIFICATE"), "its certificate cannot be read"),
-        (0, misnamed(key), "a gateway that is given it would not trust this node"),
+        (1, "no key".to_owned(), "no PEM private key found"),
+        (1, key[..key.len() / 2].to_owned(), "the private key is truncated"),
+        (1, key.replacen("\nM", "\n\u{7}", 1), "the private key is not valid PEM"),
+        (1, framed("PRIVATE KEY"), "the key cannot be used"),
+        (0, "no certificate".to_owned(), "no PEM certificate found"),
+        (0, pem[..pem.len() / 2].to_owned(), "the certificate is truncated"),
+        (0, framed("CERTIFICATE"), "cannot parse the certificate"),
+        (0, misnamed(key), "a gateway that uses this CA certificate would not trust this node"),
     ] {
         let mut damaged = before.clone();
         damaged[at] = content;
@@ -237,7 +237,7 @@ fn a_damaged_ca_is_named_with_what_is_wrong_and_the_way_out() {
         let said = refused(dir.path(), &[]);
         let path = dir.path().join(CA[at]);
         let way_out = if at == 1 { "start once with --new-ca" } else { "move it away and start" };
-        for text in [&format!("{} is damaged ({told}", path.display()), "from a backup", way_out] {
+        for text in [&format!("{} is corrupt ({told}", path.display()), "from a backup", way_out] {
             assert!(said.contains(text), "{text} in {said}");
         }
     }

@@ -107,7 +107,9 @@ async fn the_owner_lists_replays_and_discards_what_was_refused_for_good() {
     drop(gateway);
     assert_eq!(stdout(&dead_letters(&["replay", &id(1)], &ours.state())), "replayed=1\n");
     let again = dead_letters(&["replay", &id(1)], &ours.state());
-    assert!(!again.status.success() && String::from_utf8_lossy(&again.stderr).contains("there is no dead letter"));
+    assert!(
+        !again.status.success() && String::from_utf8_lossy(&again.stderr).contains("not found; list the dead letters")
+    );
     assert!(stdout(&dead_letters(&["list"], &ours.state())).is_empty());
 
     // Counted without a link, over which it could be gone before the look.

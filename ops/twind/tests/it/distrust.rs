@@ -12,7 +12,7 @@ fn a_node_that_is_not_trusted_is_told_in_the_replays_progress() {
     let simulator = Simulator::new(&node, "store-1", "gw-1");
     simulator.trust(&Simulator::new(&other, "store-1", "gw-1"));
     simulator.recording("s.csv", "timestamp,value\nt1,1\n");
-    let told = ["waiting for the node: ", "the CA in the credentials is not that of the node"];
+    let told = ["waiting for the node: ", "the CA in the credentials does not match the node"];
     // If it was stopped before it had come so far, it is given longer.
     for seconds in [3, 10, 30, 100] {
         let mut replay = simulator.start("max", &["s.csv"]);

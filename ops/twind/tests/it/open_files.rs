@@ -25,7 +25,7 @@ fn start(files: u32, dir: &Path, log: &NamedTempFile) -> Twind {
 
 #[test]
 fn a_crowd_of_devices_or_gateways_leaves_files_for_operators_and_the_disk() {
-    for (port, line) in [("mqtt", "MQTT clients are turned away"), ("quic", "a gateway was turned away")] {
+    for (port, line) in [("mqtt", "refusing MQTT clients"), ("quic", "gateway connection refused")] {
         let (dir, log) = (tempfile::tempdir().unwrap(), NamedTempFile::new().unwrap());
         let node = start(200, dir.path(), &log);
         let addr: SocketAddr = node.ready[port].as_str().unwrap().parse().unwrap();

@@ -208,7 +208,7 @@ async fn who_goes_through_a_gateway_must_be_of_its_site_and_outlives_a_session_t
     assert!(matches!(&refused, Frame::Refused(refused) if refused.code == "other-site"), "{refused:?}");
     let audit = || held.store.node.request("GET", "audit?kind=security", None).1.to_string();
     held.store
-        .until("operators hear of it", |_| audit().contains("it is of another site; it came through gateway s/g1"))
+        .until("operators hear of it", |_| audit().contains("belongs to another site; relayed by gateway s/g1"))
         .await;
 
     let link = link_through(held.address, &held.others).await;
@@ -283,7 +283,9 @@ async fn the_audit_log_names_the_gateway_through_which_wrong_credentials_came() 
     let audit = || held.store.node.request("GET", "audit?kind=security", None).1;
     let is_named = |entry: &serde_json::Value| {
         let detail = entry["detail"].as_str().unwrap_or_default();
-        entry["what"] == "credential-refused" && entry["target"] == "s/g2" && detail.ends_with("through gateway s/g1")
+        entry["what"] == "credential-refused"
+            && entry["target"] == "s/g2"
+            && detail.ends_with("relayed by gateway s/g1")
     };
     held.store.until("it is named", |_| audit()["entries"].as_array().unwrap().iter().any(is_named)).await;
 }

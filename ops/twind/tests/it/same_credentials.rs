@@ -9,7 +9,7 @@ use crate::process::Twind;
 /// Why the gateway has no session, if another one has taken its place, and for how many seconds it stays away.
 fn displaced(gateway: &Gateway) -> Option<(String, u64)> {
     let why = gateway.status().failure?;
-    let (_, seconds) = why.split_once("comes back in ")?;
+    let (_, seconds) = why.split_once("reconnects in ")?;
     let seconds = seconds.split_once(" s").unwrap().0.parse().unwrap();
     Some((why, seconds))
 }

@@ -139,17 +139,17 @@ fn the_cas_key_is_sealed_with_the_state_and_gateways_trust_it_as_before() {
     std::fs::copy(dir.join("ca.pem"), strange.join("ca.pem")).unwrap();
     let damaged = format!("{}AAAA\n", &sealed[..sealed.len() - 9]);
     for (text, told) in [
-        (sealed.as_str(), "sealed with another state key than the one given"),
-        (&damaged, "sealed with another state key"),
-        ("twinmesh-sealed-key 1 AAAA", "sealed and damaged"),
-        ("twinmesh-sealed-key 2 AAAA", "sealed in format \"2\", this release reads 1"),
+        (sealed.as_str(), "sealed with a different state key: provide"),
+        (&damaged, "sealed with a different state key"),
+        ("twinmesh-sealed-key 1 AAAA", "sealed and corrupt"),
+        ("twinmesh-sealed-key 2 AAAA", "sealed in format \"2\", but this release reads format 1"),
     ] {
         std::fs::write(strange.join("ca.key"), text).unwrap();
         let said = refused(&strange, &with_other);
         assert!(said.contains("ca.key is ") && said.contains(told), "{told}: {said}");
     }
     std::fs::write(dir.join("ca.key"), damaged).unwrap();
-    assert!(refused(&dir, &with_key).contains("sealed and damaged: put it back from a backup"));
+    assert!(refused(&dir, &with_key).contains("sealed and corrupt: restore it from a backup"));
 }
 
 #[test]
@@ -182,11 +182,11 @@ fn a_key_alone_seals_the_cas_key_and_leaves_twin_values_as_they_are() {
     assert_eq!(std::fs::read(dir.join("ca.pem")).unwrap(), ca, "gateways trust it as before");
 
     let said = refused(&dir, &[]);
-    for text in ["ca.key is sealed, and no state key was given", "--state-key-file", "TWIND_STATE_KEY", "--new-ca"] {
+    for text in ["ca.key is sealed, but no state key was given", "--state-key-file", "TWIND_STATE_KEY", "--new-ca"] {
         assert!(said.contains(text), "{text}: {said}");
     }
     assert!(!said.contains("--encrypt-state"), "which would not help: {said}");
-    assert!(refused(&dir, &with_other).contains("ca.key is sealed with another state key than the one given"));
+    assert!(refused(&dir, &with_other).contains("ca.key is sealed with a different state key: provide"));
     assert!(refused(&dir, &all).contains("twind restore --encrypt-state"));
 
     // Restored without a key it is as sealed as it was, and with one it is sealed whatever it was.
@@ -210,7 +210,7 @@ fn a_key_alone_seals_the_cas_key_and_leaves_twin_values_as_they_are() {
         assert_eq!(std::fs::read(to.join("ca.pem")).unwrap(), ca, "{name}");
     }
     let said = restored(&backup, "wrong", &with_other).unwrap_err();
-    assert!(said.contains("a.twinbackup the CA's key is sealed with another state key"), "{said}");
+    assert!(said.contains("a.twinbackup the CA's key is sealed with a different state key"), "{said}");
 }
 
 /// For the length of the test.

@@ -132,15 +132,15 @@ fn a_collector_that_refuses_is_told_once_and_once_more_when_it_takes_traces_agai
     );
     let begun = Instant::now();
     let count = |what: &str| std::fs::read_to_string(&log).unwrap().matches(what).count();
-    while count("traces are exported again") == 0 {
+    while count("trace export has recovered") == 0 {
         assert!(begun.elapsed() < TIMEOUT, "{}", std::fs::read_to_string(&log).unwrap());
         node.request("GET", "twins/none", None);
         std::thread::sleep(Duration::from_millis(20));
     }
     assert!(collector.exports.try_iter().count() > REFUSED);
-    assert_eq!(count("traces are not exported"), 1);
+    assert_eq!(count("failed to export traces"), 1);
     assert_eq!(count("400 Bad Request"), 1);
     node.signal("-TERM");
     assert!(node.wait().0.success());
-    assert_eq!(count("traces are exported again"), 1);
+    assert_eq!(count("trace export has recovered"), 1);
 }

@@ -14,83 +14,90 @@ use crate::core::{GatewayCore, TwinIndex, lane_of};
 use crate::limits::{COALESCE_FROM_PERCENT, GARBAGE_PART, REWRITES_MAX, SOURCES_MAX, TWINS_MAX};
 use crate::outbox::row;
 
-/// Why the outbox does not take a message.
+/// Why the outbox did not accept a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// The outbox is at its cap, less the alarms' reserve if the message is no alarm.
+    /// The outbox is full. For messages other than alarms, the limit excludes the share reserved for alarms.
     #[error(
-        "the outbox is full: {used_bytes} of {cap_bytes} bytes; wait until the node has acked some, or raise the cap"
+        "the outbox is full ({used_bytes} of {cap_bytes} bytes): wait for the node to acknowledge messages, or raise \
+         outbox_bytes_max"
     )]
     Full {
         /// Bytes used.
         used_bytes: u64,
-        /// The cap for the message's class.
+        /// The size limit for the message's class, in bytes.
         cap_bytes: u64,
     },
-    /// The message alone is larger than the cap.
-    #[error("the messages have {size_bytes} bytes and the outbox has room for {cap_bytes} in all: raise the cap")]
+    /// The messages would exceed the size limit even in an empty outbox.
+    #[error(
+        "the messages ({size_bytes} bytes) exceed the outbox's capacity of {cap_bytes} bytes: raise outbox_bytes_max"
+    )]
     TooLarge {
         /// Size of the messages, in bytes.
         size_bytes: u64,
-        /// The cap.
+        /// The size limit, in bytes.
         cap_bytes: u64,
     },
-    /// Too many devices.
-    #[error("a gateway serves at most {max} devices; put the others behind another gateway")]
+    /// The gateway already serves the maximum number of devices.
+    #[error("a gateway can serve at most {max} devices: connect the remaining devices to another gateway")]
     TooManyTwins {
-        /// The bound.
+        /// The maximum number of devices.
         max: usize,
     },
-    /// Too many sources of positions.
-    #[error("a gateway keeps the positions of at most {max} sources")]
+    /// The outbox already stores positions for the maximum number of sources.
+    #[error("a gateway can store positions for at most {max} sources")]
     TooManySources {
-        /// The bound.
+        /// The maximum number of sources.
         max: usize,
     },
-    /// The position does not rise.
-    #[error("position {position} of source {source_name:?} is not above {last}, which is durable: go on from there")]
+    /// The position is not greater than the source's last position.
+    #[error(
+        "position {position} of source {source_name:?} must be greater than the last stored position, {last}: resume from there"
+    )]
     PositionNotAbove {
         /// Name of the source.
         source_name: String,
-        /// Given.
+        /// The position given.
         position: u64,
-        /// Known.
+        /// The source's last stored position.
         last: u64,
     },
-    /// The disk has no room, and the message would need some.
+    /// The disk is full, and the message needs a write.
     #[error(
-        "the disk of the outbox {} is full: make room; what was promised stays and goes on; try again in {retry_after_ms} ms",
+        "the disk that holds the outbox {} is full: free some space and retry in {retry_after_ms} ms; accepted \
+         messages are kept and still sent",
         path.display()
     )]
     NoRoom {
-        /// The file.
+        /// The outbox file's path.
         path: PathBuf,
-        /// When to try again.
+        /// How long to wait before retrying, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The budget of bytes written to flash is used up, but for what is kept for events, and the message would need a write.
+    /// The message needs a write, but the flash budget for its class is exhausted.
     #[error(
-        "the flash budget of {day_bytes} bytes a day is used up: try again in {retry_after_ms} ms, let the node's acks spare the write, or raise flash_bytes_per_day"
+        "the flash write budget of {day_bytes} bytes per day is exhausted: retry in {retry_after_ms} ms or raise \
+         flash_bytes_per_day; messages that the node acknowledges promptly need no write"
     )]
     FlashBudget {
-        /// The budget.
+        /// The daily budget, in bytes.
         day_bytes: u64,
-        /// When to try again.
+        /// How long to wait before retrying, in milliseconds.
         retry_after_ms: u64,
     },
     /// The disk failed.
-    #[error("the outbox cannot be written: {message}; mend the disk and open the gateway again")]
+    #[error("cannot write to the outbox: {message}; repair the disk and reopen the gateway")]
     Disk {
         /// Description of the disk error.
         message: Arc<str>,
     },
-    /// The gateway is closing.
+    /// The gateway is shutting down, or has shut down.
     #[error("the gateway is shut down")]
     ShutDown,
 }
 
 impl AppendError {
-    /// When trying again makes sense, where that is known.
+    /// Returns how long to wait before retrying, if known.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::NoRoom { retry_after_ms, .. } | Self::FlashBudget { retry_after_ms, .. } => {

@@ -15,22 +15,24 @@ use crate::outbox::format::encode_record;
 use crate::outbox::queue::OutboxWrite;
 use crate::stay::AttachState;
 
-/// How a device stands with the node.
+/// A device's attachment state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TwinLink {
     /// The gateway does not serve the device.
     NotServed,
-    /// The device will be attached once there is a session and the messages of older stays are sent.
+    /// The device will be attached once there is a session and the messages of its earlier stays are sent.
     Pending,
-    /// Attached in this session, under this number.
+    /// The device is attached in this session, with this attachment number.
     Attached(AttachmentNo),
-    /// Another gateway serves it. The device is taken over when it is heard here (a report, an event, an alarm or a further `attach`
-    /// says so), or when the other gateway has had no session for a minute; [`Status::waiting`](crate::Status::waiting) says more.
+    /// Another gateway serves the device. This gateway takes over when it hears the device (signalled by a report,
+    /// event, alarm or repeated `attach`), or when the other gateway has had no session for a minute. See
+    /// [`Status::waiting`](crate::Status::waiting) for details.
     Conflict {
-        /// The other's attachment.
+        /// The other gateway's attachment number.
         last: AttachmentNo,
     },
-    /// The node knows no such twin (and its site's enrolment is not open). Asked again every few seconds; messages wait.
+    /// The twin does not exist, and the site's enrolment does not allow creating it. The gateway retries every few
+    /// seconds, and the device's messages wait.
     NotRegistered,
 }
 
@@ -122,7 +124,10 @@ impl GatewayCore {
             let twin = self.twin_mut(index);
             // An answer that is too short is as good as one that says: not now.
             let result = results.next().unwrap_or_else(|| {
-                Err(Refusal::Unavailable { message: "the attach was not answered".into(), retry_after_ms: 1000 })
+                Err(Refusal::Unavailable {
+                    message: "the node did not respond to the attach request".into(),
+                    retry_after_ms: 1000,
+                })
             });
             let before = twin.row();
             match result {

@@ -42,7 +42,7 @@ impl GatewayCore {
     /// The answer to a call; lost with the session, as the caller's outcome is unknown then anyway.
     pub(crate) fn answer_call(&mut self, twin: TwinId, call: CallNo, outcome: CallOutcome) {
         if self.session.is_none() || self.call_results.len() >= CALL_RESULTS_MAX {
-            tracing::warn!(%twin, %call, "the answer to a method call cannot be sent; its caller will see it time out");
+            tracing::warn!(%twin, %call, "failed to send method response; the call will time out");
             return;
         }
         self.counters.calls += 1;

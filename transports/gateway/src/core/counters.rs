@@ -1,32 +1,32 @@
 //! Counters since the gateway started.
 
-/// Counts since the gateway was opened.
+/// Counters since the gateway was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Messages appended.
+    /// Messages added to the outbox.
     pub appended: u64,
-    /// Messages acked.
+    /// Messages acknowledged by the node.
     pub acked: u64,
-    /// Reports merged into a neighbour.
+    /// Reports merged into an adjacent report.
     pub coalesced: u64,
-    /// Messages refused for good.
+    /// Messages refused permanently.
     pub dead_lettered: u64,
-    /// Stays that were given up, as the node refused them for good: what they held are dead letters.
+    /// Stays abandoned because the node refused them permanently. Their messages became dead letters.
     pub stays_given_up: u64,
     /// Dead letters replayed.
     pub replayed: u64,
-    /// Numbers that the node missed and the gateway had no more: declared lost.
+    /// Sequence numbers declared lost, because the node was missing them and the outbox no longer had them.
     pub numbers_lost: u64,
-    /// Messages sent, again or for the first time.
+    /// Messages sent, including retries.
     pub sent: u64,
     /// Batches sent.
     pub batches: u64,
     /// Sessions opened.
     pub sessions: u64,
-    /// Frames of an owner lower than one seen before: ignored.
+    /// Frames ignored because they came from an older leader than one already seen.
     pub stale_owner_frames: u64,
     /// Method calls answered.
     pub calls: u64,
-    /// Times that something was ready to be sent and the node had given no credit for it.
+    /// Times that a message was ready to send but had to wait for flow-control credit.
     pub credit_waits: u64,
 }

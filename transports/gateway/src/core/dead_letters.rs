@@ -21,58 +21,57 @@ use crate::outbox::queue::OutboxWrite;
 use crate::stay::AttachState;
 
 /// Why what an earlier boot stamped is set aside when the outbox gets a new identity.
-pub(crate) const ROLLED_BACK: &str = "the outbox was rolled back or copied, or a second process speaks with this gateway's credentials: this was \
-                                      stamped by an earlier boot and may be older than what the twin holds; the outbox goes on under a \
-                                      new identity";
+pub(crate) const ROLLED_BACK: &str = "the outbox was rolled back or copied, or a second process is using this gateway's credentials: this message is from \
+     before the last restart and may be older than the twin's state; the outbox continues with a new identity";
 /// How what earlier releases said instead begins, too.
 const ROLLED_BACK_BEGINS: &str = "the outbox was rolled back or copied";
 
-/// The prospects of replaying a dead letter.
+/// Whether replaying a dead letter is likely to succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outlook {
-    /// The node may take the message now: the reason for its refusal can have passed.
+    /// A replay may succeed, because the cause of the refusal may be gone.
     Open,
-    /// The node may accept the letter now, but the device has sent, or may have sent, other messages since: a replay would overwrite newer
-    /// values with older ones. [`crate::Gateway::replay_dead_letters`] leaves it; its owner can replay it by its id.
+    /// A replay may succeed, but would overwrite newer values that the device has, or may have, reported since.
+    /// [`crate::Gateway::replay_dead_letters`] skips the dead letter, but it can be replayed by its id.
     Outdated,
-    /// A replay is useless, for this reason: it would be refused again, or there is nothing to send. What broke a rule of documents can be
-    /// replayed by its id all the same, since a later release of the node may take it.
+    /// A replay is pointless for the given reason: the message would be refused again, or there is nothing to send. A
+    /// message that violated a document rule can still be replayed by its id, since an upgraded node may accept it.
     None(&'static str),
 }
 
-/// A dead letter, and what a replay could do.
+/// A dead letter with its id and replay outlook.
 #[derive(Clone, Debug)]
 pub struct ListedDeadLetter {
-    /// The id by which to replay or discard the letter.
+    /// The id with which to replay or discard the dead letter.
     pub id: DeadLetterId,
     /// The refused message and the reason.
     pub letter: Arc<DeadLetter>,
-    /// The prospects of a replay.
+    /// Whether a replay is likely to succeed.
     pub outlook: Outlook,
 }
 
 /// A page of dead letters.
 #[derive(Clone, Debug)]
 pub struct DeadLetterPage {
-    /// Oldest first.
+    /// The dead letters, oldest first.
     pub letters: Vec<ListedDeadLetter>,
-    /// Are there more, after the last of these?
+    /// Whether more dead letters follow this page.
     pub more: bool,
-    /// How many were dropped for room, ever.
+    /// Total number of dead letters dropped to make room for newer ones.
     pub dropped: u64,
 }
 
-/// Why a dead letter was not replayed. It is still there.
+/// Why a dead letter was not replayed. The dead letter, if it exists, is kept.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotReplayed {
-    /// No such letter: it was replayed, discarded or dropped for room, or never there.
-    #[error("there is no dead letter {id}; list them to see which there are")]
+    /// The dead letter does not exist, or was already replayed, discarded or dropped.
+    #[error("dead letter {id} not found; list the dead letters to see the valid ids")]
     NotFound {
-        /// Asked for.
+        /// The requested id.
         id: DeadLetterId,
     },
-    /// A replay cannot help.
-    #[error("dead letter {id} of {twin} ({code}) cannot be replayed: {why}; discard it, and report what is right")]
+    /// A replay cannot succeed.
+    #[error("dead letter {id} of {twin} ({code}) cannot be replayed: {why}; discard it and report the correct values")]
     Useless {
         /// The dead letter's id.
         id: DeadLetterId,
@@ -80,12 +79,13 @@ pub enum NotReplayed {
         twin: String,
         /// Code of the refusal.
         code: String,
-        /// Why a replay would be, too.
+        /// Why a replay cannot succeed.
         why: &'static str,
     },
-    /// The device is with another gateway.
+    /// Another gateway serves the device.
     #[error(
-        "dead letter {id} is of {twin}, which another gateway serves now: replay it when the device was heard here again, or discard it"
+        "dead letter {id} belongs to {twin}, which another gateway now serves: replay it after the device returns to \
+         this gateway, or discard it"
     )]
     Elsewhere {
         /// The dead letter's id.
@@ -93,7 +93,7 @@ pub enum NotReplayed {
         /// The dead letter's device.
         twin: String,
     },
-    /// The outbox does not take the message.
+    /// The outbox did not accept the message.
     #[error(transparent)]
     Append(#[from] AppendError),
 }
@@ -101,9 +101,11 @@ pub enum NotReplayed {
 /// Why there is nothing to send.
 fn nothing_to_send(letter: &DeadLetter) -> Option<&'static str> {
     match &letter.body {
-        None => Some("what it said could not be read any more"),
-        Some(Body::State(StateBody::Lost) | Body::Alarm(None)) => Some("it says only that numbers are lost"),
-        Some(Body::Event(name, _)) if name == LOST_EVENT => Some("it says only that an event is lost"),
+        None => Some("the message content is unreadable"),
+        Some(Body::State(StateBody::Lost) | Body::Alarm(None)) => {
+            Some("the message is only a placeholder for lost messages")
+        }
+        Some(Body::Event(name, _)) if name == LOST_EVENT => Some("the message is only a placeholder for a lost event"),
         Some(_) => None,
     }
 }
@@ -111,9 +113,9 @@ fn nothing_to_send(letter: &DeadLetter) -> Option<&'static str> {
 /// Why the node would refuse it again, whichever its release.
 fn refused_for_good(letter: &DeadLetter) -> Option<&'static str> {
     match letter.code.as_str() {
-        "too-large" => Some("it is too large, or makes its document so, and would again"),
+        "too-large" => Some("the message or the resulting document exceeds the size limit"),
         "invalid" if !letter.message.starts_with(ROLLED_BACK_BEGINS) => {
-            Some("the node cannot make sense of it, and would not again")
+            Some("the message is invalid, and the node would refuse it again")
         }
         _ => None,
     }
@@ -121,8 +123,9 @@ fn refused_for_good(letter: &DeadLetter) -> Option<&'static str> {
 
 /// Why the node would refuse it again, unless it has a release since that has other rules.
 fn breaks_a_rule(letter: &DeadLetter) -> Option<&'static str> {
-    (letter.code == "document-rule")
-        .then_some("its content breaks a rule of documents; if the node has a later release since, replay it by its id")
+    (letter.code == "document-rule").then_some(
+        "the content violates a document rule; if the node has been upgraded since, replay the dead letter by its id",
+    )
 }
 
 impl GatewayCore {

@@ -14,14 +14,14 @@ use twin_transports::limits::ATTACH_ITEMS_MAX;
 use crate::core::{GatewayCore, TwinIndex};
 use crate::limits::DESIRED_OPS_MAX;
 
-/// A change of `desired`, for the application. Changes that came faster than they were taken are one.
+/// A change of a device's `desired` section. Changes that arrive faster than the application receives them are merged.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DesiredChange {
     /// The device.
     pub twin: TwinId,
-    /// `desired.$version` that the device is at once it took this over.
+    /// The `desired.$version` that the device has after applying this change.
     pub version: Version,
-    /// `ops` replace everything: what was known before is of no use.
+    /// Whether `ops` replace the whole section, so that earlier state must be discarded.
     pub snapshot: bool,
     /// The operations since the previous change handed to the application.
     pub ops: Vec<Op>,

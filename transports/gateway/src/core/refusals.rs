@@ -21,7 +21,8 @@ use crate::outbox::lane::{LostPlaceholder, PendingMessage};
 use crate::outbox::queue::OutboxWrite;
 use crate::stay::StayOutcome;
 
-/// Name of the event that stands for one that was lost, so that those after it are not held up by the missing number.
+/// The name of the placeholder event sent in place of a lost event, so that the gap in sequence numbers does not block
+/// later events.
 pub const LOST_EVENT: &str = "twinmesh.lost";
 
 impl GatewayCore {
@@ -131,9 +132,9 @@ impl GatewayCore {
         self.counters.stays_given_up += 1;
         let twin = &mut self.twins[index as usize];
         if twin.tells(refusal.code()) {
-            tracing::warn!(twin = %twin.id, ?stay, %refusal, "a stay is given up; what it still held are dead letters (further ones of this device for this reason are counted only)");
+            tracing::warn!(twin = %twin.id, ?stay, %refusal, "node refused the device's attachment; its queued messages become dead letters (logged once per device and reason)");
         } else {
-            tracing::debug!(twin = %twin.id, ?stay, %refusal, "a stay is given up");
+            tracing::debug!(twin = %twin.id, ?stay, %refusal, "node refused the device's attachment");
         }
         self.bury_where(index, Class::State, &refusal, |_, pending| pending.stay == stay);
         // A stay that was attached once may still bring its alarms. Of one that never was the node took none, and alarms of devices that
@@ -145,7 +146,7 @@ impl GatewayCore {
                 let alarms: Vec<DeadLetterId> = self.dead.after(Some(before), usize::MAX).map(|(id, _)| id).collect();
                 for id in alarms {
                     if let Err(error) = self.replay(id, now) {
-                        tracing::warn!(%error, "an alarm of an earlier boot stays a dead letter");
+                        tracing::warn!(%error, "failed to replay an alarm from before the restart; it remains a dead letter");
                     }
                 }
             }
@@ -174,7 +175,8 @@ impl GatewayCore {
                     Class::Event => next,
                 };
                 let lost = last.get() - next.get() + 1;
-                tracing::warn!(twin = %self.twins[index as usize].id, ?stay, from = %next, to = %last, "the node knows these numbers no more, though it may have acked them (the twin was deleted, or the node restored): going on after them");
+                tracing::warn!(twin = %self.twins[index as usize].id, ?stay, from = %next, to = %last, "skipping sequence numbers that the node no longer has, but may have acknowledged (the twin was \
+                     deleted or the node restored)");
                 self.counters.numbers_lost += lost;
                 let body = stand_in(class, "gone");
                 self.twin_mut(index).lanes[lane_of(class)].push_gone(stay, next, last, body);
@@ -270,7 +272,7 @@ impl GatewayCore {
             crate::outbox::file::read_bodies(self.db.as_ref()?, &[filed]).ok()?.into_iter().next().flatten()
         })?;
         decode_body(class, &encoded, &self.dictionary.read())
-            .inspect_err(|error| tracing::error!(%error, "a message is lost"))
+            .inspect_err(|error| tracing::error!(%error, "failed to decode outbox message; the message is lost"))
             .ok()
     }
 }

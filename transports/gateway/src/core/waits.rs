@@ -28,14 +28,20 @@ impl DeviceWait {
     fn text(&self, yields: bool) -> String {
         match (&self.why, &self.holder) {
             (Refusal::Conflict { .. }, holder) if yields => {
-                let holder = holder.as_ref().map_or_else(|| "another gateway".to_owned(), |name| format!("gateway {name}"));
-                format!("{holder} serves it, and hears it as well: each leaves it to the other for ever longer")
+                let holder =
+                    holder.as_ref().map_or_else(|| "another gateway".to_owned(), |name| format!("gateway {name}"));
+                format!(
+                    "{holder} serves the device, and both gateways hear it: each backs off for longer after every takeover"
+                )
             }
             (Refusal::Conflict { .. }, Some(holder)) => format!(
-                "gateway {holder} serves it: it is taken over when it is heard here, or when {holder} has been away for a minute or two"
+                "gateway {holder} serves the device: this gateway takes over when it hears the device, or when \
+                 {holder} has been offline for a minute or two"
             ),
             (Refusal::Conflict { .. }, None) => {
-                "another gateway serves it: it is taken over when it is heard here, or when that one has been away for a minute or two".into()
+                "another gateway serves the device: this gateway takes over when it hears the device, or when the \
+                 other gateway has been offline for a minute or two"
+                    .into()
             }
             (why, _) => why.to_string(),
         }
@@ -61,8 +67,8 @@ impl WaitReason<'_> {
     fn text(&self, yields: bool) -> String {
         match self {
             Self::Refused(wait) => wait.text(yields),
-            Self::Unanswered => "the node has not answered yet".into(),
-            Self::NoCredit => "the node is full: it has given no credit to send more".into(),
+            Self::Unanswered => "the node has not responded yet".into(),
+            Self::NoCredit => "the node is overloaded and has granted no flow-control credit to send more".into(),
         }
     }
 }
@@ -116,7 +122,7 @@ impl GatewayCore {
             let Some(index) = self.by_id.get(&twin).copied() else { continue };
             let twin = self.twin_mut(index);
             if let Some(stay) = twin.stays.roamed(last) {
-                tracing::debug!(twin = %twin.id, %gateway, "another gateway took the device over");
+                tracing::debug!(twin = %twin.id, %gateway, "another gateway took over the device");
                 // What the stay still holds is sent: the node may have taken some of it before, and refuses the rest.
                 let holds = twin.front_stay(Class::State) == Some(stay);
                 twin.stays.lost(stay, !holds, now);
@@ -189,11 +195,11 @@ impl GatewayCore {
             Some(LongWaitingDevice { index, why, .. }) if self.waits_told == 0 || devices >= 2 * self.waits_told => {
                 let first = &self.twins[*index as usize];
                 let why = why.text(first.stays.yields(now));
-                tracing::warn!(devices, first = %first.id, why, "devices wait for the node");
+                tracing::warn!(devices, first = %first.id, why, "devices are waiting for the node");
                 self.waits_told = devices;
             }
             None if self.waits_told > 0 && self.session.is_some() => {
-                tracing::info!("no device waits for the node any more");
+                tracing::info!("devices are no longer waiting for the node");
                 self.waits_told = 0;
             }
             _ => {}

@@ -7,7 +7,8 @@ use crate::core::desired::DesiredChange;
 use crate::shared::GatewayShared;
 
 impl Gateway {
-    /// Desired changes of the devices attached here. Several receivers share them: each change goes to one.
+    /// Returns a receiver for the desired state changes of this gateway's devices. With several receivers, each change
+    /// goes to only one of them.
     pub fn desired(&self) -> DesiredChanges {
         DesiredChanges { shared: Arc::clone(&self.shared) }
     }
@@ -20,7 +21,7 @@ pub struct DesiredChanges {
 }
 
 impl DesiredChanges {
-    /// The next change; `None` once the gateway is shut down. What it returns counts as delivered.
+    /// Waits for the next change. Returns `None` once the gateway is shut down. A returned change counts as delivered.
     pub async fn recv(&self) -> Option<DesiredChange> {
         loop {
             if let Some(change) = self.try_recv() {
@@ -33,8 +34,8 @@ impl DesiredChanges {
         }
     }
 
-    /// The next changes, as many as there are, up to `max`; none once the gateway is shut down. What it returns counts as
-    /// delivered.
+    /// Waits for changes, and returns all that are available, up to `max`. Returns an empty vector once the gateway is
+    /// shut down. Returned changes count as delivered.
     pub async fn recv_many(&self, max: usize) -> Vec<DesiredChange> {
         loop {
             let changes = self.shared.with(|core, _| core.next_changes(max));

@@ -10,16 +10,16 @@ use crate::limits::{GET_TIMEOUT, READ_CALL_MAX};
 use crate::readings::ReadResults;
 
 impl Gateway {
-    /// A linearizable reading of a twin of the site. Readings that are asked for at the same time share frames; if the session
-    /// ends before the answer, it is asked again in the next one.
+    /// Reads a twin of the gateway's site. The read is linearizable. Concurrent reads are batched, and a read is
+    /// retried in the next session if the current session ends first.
     pub async fn get(&self, twin: &TwinId) -> Result<TwinView, GetError> {
         let viewed = self.viewed(vec![twin.clone()]).await?;
         // One was asked for.
         viewed.into_iter().next().ok_or(GetError::NotConnected)?.map_err(GetError::Refused)
     }
 
-    /// Reads many twins like [`Gateway::get`], in the order of the ids: each is read, or refused, by itself. Of more
-    /// than [`READ_CALL_MAX`] the first are answered before the rest is asked.
+    /// Reads several twins like [`Gateway::get`], and returns one result per id, in order. Each read succeeds or is
+    /// refused independently. Twins are requested in consecutive chunks of [`READ_CALL_MAX`].
     pub async fn read_all(&self, twins: &[TwinId]) -> Result<Vec<Result<TwinView, Refusal>>, GetError> {
         let mut all = Vec::new();
         for some in twins.chunks(READ_CALL_MAX) {

@@ -20,29 +20,31 @@ use crate::receipt::{Receipt, Receipts};
 use crate::update::{Property, Update};
 
 impl Gateway {
-    /// Reports: a merge patch of the device's `reported` (null removes). Returns once it is durable: in the outbox, or with the
-    /// node, whichever is first.
+    /// Reports a JSON merge patch of the device's `reported` section, in which `null` removes a property. Returns once
+    /// the report is durable: written to the outbox or committed by the node, whichever happens first.
     ///
-    /// While the disk is full it is refused with a time to try again ([`AppendError::NoRoom`]), unless the node's ack is all that it needs.
-    /// What was taken before that waits for whichever comes first: the ack, or room.
+    /// While the disk is full, a report that needs an outbox write fails with [`AppendError::NoRoom`], which includes a
+    /// retry delay. Reports accepted earlier wait for the node's acknowledgement or for free space, whichever comes
+    /// first.
     pub async fn report(&self, twin: &TwinId, patch: &serde_json::Value) -> Result<Receipt, ReportError> {
         self.report_value(twin, draft::value_of(patch)?).await
     }
 
-    /// Reports like [`Gateway::report`], with the patch as a `Value` of this SDK.
+    /// Like [`Gateway::report`], but takes the patch as this SDK's `Value`.
     pub async fn report_value(&self, twin: &TwinId, patch: Value) -> Result<Receipt, ReportError> {
         let drafts = self.drafted([Report::new(twin.clone(), patch)])?;
         self.append_one(drafts, self.running.wait_at_cap).await
     }
 
-    /// Reports like [`Gateway::report`], but at the cap of the outbox waits for room whatever the options say.
+    /// Like [`Gateway::report`], but waits for space if the outbox is full, regardless of `Options::wait_at_cap`.
     pub async fn report_waiting(&self, twin: &TwinId, patch: &serde_json::Value) -> Result<Receipt, ReportError> {
         let drafts = self.drafted([Report::new(twin.clone(), draft::value_of(patch)?)])?;
         self.append_one(drafts, true).await
     }
 
-    /// Reports, and stores in the same commit how far the source is. The position must rise. It is sent only once it is
-    /// durable, so that a source that goes on from [`Gateway::position`] has each row take effect once.
+    /// Reports a patch, and stores its position in `source` in the same commit. Positions must increase. The report is
+    /// sent only once it is durable, so if the source resumes from [`Gateway::position`] after a crash, each row takes
+    /// effect once.
     pub async fn report_at(
         &self,
         twin: &TwinId,
@@ -54,47 +56,54 @@ impl Gateway {
         self.append_one(drafts, self.running.wait_at_cap).await
     }
 
-    /// Reports many, in this order, in one commit: all of them, or none. [`Gateway::report_all`] gives one receipt for all.
+    /// Adds several reports to the outbox atomically and in order, and returns a receipt for each.
+    /// [`Gateway::report_all`] returns a single receipt instead.
     pub async fn report_many(&self, reports: Vec<Report>) -> Result<Vec<Receipt>, ReportError> {
         Ok(self.report_all(reports).await?.into_iter().collect())
     }
 
-    /// Reports like [`Gateway::report_many`], with one receipt for all.
+    /// Like [`Gateway::report_many`], but returns a single receipt for all reports.
     pub async fn report_all(&self, reports: Vec<Report>) -> Result<Receipts, ReportError> {
         let drafts = self.drafted(reports)?;
         self.append(drafts, self.running.wait_at_cap).await
     }
 
-    /// Prepares a property of `reported` for [`Update`]s, by its JSON pointer.
+    /// Prepares the `reported` property at a JSON pointer for use in [`Update`]s.
     pub fn property(&self, pointer: &str) -> Result<Property, ReportError> {
         Property::new(pointer, &self.shared.dictionary)
     }
 
-    /// Reports prepared properties: the cheapest way. Returns once it is durable, as [`Gateway::report`].
+    /// Reports prepared properties, which is the cheapest way to report. Like [`Gateway::report`], returns once the
+    /// update is durable.
     pub async fn update(&self, update: Update) -> Result<Receipt, ReportError> {
         let drafts = self.updated([update])?;
         self.append_one(drafts, self.running.wait_at_cap).await
     }
 
-    /// Reports prepared properties of many, in this order, in one commit: all of them, or none.
+    /// Adds several updates to the outbox atomically and in order.
     pub async fn update_all(&self, updates: Vec<Update>) -> Result<Receipts, ReportError> {
         let drafts = self.updated(updates)?;
         self.append(drafts, self.running.wait_at_cap).await
     }
 
-    /// The last durable position of a source; `None`: none yet.
+    /// Returns the last durable position of a source, or `None` if none is stored.
     pub fn position(&self, source: &str) -> Option<u64> {
         self.shared.core.lock().positions.get(source).copied()
     }
 
-    /// Reports an event. Events of a device are in order, and need no attach.
+    /// Sends an event. A device's events arrive in order, and the device need not be attached.
     pub async fn event(&self, twin: &TwinId, name: &str, payload: &serde_json::Value) -> Result<Receipt, ReportError> {
         self.append_body(twin, &draft::event(name, draft::value_of(payload)?)?).await
     }
 
-    /// Raises an alarm of a device: durable as a report, numbered and sent by itself, so that no backlog of state or events is before
-    /// it, and with a share of every budget kept for it: a full outbox and a full node still take alarms. It is part of no document;
-    /// observers hear of it, and the twin keeps the latest. The time is this gateway's; the payload has at most
+    /// Raises an alarm for a device.
+    ///
+    /// An alarm is as durable as a report, but is numbered and sent separately, so it never waits behind a backlog of
+    /// reports or events. A share of every budget is reserved for alarms, so a full outbox or an overloaded node still
+    /// accepts them.
+    ///
+    /// An alarm is not part of the twin's document: observers receive it, and the twin keeps the latest alarms. Its
+    /// timestamp comes from this gateway's clock. The payload is limited to
     /// [`ALARM_PAYLOAD_BYTES_MAX`](twin_core::limits::ALARM_PAYLOAD_BYTES_MAX) bytes.
     pub async fn alarm(
         &self,
@@ -107,13 +116,12 @@ impl Gateway {
         self.append_body(twin, &draft::alarm(name, severity, raised_at, draft::value_of(payload)?)?).await
     }
 
-    /// The device has taken over everything up to this version of `desired`.
+    /// Acknowledges that the device has applied all changes up to this version of `desired`.
     pub async fn ack_desired(&self, twin: &TwinId, version: Version) -> Result<Receipt, ReportError> {
         self.append_body(twin, &draft::applied(version)).await
     }
 
-    /// The devices have taken over everything up to these versions of `desired`: as [`Gateway::ack_desired`] for each, in one
-    /// commit of the outbox. All of them, or none.
+    /// Like [`Gateway::ack_desired`] for several devices, in one atomic outbox commit.
     pub async fn ack_desired_all(
         &self,
         applied: impl IntoIterator<Item = (TwinId, Version)>,
@@ -125,7 +133,7 @@ impl Gateway {
         self.append(drafts, self.running.wait_at_cap).await
     }
 
-    /// The device rejects what this version of `desired` set at this path.
+    /// Reports that the device rejects the value that this version of `desired` set at `path`.
     pub async fn reject_desired(
         &self,
         twin: &TwinId,

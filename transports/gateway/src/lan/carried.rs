@@ -120,11 +120,11 @@ pub(super) async fn carried_by(
     };
     match timeout(CARRIED_CONNECT_TIMEOUT, linking).await {
         Ok(Ok((link, through))) => {
-            tracing::info!(through = %through.name, address = %through.address, "the node is reached through another gateway");
+            tracing::info!(through = %through.name, address = %through.address, "connected to the node through another gateway");
             Ok(FreshLink::carried(link, through, Arc::clone(shown), begun))
         }
         Ok(Err(error)) => {
-            tracing::debug!(through = %answer.name, %error, "the node is not reached through it");
+            tracing::debug!(through = %answer.name, %error, "failed to reach the node through another gateway");
             Err(RelayFailure::NodeSilent)
         }
         Err(_) => Err(RelayFailure::NodeSilent),

@@ -156,7 +156,7 @@ impl NeighboursFile {
         let file = NeighboursFileContent { version: VERSION, site, neighbours, holder, epoch: *epoch };
         let written = serde_json::to_vec(&file).map_err(Into::into).and_then(|json| private_file::write(path, &json));
         if let Err(error) = written {
-            tracing::info!(path = %path.display(), %error, "the neighbours are known in this run only");
+            tracing::info!(path = %path.display(), %error, "failed to save neighbours.json; the list of neighbours will be lost on restart");
         }
         saved
     }
@@ -172,7 +172,7 @@ fn read(path: &Path) -> Option<NeighboursFileContent> {
     match file {
         Ok(file) => Some(file).filter(|file| file.version == VERSION),
         Err(error) => {
-            tracing::info!(path = %path.display(), error, "what it says of the neighbours is not used");
+            tracing::info!(path = %path.display(), error, "ignoring unreadable neighbours.json");
             None
         }
     }

@@ -28,7 +28,7 @@ pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<GatewayS
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => {
-            tracing::error!(%error, "other gateways cannot go through this one");
+            tracing::error!(%error, "failed to start the LAN listener; other gateways cannot connect through this gateway");
             return std::future::pending().await;
         }
     };
@@ -50,8 +50,8 @@ pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<GatewayS
 async fn alone(peer: SocketAddr, connection: impl Future<Output = ServeResult>) {
     match AssertUnwindSafe(connection).catch_unwind().await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%peer, %error, "a neighbour's connection ended"),
-        Err(_) => tracing::error!(%peer, "a neighbour's connection ended by a panic, which is a bug"),
+        Ok(Err(error)) => tracing::debug!(%peer, %error, "connection from a neighbouring gateway failed"),
+        Err(_) => tracing::error!(%peer, "connection from a neighbouring gateway panicked; this is a bug"),
     }
 }
 
@@ -60,7 +60,7 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
         match listener.accept().await {
             Ok(accepted) => return accepted,
             Err(error) => {
-                tracing::debug!(%error, "no neighbour accepted");
+                tracing::debug!(%error, "failed to accept a connection from a neighbouring gateway");
                 sleep_until(Instant::now() + ACCEPT_PAUSE).await;
             }
         }

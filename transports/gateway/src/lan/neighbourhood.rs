@@ -72,16 +72,16 @@ impl Neighbourhood {
                 *self.listener.lock() = Some(listener);
                 (Some(address), None)
             }
-            Err(error) => (None, Some(format!("nobody can listen on {}: {error}", self.options.listen))),
+            Err(error) => (None, Some(format!("cannot listen on {}: {error}", self.options.listen))),
         };
         self.state.send_if_modified(|state| {
             let is_news = state.not_listening != failure || state.address != address;
             match &failure {
                 Some(failure) if is_news => {
-                    tracing::warn!(%failure, "other gateways cannot go through this one; it tries again");
+                    tracing::warn!(%failure, "failed to listen on the LAN, retrying; other gateways cannot connect through this gateway");
                 }
                 None if state.not_listening.is_some() => {
-                    tracing::info!(?address, "other gateways can go through this one");
+                    tracing::info!(?address, "listening on the LAN; other gateways can connect through this gateway");
                 }
                 Some(_) | None => {}
             }
@@ -149,7 +149,7 @@ impl Neighbourhood {
             uplink.complete(&known);
             state.kept.told(&uplink);
             if uplink.epoch != state.uplink.epoch || uplink.one != state.uplink.one {
-                tracing::info!(one = uplink.one, epoch = uplink.epoch, holder = ?uplink.holder, "the store's uplink");
+                tracing::info!(one = uplink.one, epoch = uplink.epoch, holder = ?uplink.holder, "site uplink changed");
                 (state.uplink_at, state.claimed) = (now, None);
             }
             if uplink.holder != state.uplink.holder {

@@ -7,26 +7,28 @@ use twin_transports::limits::LAN_ADDRESS_BYTES_MAX;
 use crate::error::OpenError;
 use crate::nodes::is_node;
 
-const NOT_ONE_ADDRESS: &str = "name the one address in the LAN, or say in lan.advertise where others reach it";
+const NOT_ONE_ADDRESS: &str =
+    "listen on a specific LAN address, or set lan.advertise to the address that other gateways should use";
 
-/// Lets other gateways of the site go through this one, and this one through them.
+/// LAN settings, which let the gateways of a site relay each other's sessions.
 ///
-/// Who holds the site's uplink is decided by the gateways and the node, where the operator wants one for all (`twinctl site set S --uplink one`).
-/// Where a gateway finds no other, it keeps its own link.
+/// If the operator enables a shared uplink (`twinctl site set S --uplink one`), the gateways and the node elect a proxy
+/// to hold it. A gateway that finds no other gateway keeps its own connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lan {
-    /// Address to listen on, as `host:port`. It should be one of the LAN only. While the box does not have it, as before its network is there,
-    /// the gateway works without the others, and [`Status::lan_failure`](crate::Status::lan_failure) says so.
+    /// The address to listen on, as `host:port`. It should be reachable only from the LAN. While the address is
+    /// unavailable, for example before the network is up, the gateway runs without the listener, and
+    /// [`Status::lan_failure`](crate::Status::lan_failure) gives the reason.
     pub listen: String,
     /// The address at which other gateways reach this one, if it differs from the listen address. Required when listening on all addresses.
     pub advertise: Option<String>,
-    /// Others that are asked where the node does not answer, as `host:port`. The node names the gateways of the site, and they are
-    /// remembered: this is for a box that never had a way out of its own.
+    /// Gateways to try as relays when the node is unreachable, as `host:port`. Needed only by a gateway that has never
+    /// reached the node: otherwise the node lists the site's gateways, and the list is saved.
     pub neighbours: Vec<String>,
 }
 
 impl Lan {
-    /// Listens on this address of the LAN, and is reached there.
+    /// Creates settings that listen on, and advertise, the given LAN address.
     pub fn new(listen: impl Into<String>) -> Self {
         Self { listen: listen.into(), advertise: None, neighbours: Vec::new() }
     }
@@ -39,13 +41,13 @@ impl Lan {
         };
         for named in self.advertise.iter().chain(&self.neighbours) {
             if !is_node(named) {
-                return Err(refused("lan", named, "an address of a gateway is host:port"));
+                return Err(refused("lan", named, "a gateway address must be host:port"));
             }
         }
         // Port 0 is any that is free.
         let any_port = self.listen.strip_suffix(":0").map(|host| format!("{host}:1"));
         if !is_node(any_port.as_deref().unwrap_or(&self.listen)) {
-            return Err(refused("lan.listen", &self.listen, "the address to listen on is host:port"));
+            return Err(refused("lan.listen", &self.listen, "the listen address must be host:port"));
         }
         if self.advertise.is_none() && self.literal().is_some_and(|address| address.ip().is_unspecified()) {
             return Err(refused("lan.listen", &self.listen, NOT_ONE_ADDRESS));

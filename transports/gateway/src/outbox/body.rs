@@ -23,11 +23,11 @@ use crate::outbox::format::Class;
 /// The content of a message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Body {
-    /// A message of the twin-state class.
+    /// A report, or an acknowledgement or rejection of desired state.
     State(StateBody),
     /// An event: name and payload.
     Event(String, Value),
-    /// An alarm; `None`: its number is lost.
+    /// An alarm, or `None` as a placeholder for a lost alarm.
     Alarm(Option<Box<Alarm>>),
 }
 
@@ -138,7 +138,7 @@ pub(crate) fn inline_path(out: &mut Vec<u8>, path: &Path) {
 
 /// A body that this release cannot read.
 #[derive(Debug, thiserror::Error)]
-#[error("a message's body cannot be read: {0}")]
+#[error("cannot decode the message body: {0}")]
 pub(crate) struct BodyError(String);
 
 /// Reads a body.
@@ -172,7 +172,10 @@ impl PathRef {
         match self {
             Self::Inline(path) => Ok(path),
             Self::Index(index) => dictionary.paths().get(index as usize).cloned().ok_or_else(|| {
-                BodyError(format!("there is no path {index}, the dictionary has {}", dictionary.paths().len()))
+                BodyError(format!(
+                    "path index {index} is out of range: the dictionary has {} entries",
+                    dictionary.paths().len()
+                ))
             }),
         }
     }
@@ -184,10 +187,10 @@ impl<'de> Deserialize<'de> for PathRef {
         impl<'de> Visitor<'de> for PathRefVisitor {
             type Value = PathRef;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("the number of a path, or its keys")
+                f.write_str("a path index or an array of keys")
             }
             fn visit_u64<E: de::Error>(self, index: u64) -> Result<PathRef, E> {
-                u32::try_from(index).map(PathRef::Index).map_err(|_| E::custom("a path's number is too large"))
+                u32::try_from(index).map(PathRef::Index).map_err(|_| E::custom("the path index is too large"))
             }
             fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<PathRef, A::Error> {
                 let mut keys: Vec<Box<str>> = Vec::new();

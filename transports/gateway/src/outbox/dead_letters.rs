@@ -14,12 +14,12 @@ use crate::limits::{DEAD_LETTERS_BYTES_MAX, DEAD_LETTERS_MAX};
 use crate::outbox::body::Body;
 use crate::outbox::format::{Class, DeadLettersRow};
 
-/// A dead letter of an outbox. Later ones are higher, and none is used again.
+/// The id of a dead letter. Ids increase within an outbox, and are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeadLetterId(pub(crate) u64);
 
 impl DeadLetterId {
-    /// The letter's number in order of arrival, starting at 1.
+    /// Returns the dead letter's number, counted from 1 in order of creation.
     pub const fn number(self) -> u64 {
         self.0
     }
@@ -40,22 +40,22 @@ impl FromStr for DeadLetterId {
 }
 
 record! {
-    /// A message that the node will never take.
+    /// A message that was permanently refused.
     #[derive(Clone, Debug, PartialEq)]
     pub struct DeadLetter {
         /// The twin that the message was for.
         pub twin: TwinId,
         /// State, event or alarm.
         pub class: Class,
-        /// The stay that stamped the message.
+        /// The stay in which the message was numbered.
         pub stay: Stay,
-        /// First number that the message covered.
+        /// The first sequence number that the message covered.
         pub first: Seq,
-        /// Last number that the message covered.
+        /// The last sequence number that the message covered.
         pub last: Seq,
         /// Stable code of the refusal, see [`twin_core::refusal::Refusal::code`].
         pub code: String,
-        /// The refusal, for people.
+        /// A human-readable description of the refusal.
         pub message: String,
         /// The message's content; `None` if its row could not be read.
         pub body: Option<Body>,
@@ -109,7 +109,7 @@ impl DeadLetters {
         let dropped = self.dropped;
         let before = dropped - dropped_keys.len() as u64;
         if before.checked_ilog2() != dropped.checked_ilog2() {
-            tracing::warn!(dropped, "there are too many dead letters: the oldest are dropped");
+            tracing::warn!(dropped, "dead letter limit reached; dropping the oldest");
         }
         DeadLetterWrites { key, dropped_keys }
     }

@@ -8,37 +8,38 @@ use std::path::{Path, PathBuf};
 use redb::StorageBackend;
 use redb::backends::FileBackend;
 
-/// Name of the file in the state directory.
+/// The name of the outbox file in the state directory.
 pub const OUTBOX_FILE: &str = "outbox.redb";
 /// Name under which a new outbox file is made.
 pub(crate) const OUTBOX_FILE_NEW: &str = "outbox.redb.new";
 
-/// Hands out the outbox file.
+/// Provides the outbox file. Tests implement this trait to inject disk failures.
 pub trait OutboxDisk: Debug + Send + Sync {
-    /// Makes the folder, if there is one to make.
+    /// Creates the directory, if one is needed.
     fn prepare(&self) -> io::Result<()> {
         Ok(())
     }
 
-    /// Opens the file, or an empty one that is not in its place yet (`true`). `WouldBlock`: another gateway has it.
+    /// Opens the outbox file. If there is none, opens an empty temporary file and returns `true` with it. Fails with
+    /// `WouldBlock` if another gateway has the file open.
     fn open(&self) -> io::Result<(Box<dyn StorageBackend>, bool)>;
 
-    /// Puts the file that was opened empty in its place, for good. Called when it is complete and durable, so that what is in its
-    /// place is always complete: a crash before leaves no file, and the next start begins anew.
+    /// Durably moves the temporary file to its final path. Called once the file is initialized and durable, so the
+    /// final path never holds a partial file: after an earlier crash, the next start creates a new file.
     fn put_in_place(&self) -> io::Result<()>;
 
-    /// The path that names the file in messages.
+    /// Returns the path to show in messages.
     fn path(&self) -> PathBuf;
 }
 
-/// The file in a folder of a real disk.
+/// An [`OutboxDisk`] that keeps the outbox file in a directory.
 #[derive(Debug)]
 pub struct DirectoryDisk {
     directory: PathBuf,
 }
 
 impl DirectoryDisk {
-    /// Creates a disk in this folder, which is made (for the owner only) if it is missing.
+    /// Uses the given directory, which is created with owner-only permissions if it is missing.
     pub fn new(directory: impl Into<PathBuf>) -> Self {
         Self { directory: directory.into() }
     }
@@ -77,8 +78,8 @@ impl OutboxDisk for DirectoryDisk {
         builder.create(&self.directory)
     }
 
-    /// **Invariant:** a file is put in its place only when it is complete and durable, so what a first start that was cut short
-    /// left under its first name is emptied here and made anew.
+    /// **Invariant:** a file is moved to its final path only when it is complete and durable. A temporary file left by
+    /// an interrupted first start is therefore truncated and reused.
     fn open(&self) -> io::Result<(Box<dyn StorageBackend>, bool)> {
         match open_private(&self.path(), false) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -28,15 +28,15 @@ use crate::outbox::space::{OutboxDiskSpace, OutboxFileSpace};
 /// Why the outbox could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OutboxError {
-    /// The folder cannot be made.
-    #[error("cannot make the state directory {path}: {source}")]
+    /// The state directory could not be created.
+    #[error("cannot create the state directory {path}: {source}")]
     Directory {
         /// The directory's path.
         path: PathBuf,
         /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// redb refused.
+    /// The database could not be opened.
     #[error("cannot open the outbox {path}: {source}; {}", remedy(source))]
     Open {
         /// The outbox file's path.
@@ -45,27 +45,27 @@ pub enum OutboxError {
         source: Box<redb::Error>,
     },
     /// The file is not an outbox.
-    #[error(
-        "{path} is not the outbox of a gateway ({cause}): give the gateway another state directory, or move the file away"
-    )]
+    #[error("{path} is not a gateway outbox ({cause}): use another state directory, or move the file away")]
     Foreign {
         /// The file's path.
         path: PathBuf,
-        /// How we know.
+        /// Why the file is not recognized as an outbox.
         cause: &'static str,
     },
     /// A newer release wrote the outbox.
-    #[error("the outbox {path} has format {found}, this release reads {FORMAT_VERSION}: run the newer release")]
+    #[error(
+        "the outbox {path} has format {found}, but this release reads format {FORMAT_VERSION}: run the newer release"
+    )]
     Newer {
         /// The outbox file's path.
         path: PathBuf,
         /// The format version found in the file.
         found: u32,
     },
-    /// A release before this one wrote it, in a layout that is no longer read.
+    /// An older release wrote the outbox, in a format that is no longer supported.
     #[error(
-        "the outbox {path} has format {found}, this release reads {FORMAT_VERSION} only: let the release that wrote it send what \
-         it holds, then move the file away to begin a new outbox"
+        "the outbox {path} has format {found}, but this release reads only format {FORMAT_VERSION}: drain the outbox \
+         with the release that wrote it, then move the file away to start a new outbox"
     )]
     Older {
         /// The outbox file's path.
@@ -73,17 +73,17 @@ pub enum OutboxError {
         /// The format version found in the file.
         found: u32,
     },
-    /// A row of the bookkeeping cannot be read.
-    #[error("the outbox {path} is damaged at {what}: {message}; move the file away to begin a new outbox")]
+    /// The outbox's metadata is corrupt.
+    #[error("the outbox {path} is corrupt ({what}: {message}); move the file away to start a new outbox")]
     Damaged {
         /// The outbox file's path.
         path: PathBuf,
-        /// Names the damaged row.
+        /// The name of the corrupt record.
         what: String,
-        /// Description of the damage.
+        /// Description of the corruption.
         message: String,
     },
-    /// The system gave no random bytes for the outbox's identity.
+    /// The operating system provided no random bytes for the outbox's identity.
     #[error(transparent)]
     Entropy(#[from] twin_transports::entropy::EntropyError),
 }
@@ -91,13 +91,13 @@ pub enum OutboxError {
 /// Advice to the operator for a database error.
 fn remedy(error: &redb::Error) -> &'static str {
     match error {
-        redb::Error::DatabaseAlreadyOpen => "another gateway runs on it: stop that one first",
+        redb::Error::DatabaseAlreadyOpen => "another gateway process is using it: stop that process first",
         redb::Error::Io(error)
             if !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) =>
         {
-            "check that the state directory is writable by this user and has room"
+            "check that the state directory is writable by this user and has free space"
         }
-        _ => "move the file away to begin a new outbox",
+        _ => "move the file away to start a new outbox",
     }
 }
 
@@ -126,12 +126,12 @@ pub(crate) fn open(disk: &dyn OutboxDisk, entropy: &dyn Entropy) -> Result<Opene
     })?;
     if !is_new && backend.len().map_err(|error| failed(redb::Error::Io(error)))? == 0 {
         // An outbox is never empty in its place; redb would take it for a new one, and what it once held would be lost in silence.
-        return Err(OutboxError::Foreign { path, cause: "it is empty" });
+        return Err(OutboxError::Foreign { path, cause: "the file is empty" });
     }
     // redb checks its own structures with assertions: on a damaged file they become an error, not the end of the application.
     let opened = catch_unwind(AssertUnwindSafe(|| read(backend, is_new, disk, entropy)));
     opened.unwrap_or_else(|_| {
-        Err(OutboxError::Damaged { path, what: "its pages".into(), message: "its structure contradicts itself".into() })
+        Err(OutboxError::Damaged { path, what: "database pages".into(), message: "inconsistent structure".into() })
     })
 }
 
@@ -197,11 +197,11 @@ fn read_meta(
         Err(error) => return Err(failed(error.into())),
     };
     let Some(row) = row else {
-        return Err(OutboxError::Foreign { path, cause: "a redb file of something else" });
+        return Err(OutboxError::Foreign { path, cause: "a redb database of another application" });
     };
     let meta: OutboxMeta = rmp_serde::from_slice(&row).map_err(|error| OutboxError::Damaged {
         path: path.clone(),
-        what: "its identity".into(),
+        what: "identity record".into(),
         message: error.to_string(),
     })?;
     match meta.format {
@@ -247,7 +247,12 @@ pub(crate) fn read_bodies(db: &Database, wanted: &[StoredMessageKey]) -> Result<
         if let Some(row) = table.get(key)? {
             let row = Bytes::copy_from_slice(row.value());
             let lying: HashMap<u64, RowMessage> = messages(key, &row)
-                .filter_map(|laid| laid.inspect_err(|error| tracing::error!(%error, "messages are lost")).ok())
+                .filter_map(|laid| {
+                    laid.inspect_err(
+                        |error| tracing::error!(%error, "failed to read outbox chunk; its messages are lost"),
+                    )
+                    .ok()
+                })
                 .map(|laid| (key + u64::from(laid.place), laid))
                 .collect();
             for (place, (_, message)) in together.iter().enumerate() {
@@ -281,7 +286,7 @@ mod tests {
 
     #[test]
     fn a_file_of_another_format_is_refused_with_what_to_do_and_left_as_it_is() {
-        for (format, told) in [(1, "let the release that wrote it send"), (FORMAT_VERSION + 1, "run the newer release")]
+        for (format, told) in [(1, "drain the outbox with the release"), (FORMAT_VERSION + 1, "run the newer release")]
         {
             let dir = tempfile::tempdir().unwrap();
             drop(open_in(dir.path()).unwrap());

@@ -115,10 +115,10 @@ record! {
     }
 }
 
-/// The class of a message: each has a numbering of its own.
+/// The class of a message. Each class has its own sequence numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Class {
-    /// Reports and what else is numbered with them.
+    /// Reports, and acknowledgements and rejections of desired state.
     #[serde(rename = "s")]
     State,
     /// Events.

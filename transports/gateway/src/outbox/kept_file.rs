@@ -49,7 +49,7 @@ impl MinLengthFile {
         match taken {
             Ok(()) => lengths.real = OUTBOX_KEPT_BYTES,
             Err(error) => {
-                tracing::warn!(%error, "the disk of the outbox has no room to keep for a later start");
+                tracing::warn!(%error, "failed to reserve outbox space for restarting on a full disk");
                 match self.0.file.set_len(lengths.real) {
                     Ok(()) => {}
                     // Then it is as long as it was made.

@@ -80,7 +80,7 @@ pub(crate) fn load(db: &Database, dropped: u64) -> Result<LoadedOutbox, LoadErro
     let meta = txn.open_table(META)?;
     if let Some(row) = meta.get(FLASH_KEY)? {
         let row: FlashRow = rmp_serde::from_slice(row.value())
-            .map_err(|error| LoadError::Row("the flash budget".into(), error.to_string()))?;
+            .map_err(|error| LoadError::Row("flash budget record".into(), error.to_string()))?;
         loaded.flash_left_bytes = Some(row.left_bytes);
     }
     if let Some(twins) = table(&txn, TWINS)? {
@@ -112,7 +112,7 @@ pub(crate) fn load(db: &Database, dropped: u64) -> Result<LoadedOutbox, LoadErro
     let count = match meta.get(DEAD_LETTERS_KEY)? {
         None => DeadLettersRow { dropped, next_key: 1 },
         Some(row) => rmp_serde::from_slice(row.value())
-            .map_err(|error| LoadError::Row("the count of dead letters".into(), error.to_string()))?,
+            .map_err(|error| LoadError::Row("dead letter counters".into(), error.to_string()))?,
     };
     loaded.dead = DeadLetters::load(count.dropped, count.next_key, letters);
     Ok(loaded)
@@ -125,7 +125,7 @@ fn paths(txn: &ReadTransaction) -> Result<Vec<twin_core::path::Path>, LoadError>
         let (index, row) = row?;
         let damaged = |message: String| LoadError::Row(format!("path {}", index.value()), message);
         if index.value() as usize != paths.len() {
-            return Err(damaged(format!("{} come before it", paths.len())));
+            return Err(damaged(format!("out of sequence, expected index {}", paths.len())));
         }
         paths.push(rmp_serde::from_slice(row.value()).map_err(|error| damaged(error.to_string()))?);
     }

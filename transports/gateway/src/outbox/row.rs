@@ -17,7 +17,7 @@ const PREFIX_BYTES: usize = 8;
 
 /// A row that this release cannot read.
 #[derive(Debug, thiserror::Error)]
-#[error("chunk {key} in the outbox cannot be read: {message}")]
+#[error("cannot read outbox chunk {key}: {message}")]
 pub(crate) struct RowError {
     pub(crate) key: u64,
     pub(crate) message: String,
@@ -82,7 +82,7 @@ pub(crate) fn messages(key: u64, row: &[u8]) -> impl Iterator<Item = Result<RowM
         if at >= row.len() {
             return None;
         }
-        let laid = laid(row, at).ok_or_else(|| RowError { key, message: format!("it is cut off at byte {at}") });
+        let laid = laid(row, at).ok_or_else(|| RowError { key, message: format!("truncated at byte {at}") });
         at = laid.as_ref().map_or(row.len(), |laid| laid.all.end);
         Some(laid)
     })
@@ -103,7 +103,7 @@ pub(crate) fn decode_header(key: u64, bytes: &[u8]) -> Result<OutboxMessageHeade
     let header: OutboxMessageHeader =
         rmp_serde::from_slice(bytes).map_err(|error| RowError { key, message: error.to_string() })?;
     if header.first.get().checked_add(header.more).is_none() {
-        let message = format!("number {} and {} more are no numbers", header.first.get(), header.more);
+        let message = format!("sequence range {} + {} overflows", header.first.get(), header.more);
         return Err(RowError { key, message });
     }
     Ok(header)

@@ -63,7 +63,7 @@ impl FreeSpace for OutboxFileSpace {
         self.0.patience.wait(DISK_RETRY_INTERVAL, || {
             if !self.0.waits.swap(true, Ordering::Relaxed) {
                 let path = self.0.path.display();
-                tracing::error!(%path, "the disk of the outbox is full: reports are refused until there is room, sending goes on");
+                tracing::error!(%path, "outbox disk is full; refusing reports until space is freed, but still sending queued messages");
             }
         })
     }
@@ -71,7 +71,7 @@ impl FreeSpace for OutboxFileSpace {
     fn went_through(&self) {
         // Looked at first: this is asked at every write.
         if self.0.is_full() && self.0.waits.swap(false, Ordering::Relaxed) {
-            tracing::warn!(path = %self.0.path.display(), "the disk of the outbox has room again");
+            tracing::warn!(path = %self.0.path.display(), "outbox disk has free space again");
         }
     }
 

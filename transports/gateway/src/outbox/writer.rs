@@ -44,7 +44,7 @@ fn write_all(shared: &GatewayShared, db: &Database) {
             }
             Err(error) => {
                 let message: Arc<str> = error.to_string().into();
-                tracing::error!(%message, "the outbox cannot be written: the gateway takes no more reports");
+                tracing::error!(%message, "failed to write to the outbox; the gateway no longer accepts reports");
                 // Those who queued meanwhile wait for a commit that will not come; nobody can queue any more.
                 let queued = shared.with(|core, _| {
                     core.writes.fail(Arc::clone(&message));

@@ -88,7 +88,7 @@ impl Connector {
             let begun = self.now();
             let end = match self.once(reached.take(), &mut carried).await {
                 SessionOutcome::Replaced(next) => {
-                    tracing::info!("the node answers on a new connection; the session goes on there");
+                    tracing::info!("node responded on a new connection; moving the session to it");
                     reached = Some(next);
                     continue;
                 }
@@ -243,7 +243,7 @@ impl Connector {
             let greeted = tokio::select! {
                 biased;
                 greeted = self.greet(&reached) => greeted,
-                () = another => Err(SessionEnd::Failed(format!("{} gives no session, and another node answers", reached.address))),
+                () = another => Err(SessionEnd::Failed(format!("{} has not opened a session, and another node responded", reached.address))),
             };
             match greeted {
                 Ok(control) => return Ok((reached, control)),
@@ -266,7 +266,7 @@ impl Connector {
     /// A link through a neighbour led to no session. Gives the node's refusal, if it was one: where the gateway has no way of its own, nothing else
     /// says what is wrong.
     fn note_carried(&self, reached: &FreshLink, end: &SessionEnd) -> Option<String> {
-        tracing::info!(%end, through = ?reached.through, "no session through a neighbour");
+        tracing::info!(%end, through = ?reached.through, "failed to open a session through a neighbouring gateway");
         let (SessionEnd::Refused { code, message, .. }, Some(through)) = (end, &reached.through) else { return None };
         // That one is about the neighbour.
         if !end.is(RefusalCode::OtherSite) {
@@ -300,7 +300,7 @@ impl Connector {
         let (agent, entropy) = (&self.options.agent, &*self.shared.entropy);
         let control = handshake(&reached.link, &reached.shown, run, agent, lan.as_deref(), entropy);
         let Ok(control) = timeout_at(until, control).await else {
-            return Err(SessionEnd::Failed(format!("{} gives no session within {patience:?}", reached.address)));
+            return Err(SessionEnd::Failed(format!("{} did not open a session within {patience:?}", reached.address)));
         };
         // A frame that cannot be sent or read may only be the first sign of a close, which says why: so does TLS's refusal of a
         // certificate, which comes when this side takes the connection for made.
@@ -346,7 +346,7 @@ impl Connector {
                 }
                 let end = self.none_serves(search);
                 let delay = self.pause(&end, Duration::ZERO);
-                tracing::debug!(%end, delay_ms = delay.as_millis() as u64, "no new connection");
+                tracing::debug!(%end, delay_ms = delay.as_millis() as u64, "failed to open a replacement connection");
                 // Whatever wakes it, it tries again.
                 sleep_until(Instant::now() + delay).await;
             }
@@ -382,7 +382,7 @@ impl Connector {
         loop {
             sleep_until(Instant::now() + jittered(pause, self.draw())).await;
             if let Ok(Ok(reached)) = timeout(CONNECT_TIMEOUT, by_quic(present.address, &self.renewal.to_show())).await {
-                tracing::info!(address = %present.address, "QUIC gets through again");
+                tracing::info!(address = %present.address, "QUIC connectivity restored");
                 self.ways.lock().returned(present.address, Instant::now());
                 return reached;
             }
@@ -415,13 +415,13 @@ impl Connector {
         let mut why = end.to_string();
         if end.is(RefusalCode::Replaced) {
             why = format!(
-                "{why}. Boxes with the same credentials displace each other: this one comes back in {} s, and later each time. Give each its \
-                 own (`twinctl gateway add`)",
+                "{why}. Gateways with the same credentials disconnect each other: this gateway reconnects in {} s, \
+                 and waits longer each time. Give each gateway its own credentials (`twinctl gateway add`)",
                 delay.as_secs()
             );
-            tracing::warn!(why, "another session has taken this gateway's place");
+            tracing::warn!(why, "session replaced by another session with the same credentials");
         }
-        tracing::info!(%end, delay_ms = delay.as_millis() as u64, "no session; connecting again");
+        tracing::info!(%end, delay_ms = delay.as_millis() as u64, "no session with the node; reconnecting");
         self.shared.with(|core, _| core.session_failure = Some(why));
         let SessionEnd::Refused { code, message, .. } = end.decisive() else { return };
         self.shared.with(|core, _| core.session_refusal = Some((code.clone(), message.clone())));
@@ -429,14 +429,15 @@ impl Connector {
             match random_array(&*self.shared.entropy) {
                 Ok(outbox) => {
                     tracing::error!(
-                        "the node has heard of this outbox what it does not know of itself, or of another outbox since: it was rolled back or \
-                         copied, or a second process speaks with this gateway's credentials. It goes on under a new identity, and what \
-                         earlier boots left are dead letters. Let one process run for a gateway, with one state directory, and give any \
-                         other one credentials of its own (`twinctl gateway add`)"
+                        "the node has seen a newer state of this outbox, or another outbox for this gateway: the \
+                         outbox was rolled back or copied, or a second process is using this gateway's credentials. \
+                         The outbox continues with a new identity, and messages from before the last restart become \
+                         dead letters. Run one process with one state directory per gateway, and give any other \
+                         process its own credentials (`twinctl gateway add`)"
                     );
                     self.shared.with(|core, now: Duration| core.renew_outbox(OutboxId(outbox), now));
                 }
-                Err(error) => tracing::error!(%error, "the outbox needs a new identity"),
+                Err(error) => tracing::error!(%error, "failed to generate a new outbox identity"),
             }
         }
     }

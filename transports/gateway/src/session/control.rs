@@ -51,8 +51,8 @@ fn put<W: AsyncWrite + Unpin>(writer: &mut FrameWriter<W>, frame: &Frame) -> Res
         put => return put,
     };
     let Frame::CallResult(CallResult { twin, call, .. }) = frame else { return Err(error) };
-    tracing::error!(%twin, %error, "the answer to a call cannot be sent");
-    let payload = format!("the gateway cannot send the answer: {error}").as_str().into();
+    tracing::error!(%twin, %error, "failed to send method response");
+    let payload = format!("the gateway cannot send the response: {error}").as_str().into();
     let outcome = CallOutcome::Answered { status: 500, payload };
     writer.put(&CallResult { twin: twin.clone(), call: *call, outcome }.into())
 }

@@ -28,7 +28,7 @@ pub(crate) async fn downlink(
         match reader.next().await {
             Ok(Some(Frame::Refused(refused))) => return refused.into(),
             Ok(Some(Frame::Notice(notice))) => {
-                tracing::warn!(code = notice.code, message = notice.message, "the node gives notice");
+                tracing::warn!(code = notice.code, message = notice.message, "received a notice from the node");
                 shared.with(|core, _| core.notice = Some((notice.code, notice.message)));
             }
             Ok(Some(Frame::Uplink(uplink))) => {
@@ -58,10 +58,10 @@ pub(crate) async fn downlink(
                     Frame::Roamed(roamed) => core.roamed(roamed.items, now),
                     // A stay that is over is over, whatever the answer.
                     Frame::DetachResults(_) => {}
-                    other => tracing::warn!(kind = other.kind_name(), "the node sent a frame that has no place here"),
+                    other => tracing::warn!(kind = other.kind_name(), "ignoring unexpected frame from the node"),
                 });
             }
-            Ok(None) => return SessionEnd::Failed("the node finished the control stream".into()),
+            Ok(None) => return SessionEnd::Failed("the node closed the control stream".into()),
             Err(error) => return error.into(),
         }
     }
@@ -79,7 +79,7 @@ fn run(shared: &Arc<GatewayShared>, call: Call) {
         return;
     };
     let Ok(permit) = Arc::clone(&shared.methods.running).try_acquire_owned() else {
-        let outcome = answered(MethodAnswer::new(503, "the gateway runs as many methods as it may"));
+        let outcome = answered(MethodAnswer::new(503, "too many method calls are running on the gateway"));
         shared.with(|core, _| core.answer_call(call.twin, call.call, outcome));
         return;
     };
@@ -106,7 +106,7 @@ async fn handle(handler: &MethodHandler, call: MethodCall) -> Option<MethodAnswe
     let method = call.method.clone();
     // The application's panic is the application's answer: the gateway goes on.
     let Ok(future) = std::panic::catch_unwind(AssertUnwindSafe(|| handler(call))) else {
-        return Some(MethodAnswer::new(500, format!("the handler of {method} panicked").as_str()));
+        return Some(MethodAnswer::new(500, format!("the handler for method {method} panicked").as_str()));
     };
     Some(future?.await)
 }
@@ -114,7 +114,7 @@ async fn handle(handler: &MethodHandler, call: MethodCall) -> Option<MethodAnswe
 /// Instead of an answer that the node would not take, status 500 with the reason.
 fn answered(answer: MethodAnswer) -> CallOutcome {
     let MethodAnswer { status, payload } = answer;
-    match check_payload(&payload, "method answer") {
+    match check_payload(&payload, "method response") {
         Ok(()) => CallOutcome::Answered { status: status.into(), payload: payload.into() },
         Err(refusal) => CallOutcome::Answered { status: 500, payload: refusal.to_string().as_str().into() },
     }

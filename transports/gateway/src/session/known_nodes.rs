@@ -98,7 +98,7 @@ impl KnownNodes {
         let written =
             serde_json::to_vec(&self.kept).map_err(Into::into).and_then(|json| private_file::write(path, &json));
         if let Err(error) = written {
-            tracing::info!(path = %path.display(), %error, "the cluster's nodes and its latest owner are known in this run only");
+            tracing::info!(path = %path.display(), %error, "failed to save nodes.json; the cluster's node addresses and latest leader term will be lost on restart");
         }
     }
 }
@@ -109,8 +109,7 @@ fn read(path: &Path) -> Option<StoredNodes> {
         Err(SmallFileError::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => return None,
         Err(error) => Err(error.to_string()),
     };
-    read.inspect_err(|error| tracing::info!(path = %path.display(), error, "what it says of the nodes is not used"))
-        .ok()
+    read.inspect_err(|error| tracing::info!(path = %path.display(), error, "ignoring unreadable nodes.json")).ok()
 }
 
 /// Keeps only valid node addresses, up to the limit, since the list comes from outside.

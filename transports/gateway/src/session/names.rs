@@ -99,8 +99,8 @@ impl NodeNameResolver {
         };
         for name in &self.all {
             if name.addresses.is_empty() {
-                let why = name.failure.as_deref().unwrap_or("no answer yet");
-                found.failures.push(format!("cannot look up {:?} (host:port): {why}", name.text));
+                let why = name.failure.as_deref().unwrap_or("the DNS lookup is still pending");
+                found.failures.push(format!("cannot resolve {:?} (host:port): {why}", name.text));
             } else {
                 found.addresses.push(name.addresses.clone());
             }
@@ -117,7 +117,7 @@ impl NodeHostName {
     fn note(&mut self, result: io::Result<Vec<SocketAddr>>) {
         self.is_looked_up = false;
         match result {
-            Ok(addresses) if addresses.is_empty() => self.failure = Some("it has no address".into()),
+            Ok(addresses) if addresses.is_empty() => self.failure = Some("no addresses found".into()),
             Ok(addresses) => self.addresses = addresses,
             Err(error) => self.failure = Some(error.to_string()),
         }

@@ -80,7 +80,7 @@ pub(crate) async fn reach(
     match timeout(patience, reach_by_either(address, &shown, &ways)).await {
         Ok(Ok(reached)) => Ok(FreshLink { begun, ..reached }),
         Ok(Err(end)) => Err(end),
-        Err(_) => Err(SessionEnd::Failed(format!("{address} does not answer within {patience:?}"))),
+        Err(_) => Err(SessionEnd::Failed(format!("{address} did not respond within {patience:?}"))),
     }
 }
 
@@ -117,7 +117,7 @@ async fn reach_by_either(
     };
     match (quic, tcp) {
         (Err(ConnectFailure::Silent(_)), Ok(reached)) => {
-            tracing::info!(%address, "QUIC has no answer from the node, and TCP has: the session goes by TCP");
+            tracing::info!(%address, "node responds over TCP but not over QUIC; falling back to TCP");
             ways.lock().blocked(Instant::now());
             Ok(reached)
         }
@@ -166,7 +166,7 @@ fn standby(address: SocketAddr) -> SessionEnd {
 }
 
 fn not_trusted(error: &dyn std::fmt::Display) -> SessionEnd {
-    SessionEnd::Failed(format!("{error}; the CA in the credentials is not that of the node at this address"))
+    SessionEnd::Failed(format!("{error}; the CA in the credentials does not match the node at this address"))
 }
 
 /// TLS alerts by which our own side says that it does not trust the node's certificate: bad certificate, unknown CA, and a

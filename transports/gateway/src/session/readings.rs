@@ -76,9 +76,9 @@ async fn listen(shared: &GatewayShared, mut reader: FrameReader<RecvStream>, due
             }
             Ok(Some(Frame::Refused(refused))) => return refused.into(),
             Ok(Some(other)) => {
-                tracing::warn!(kind = other.kind_name(), "the node sent a frame that has no place here");
+                tracing::warn!(kind = other.kind_name(), "ignoring unexpected frame from the node");
             }
-            Ok(None) => return SessionEnd::Failed("the node finished the stream of readings".into()),
+            Ok(None) => return SessionEnd::Failed("the node closed the stream for twin reads".into()),
             Err(error) => return error.into(),
         }
     }

@@ -32,7 +32,7 @@ impl RenewalState {
                 // Once: it may stay so, and is looked at again and again.
                 let text = error.to_string();
                 if self.told.as_ref() != Some(&text) {
-                    tracing::warn!(%error, "the gateway goes on with the credentials that it has");
+                    tracing::warn!(%error, "failed to reload credentials; keeping the current credentials");
                     self.told = Some(text);
                 }
                 None
@@ -50,7 +50,7 @@ impl RenewableCredentials {
     pub(crate) fn to_show(&self) -> Arc<Credentials> {
         let mut state = self.0.lock();
         if let Some(renewed) = state.look() {
-            tracing::info!("the gateway's credentials were renewed");
+            tracing::info!("loaded renewed gateway credentials");
             state.shown = Arc::new(renewed);
         }
         Arc::clone(&state.shown)

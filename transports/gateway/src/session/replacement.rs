@@ -44,10 +44,10 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
             LivenessVerdict::Waiting => {}
             LivenessVerdict::Overdue => drop(beat(shared, link)),
             LivenessVerdict::Silent => {
-                tracing::info!("the node is silent; trying a new link beside the old one");
+                tracing::info!("node is not responding; opening a second connection");
                 tokio::select! {
                     reached = reach() => return reached,
-                    () = heard(shared, link, &mut liveness) => tracing::info!("the node is heard again"),
+                    () = heard(shared, link, &mut liveness) => tracing::info!("node is responding again"),
                 }
             }
         }

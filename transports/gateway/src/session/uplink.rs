@@ -119,7 +119,7 @@ fn fill(shared: &GatewayShared, class: Class, batcher: &mut BatchEncoder, batch:
     let bodies = bodies(shared, &batch.messages)?;
     for (place, (message, body)) in batch.messages.iter().zip(bodies).enumerate() {
         let Some(body) = body else {
-            give_up(shared, class, batch.batch, place, message, "it cannot be read from the outbox");
+            give_up(shared, class, batch.batch, place, message, "the message is unreadable in the outbox");
             return Ok(());
         };
         match push(shared, class, batcher, message, &body) {
@@ -138,7 +138,7 @@ fn fill(shared: &GatewayShared, class: Class, batcher: &mut BatchEncoder, batch:
 }
 
 fn give_up(shared: &GatewayShared, class: Class, batch: u64, place: usize, message: &OutgoingMessage, why: &str) {
-    tracing::error!(twin = %message.twin, number = %message.first, why, "a message cannot be sent");
+    tracing::error!(twin = %message.twin, number = %message.first, why, "failed to send message");
     let refusal = Refusal::Invalid { message: format!("the gateway cannot send the message: {why}") };
     shared.with(|core, now| core.cannot_send(class, batch, place, message.key, refusal, now));
 }
@@ -181,7 +181,7 @@ fn bodies(shared: &GatewayShared, messages: &[OutgoingMessage]) -> Result<Vec<Op
     let mut read = Vec::new().into_iter();
     if !filed.is_empty() {
         let db = shared.core.lock().db.clone().ok_or("the gateway is shut down")?;
-        read = read_bodies(&db, &filed).map_err(|error| format!("the outbox cannot be read: {error}"))?.into_iter();
+        read = read_bodies(&db, &filed).map_err(|error| format!("cannot read the outbox: {error}"))?.into_iter();
     }
     Ok(messages
         .iter()
@@ -216,9 +216,9 @@ async fn read(
             Ok(Some(Frame::Credit(credit))) => shared.with(|core, _| core.credited(class, credit.total)),
             Ok(Some(Frame::Refused(refused))) => return refused.into(),
             Ok(Some(other)) => {
-                tracing::warn!(kind = other.kind_name(), "the node sent a frame that has no place here");
+                tracing::warn!(kind = other.kind_name(), "ignoring unexpected frame from the node");
             }
-            Ok(None) => return SessionEnd::Failed("the node finished a stream of acks".into()),
+            Ok(None) => return SessionEnd::Failed("the node closed an acknowledgement stream".into()),
             Err(error) => return error.into(),
         }
     }

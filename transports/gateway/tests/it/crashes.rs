@@ -113,7 +113,10 @@ async fn a_position_that_does_not_rise_is_refused_and_changes_nothing() {
     let gateway = node.gateway("g1", dir.path());
     gateway.report_at(&id("d"), &json!({"a": 1}), "s", 5).await.unwrap();
     let error = gateway.report_at(&id("d"), &json!({"a": 2}), "s", 5).await.unwrap_err();
-    assert!(error.to_string().contains("position 5 of source \"s\" is not above 5"), "{error}");
+    assert!(
+        error.to_string().contains("position 5 of source \"s\" must be greater than the last stored position, 5"),
+        "{error}"
+    );
     within("all acks", gateway.drained()).await.unwrap();
     assert_eq!(node.world.reported(&id("d")), r#"{"a":1}"#);
 }

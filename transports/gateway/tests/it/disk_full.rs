@@ -82,7 +82,7 @@ async fn a_full_disk_refuses_by_name_keeps_what_was_promised_and_goes_on_when_th
     assert!(matches!(&refused, ReportError::Append(AppendError::NoRoom { .. })), "{refused}");
     assert!(refused.is_full() && refused.retry_after() >= Some(Duration::from_secs(1)), "{refused}");
     let told = refused.to_string();
-    assert!(told.contains("/faulty/outbox.redb") && told.contains("make room"), "{told}");
+    assert!(told.contains("/faulty/outbox.redb") && told.contains("free some space"), "{told}");
     tokio::time::timeout(A_WHILE, &mut last).await.expect_err("a promise without room");
     let status = gateway.status();
     assert!(status.disk_full && status.disk_failure.is_none(), "a full disk is not a failed disk");
@@ -170,7 +170,7 @@ async fn a_first_start_on_a_full_disk_says_why_not() {
     let disk = FaultyDisk::new();
     disk.leave_room(Some(0));
     let error = Gateway::open(options(&node, &disk)).unwrap_err().to_string();
-    assert!(error.contains("/faulty/outbox.redb") && error.contains("has room"), "{error}");
+    assert!(error.contains("/faulty/outbox.redb") && error.contains("has free space"), "{error}");
 }
 
 /// Stops it at once, with what it has.

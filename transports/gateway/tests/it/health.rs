@@ -46,7 +46,7 @@ async fn heartbeats_tell_of_backlog_load_link_power_and_signal() {
     .await;
     // What none can have changes nothing, and says what is wrong.
     let error = gateway.set_health(GatewayHealth { rssi_dbm: Some(-1000), ..said }).unwrap_err();
-    assert_eq!(error.to_string(), "rssi_dbm is -1000, but it is from -200 to 50");
+    assert_eq!(error.to_string(), "rssi_dbm is -1000, but must be from -200 to 50");
     let before = node.world.heartbeat().unwrap().number;
     until("the next", || node.world.heartbeat().is_some_and(|heartbeat| heartbeat.number > before + 1)).await;
     assert_eq!(health().rssi_dbm, Some(-71));

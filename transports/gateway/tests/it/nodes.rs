@@ -71,7 +71,7 @@ async fn without_an_active_node_the_status_says_what_each_answered_and_the_next_
     let gateway = open(&node, "g1", dir.path(), &[node.addr(), silent, standby.addr()]);
     let wanted = [
         format!("{} is a standby", node.addr()),
-        format!("{silent} does not answer within"),
+        format!("{silent} did not respond within"),
         format!("{} is a standby", standby.addr()),
     ];
     until("all three are named", || {
@@ -159,6 +159,6 @@ fn a_list_with_a_mistake_in_it_is_refused_with_what_is_wrong() {
     let dir = tempfile::tempdir().unwrap();
     let opened = Gateway::open(Options { node: "n1:8443,n2".into(), ..node.options("g1", dir.path()) });
     let Err(error @ OpenError::Option { name: "node", .. }) = opened else { panic!("{opened:?}") };
-    assert!(error.to_string().contains("\"n2\" is not the address of a node, as it has no port"), "{error}");
+    assert!(error.to_string().contains("invalid node address \"n2\" (the port is missing)"), "{error}");
     assert_eq!(dir.path().read_dir().unwrap().count(), 0, "nothing was written");
 }

@@ -164,7 +164,7 @@ async fn a_node_that_is_not_trusted_is_told() {
     options.credentials.ca = other.credentials("g1").ca;
     let gateway = Gateway::open(options).unwrap();
     until("the reason", || {
-        gateway.status().failure.is_some_and(|why| why.contains("the CA in the credentials is not that of the node"))
+        gateway.status().failure.is_some_and(|why| why.contains("the CA in the credentials does not match the node"))
     })
     .await;
     let status = gateway.status();

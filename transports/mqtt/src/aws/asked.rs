@@ -46,7 +46,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             // Firmware tells more than its shadow. That goes nowhere here, and is no reason to be without the shadow. The audit log has it once a
             // connection, or it would hide there what else is refused.
             if !std::mem::replace(&mut self.publishes_elsewhere, true) {
-                self.refused(&format!("its messages to topics such as {:?}: only classic shadows are served", &*topic));
+                self.refused(&format!(
+                    "messages to topics such as {:?} are dropped: only classic shadows are supported",
+                    &*topic
+                ));
             }
             return match qos_pid.pid() {
                 Some(packet) => self.wire.puback(packet, None).await,
@@ -74,7 +77,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             Err(problem) => {
                 let is_heard = self.things.get(&thing).is_some_and(|thing| thing.hears("update/rejected"));
                 if request == ShadowRequestKind::Update && !is_heard {
-                    self.refused(&format!("its update of thing {thing}: {}", problem.message));
+                    self.refused(&format!("update of thing {thing} refused: {}", problem.message));
                 }
                 ("rejected", problem.body(token.as_deref(), self.clock.wall()))
             }

@@ -57,18 +57,18 @@ pub(crate) fn sign_in(
         why,
     };
     let Some(CertificateKey { sha256, ends_at, .. }) = certificate else {
-        return Err(unauthorized("an AWS client signs in with a certificate, and it showed none".to_owned()));
+        return Err(unauthorized(
+            "an AWS client must authenticate with a certificate, but none was presented".to_owned(),
+        ));
     };
     let Some(site) = known.certificates.site_of_client(&sha256) else {
         return Err(unauthorized(
-            "the certificate is registered for no thing that there is, or all its things are locked out".to_owned(),
+            "the certificate is not registered for any existing thing, or all of its things are disabled".to_owned(),
         ));
     };
     if let Some(ended) = ends_at.filter(|ends_at| *ends_at <= known.now) {
         let (ended, now) = (rfc3339(ended), rfc3339(known.now));
-        return Err(unauthorized(format!(
-            "the certificate ended at {ended}, and this node's clock says {now}: renew it"
-        )));
+        return Err(unauthorized(format!("the certificate expired at {ended} (this node's time is {now}): renew it")));
     }
     // Those without an id do not take each other's places.
     let id = if connect.client_id.is_empty() { peer.to_string().into() } else { connect.client_id.clone() };
@@ -107,7 +107,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         let entered = match self.enter_client(&client, peer).await {
             Ok(entered) => entered,
             Err(refusal) => {
-                tracing::info!(client = %id, %peer, %refusal, "an AWS client was not let in");
+                tracing::info!(client = %id, %peer, %refusal, "AWS client connection refused");
                 self.count(ConnackFailure::Unavailable);
                 return wire.deny(ConnackFailure::Unavailable).await;
             }
@@ -120,7 +120,7 @@ impl<B: SessionBackend> MqttServerState<B> {
                 if matches!(ended, DisconnectReason::NotTaken(_)) {
                     self.count(ConnackFailure::Unavailable);
                 }
-                return tracing::info!(client = %id, %peer, %ended, "an AWS client was not let in, or left meanwhile");
+                return tracing::info!(client = %id, %peer, %ended, "AWS client was refused or disconnected during session setup");
             }
         };
         tracing::info!(client = %id, %peer, resumed, "AWS client connected");

@@ -120,7 +120,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             match self.listen(filter).await? {
                 Ok(thing) => differing.extend(thing),
                 Err(why) => {
-                    tracing::info!(client = %self.client.key.id, filter, why, "the session of an AWS client is not resumed");
+                    tracing::info!(client = %self.client.key.id, filter, why, "failed to resume AWS client session");
                     is_whole = false;
                 }
             }
@@ -148,7 +148,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             self.keeping.put_off_at = Instant::now() + CLIENT_SESSION_PUT_OFF;
             return Ok(());
         }
-        tracing::warn!(client = %self.client.key.id, "the session of an AWS client is not kept: there is no room for more");
+        tracing::warn!(client = %self.client.key.id, "AWS client session not persisted: session limit reached");
         self.keeping.life = None;
         self.forget().await
     }
@@ -162,7 +162,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         self.keeping.life = life;
         let left = if life.is_some() { self.keep().await } else { self.forget().await };
         if let Err(ended) = left {
-            tracing::debug!(client = %self.client.key.id, %ended, "the end of an AWS client's session is not known to others");
+            tracing::debug!(client = %self.client.key.id, %ended, "failed to store AWS client session state on disconnect");
         }
     }
 }
@@ -171,7 +171,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 pub(crate) async fn sweep<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: CancellationToken) {
     loop {
         if let Err(refusal) = door.options.client_sessions.sweep().await {
-            tracing::debug!(%refusal, "sessions of AWS clients that have ended are still there");
+            tracing::debug!(%refusal, "failed to remove expired AWS client sessions");
         }
         tokio::select! {
             () = stop.cancelled() => return,

@@ -36,7 +36,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
                     differing.extend(thing);
                 }
                 Err(why) => {
-                    self.refused(&format!("it may not subscribe to {:?}: {why}", &**filter));
+                    self.refused(&format!("the client may not subscribe to {:?}: {why}", &**filter));
                     granted.push(None);
                 }
             }
@@ -54,9 +54,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     /// Gives the thing whose differences it listens to from now on, if it does. What is refused is said for people.
     pub(super) async fn listen(&mut self, filter: &str) -> Result<Result<Option<TwinId>, String>, DisconnectReason> {
         let known = topic::split(filter).filter(|(_, rest)| topic::is_filter(rest));
-        let Some((id, rest)) = known else { return Ok(Err("it is no topic of a classic shadow".to_owned())) };
+        let Some((id, rest)) = known else { return Ok(Err("not a classic shadow topic".to_owned())) };
         if !self.may_touch(&id).await? {
-            return Ok(Err(format!("its certificate may not touch thing {id}")));
+            return Ok(Err(format!("the client's certificate is not authorized for thing {id}")));
         }
         let mut thing = self.things.remove(&id).unwrap_or_default();
         let heard_difference = thing.hears("update/delta");
@@ -65,7 +65,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
         let mut refused = None;
         if self.filters > CLIENT_FILTERS_MAX {
-            refused = Some(format!("a connection has {CLIENT_FILTERS_MAX} subscriptions at most"));
+            refused = Some(format!("a connection can have at most {CLIENT_FILTERS_MAX} subscriptions"));
         } else if thing.hears_changes() && thing.watching.is_none() {
             // First watched, then read: no change falls between the two.
             thing.watching = self.backend.watch(&id, self.changes.clone());
@@ -73,7 +73,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             thing.known = view.as_ref().and_then(|view| LastSentShadow::new(view, &self.room));
             if thing.watching.is_none() || thing.known.is_some() != view.is_some() {
                 thing.watching = None;
-                refused = Some("this node has clients listen to as many things as it can".to_owned());
+                refused = Some("this node has reached its limit of subscribed things".to_owned());
             }
         }
         if refused.is_some() && thing.forget(rest) {
@@ -110,7 +110,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             if self.may_touch_anything() {
                 return Ok(());
             }
-            return Err(DisconnectReason::Closed("its certificate may touch no thing any more".to_owned()));
+            return Err(DisconnectReason::Closed(
+                "the client's certificate is no longer authorized for any thing".to_owned(),
+            ));
         }
         match self.view(id).await? {
             Ok(view) => self.tell(id, view, None).await,
@@ -132,7 +134,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         thing.known = LastSentShadow::new(&view, &self.room);
         if thing.known.is_none() {
             // It grew. On its next connection the client learns what it may listen to.
-            let what = "the room for what clients of shadows heard last".to_owned();
+            let what = "the memory budget for shadow subscriptions".to_owned();
             return Err(DisconnectReason::NotTaken(Refusal::Busy { what, retry_after_ms: 0 }));
         }
         let is_new = previous.is_none();

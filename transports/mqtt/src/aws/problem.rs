@@ -29,7 +29,7 @@ impl ShadowError {
 
     pub(crate) fn not_registered(thing: &str, site: &SiteId) -> Self {
         let message = format!(
-            "Forbidden: thing '{thing}' is not registered, and the enrolment of site {site} lets only registered ones in"
+            "Forbidden: thing '{thing}' is not registered, and the enrolment of site {site} allows only registered things"
         );
         Self { code: 403, message }
     }

@@ -28,14 +28,14 @@ pub(crate) fn open(payload: &[u8]) -> (ClientToken, Result<Members, ShadowError>
     }
     let members = match parse(payload, "the payload") {
         Ok(Value::Object(members)) => members,
-        Ok(_) => return (None, Err(ShadowError::bad("Invalid JSON: the payload is no object"))),
+        Ok(_) => return (None, Err(ShadowError::bad("Invalid JSON: the payload must be an object"))),
         Err(error) => return (None, Err(ShadowError::bad(format!("Invalid JSON: {error}")))),
     };
     match members.get("clientToken") {
         None => (None, Ok(members)),
         Some(Value::String(token)) if token.len() <= CLIENT_TOKEN_BYTES_MAX => (Some(token.clone()), Ok(members)),
         Some(_) => {
-            let message = format!("Invalid clientToken: it is a string of {CLIENT_TOKEN_BYTES_MAX} bytes at most");
+            let message = format!("Invalid clientToken: must be a string of at most {CLIENT_TOKEN_BYTES_MAX} bytes");
             (None, Err(ShadowError::bad(message)))
         }
     }
@@ -48,7 +48,7 @@ pub(crate) fn update(mut members: Members) -> Result<ShadowUpdate, ShadowError> 
         Some(Value::Number(twin_core::value::Number::Integer(version))) if version >= 0 => {
             Some(version.cast_unsigned())
         }
-        Some(_) => return Err(ShadowError::bad("Invalid version: it is a whole number")),
+        Some(_) => return Err(ShadowError::bad("Invalid version: must be a non-negative integer")),
     };
     let mut state = match members.remove("state") {
         Some(Value::Object(state)) => state,

@@ -147,7 +147,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             }
             ClientPacket::Pingreq => self.wire.pingresp().await,
             ClientPacket::Disconnect | ClientPacket::DisconnectWithWill => Err(DisconnectReason::Left),
-            ClientPacket::Connect(_) => Err(DisconnectReason::Forbidden("a second CONNECT".to_owned())),
+            ClientPacket::Connect(_) => Err(DisconnectReason::Forbidden("received a second CONNECT packet".to_owned())),
         }
     }
 
@@ -192,7 +192,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
         let payload = to_compact(body).into_bytes();
         if !self.wire.publish(QosPid::Level0, false, &topic::of(thing, heard), payload).await? {
-            tracing::info!(client = %self.client.key.id, %thing, heard, "a message is larger than an AWS client takes");
+            tracing::info!(client = %self.client.key.id, %thing, heard, "dropping message that exceeds the AWS client's maximum packet size");
         }
         Ok(())
     }
@@ -200,7 +200,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 
 /// The connection of a client that asks for another's thing ends.
 pub(super) fn not_its_own(thing: &TwinId) -> DisconnectReason {
-    DisconnectReason::Forbidden(format!("its certificate may not touch thing {thing}"))
+    DisconnectReason::Forbidden(format!("the client's certificate is not authorized for thing {thing}"))
 }
 
 pub(super) fn unreadable(error: ViewError) -> DisconnectReason {

@@ -21,17 +21,17 @@ pub(super) enum Opcode {
 /// Reason to close a connection from this side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ProtocolViolation {
-    #[error("a frame is not masked")]
+    #[error("a WebSocket frame is not masked")]
     Unmasked,
-    #[error("a frame uses an extension that was not agreed on")]
+    #[error("a WebSocket frame uses an extension that was not negotiated")]
     Extension,
-    #[error("a frame is of a kind that there is not")]
+    #[error("a WebSocket frame has an unknown opcode")]
     Opcode,
-    #[error("the frames of a message are out of order")]
+    #[error("the frames of a WebSocket message are out of order")]
     Order,
-    #[error("a ping, pong or close is in pieces or has more than {CONTROL_BYTES_MAX} bytes")]
+    #[error("a WebSocket ping, pong or close frame is fragmented or exceeds {CONTROL_BYTES_MAX} bytes")]
     Control,
-    #[error("a message is text, and MQTT is binary")]
+    #[error("received a WebSocket text message, but MQTT requires binary messages")]
     Text,
 }
 

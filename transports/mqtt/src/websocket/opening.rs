@@ -40,24 +40,25 @@ pub(crate) enum SniffedConnection<S> {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum UpgradeRefusal {
     #[error(
-        "AWS's Signature 4 is not served: a client of device shadows signs in with its certificate over MQTT, at this port or that of --mqtt \
-         (mtls_from_path in AWS's SDKs), and not over WebSockets"
+        "AWS Signature Version 4 is not supported: a device shadow client must connect over MQTT with its \
+         certificate (mtls_from_path in AWS's SDKs), on this port or the --mqtt port, not over WebSockets"
     )]
     Signature4,
     #[error(
-        "WebSockets are served at {AZURE}, as Azure's SDKs ask for them; other MQTT clients need none, at this port or that of --mqtt"
+        "WebSockets are served only at {AZURE}, for Azure's SDKs; other MQTT clients can connect without WebSockets, \
+         on this port or the --mqtt port"
     )]
     Elsewhere,
-    #[error("this address is for WebSockets of version 13, and the request asks for none")]
+    #[error("this path requires an upgrade to WebSocket version 13")]
     NoWebSocket,
-    #[error("Sec-WebSocket-Key has to be the base64 of 16 bytes")]
+    #[error("Sec-WebSocket-Key must be 16 bytes encoded in base64")]
     Key,
     #[error(
-        "Sec-WebSocket-Protocol has to be mqtt: Azure's SDKs have MQTT over WebSockets beside AMQP, which is not served"
+        "Sec-WebSocket-Protocol must be mqtt: AMQP is not supported, so select MQTT over WebSockets in Azure's SDK"
     )]
     Protocol,
     #[error(
-        "the request's head is not HTTP/1.1, or has more than {HTTP_HEADERS_MAX} headers or {HTTP_HEAD_BYTES_MAX} bytes"
+        "the request is not HTTP/1.1, or its head exceeds {HTTP_HEADERS_MAX} headers or {HTTP_HEAD_BYTES_MAX} bytes"
     )]
     Head,
 }
@@ -244,11 +245,11 @@ mod tests {
         let many = "X: y\r\n".repeat(HTTP_HEADERS_MAX);
         let long = format!("X: {}\r\n", "y".repeat(HTTP_HEAD_BYTES_MAX));
         for (path, headers, status, why) in [
-            (signed, KEY, 403, "AWS's Signature 4"),
-            ("/mqtt", KEY, 404, "served at /$iothub/websocket"),
+            (signed, KEY, 403, "AWS Signature Version 4"),
+            ("/mqtt", KEY, 404, "served only at /$iothub/websocket"),
             (AZURE, version, 400, "Sec-WebSocket-Key"),
             (AZURE, KEY, 426, "version 13"),
-            (AZURE, &[KEY, version, "Sec-WebSocket-Protocol: AMQPWSB10\r\n"].concat(), 400, "has to be mqtt"),
+            (AZURE, &[KEY, version, "Sec-WebSocket-Protocol: AMQPWSB10\r\n"].concat(), 400, "must be mqtt"),
             (AZURE, &many, 400, "headers"),
             (AZURE, &long, 400, "bytes"),
         ] {

@@ -80,7 +80,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         let (used, said) = match self.frames.read(&mut self.came) {
             Ok(read) => read,
             Err(violation) => {
-                tracing::debug!(%violation, "a WebSocket is closed");
+                tracing::debug!(%violation, "closing WebSocket after a protocol violation");
                 self.is_over = true;
                 self.say(Opcode::Close, &violation.code().to_be_bytes());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, violation));

@@ -30,7 +30,7 @@ async fn a_node_without_a_good_invitation_is_refused_with_words() {
         audit["entries"].as_array().cloned().unwrap_or_default()
     };
     let is_gateway = |entry: &Value| {
-        let is_told = entry["detail"].as_str().is_some_and(|detail| detail.contains("does not speak as nodes do"));
+        let is_told = entry["detail"].as_str().is_some_and(|detail| detail.contains("TLS handshake is not compatible"));
         entry["what"] == "node-refused" && entry["from"] == "127.0.0.1" && is_told
     };
     wait_for("it is in the audit log", lines, |lines| lines.iter().any(is_gateway));

@@ -45,7 +45,7 @@ fn a_device_with_another_key_or_without_a_twin_is_not_let_in() {
     let (key, other) = (node.register("lamp-7"), node.register("lamp-8"));
     let Some(mut device) = Device::start(&node, "lamp-7", &other) else { return };
     assert_eq!(device.try_do(json!(["connect"])), Err("CredentialError".to_owned()));
-    node.is_told("signed with another key");
+    node.is_told("not signed with the device's key");
     assert_eq!(node.twind.request("DELETE", "twins/lamp-7", None).0, 204);
     let mut device = Device::start(&node, "lamp-7", &key).unwrap();
     assert_eq!(device.try_do(json!(["connect"])), Err("CredentialError".to_owned()));

@@ -55,7 +55,7 @@ fn a_token_lets_its_device_in_until_it_ends_however_the_id_is_encoded() {
         assert_eq!(signs_in(resource, later), 0, "{resource}");
     }
     assert_eq!(signs_in("hub%2Fdevices%2Ffloor%3A2%3Dlamp%407", past), 5);
-    node.is_told("the token has ended");
+    node.is_told("the token has expired");
 }
 
 #[test]
@@ -346,7 +346,7 @@ fn a_device_whose_tls_fails_is_counted_and_stands_in_the_audit_log() {
     // A CONNECT, of a device that was set up without TLS.
     let mut device = TcpStream::connect((node.host.as_str(), 8883)).unwrap();
     device.write_all(b"\x10\x10\x00\x04MQTT\x04\x02\x00\x3c\x00\x04lamp").unwrap();
-    node.is_told("over MQTT: TLS failed");
+    node.is_told("over MQTT: TLS handshake failed");
     assert_eq!(node.twind.metric("twinmesh_mqtt_refused_total{reason=\"tls\"}"), 1);
 }
 

@@ -132,7 +132,7 @@ fn a_will_is_published_where_the_connection_is_lost_and_not_after_a_disconnect()
         (client.sign_in_leaving((topic, payload), "any", "lamp-7", &key), client)
     };
     assert_eq!(sign_in("twins/lamp-8/events/gone", "{}").0, [0, 5]);
-    node.is_told("its will is for");
+    node.is_told("may not publish to its will topic");
     let (reported, offline) = ("twins/lamp-7/reported", r#"{"online":false}"#);
     let (signed_in, mut leaving) = sign_in(reported, offline);
     assert_eq!(signed_in, [0, 0]);
@@ -191,7 +191,7 @@ fn a_plain_client_raises_alarms_as_gateways_do() {
     client.publish("twins/lamp-7/alarms/door", r#"{"severity":"critical","payload":{"open":60}}"#);
     client.publish("twins/lamp-7/alarms/door", r#"{"severity":"bad"}"#);
     client.publish("twins/lamp-7/alarms/door", &json!({ "payload": "x".repeat(4096) }).to_string());
-    node.is_told("severity is info");
+    node.is_told("severity must be info");
     client.publish("twins/lamp-7/alarms/door", r#"{"severity":"info"}"#);
     let (status, raised) = node.twind.request("GET", "twins/lamp-7/alarms", None);
     let of = |alarm: &Value| ["name", "severity", "payload", "gateway"].map(|member| alarm[member].clone());

@@ -83,8 +83,8 @@ fn who_signs_in_with_signature_4_is_told_what_is_served() {
     let body: serde_json::Value = serde_json::from_str(body).unwrap();
     assert!(head.starts_with("HTTP/1.1 403 "), "{head}");
     assert_eq!((&body["code"], &body["status"]), (&json!("aws-signature-not-served"), &json!(403)));
-    assert!(body["detail"].as_str().unwrap().contains("signs in with its certificate"), "{body}");
-    node.is_told("AWS's Signature 4 is not served");
+    assert!(body["detail"].as_str().unwrap().contains("connect over MQTT with its certificate"), "{body}");
+    node.is_told("AWS Signature Version 4 is not supported");
 }
 
 #[test]
@@ -93,5 +93,5 @@ fn awss_sdk_is_refused_where_it_signs_in_with_signature_4() {
     let (node, certificate) = (node(dir.path()), Certificate::new(dir.path(), "lamp-8"));
     let Some(mut client) = Device::start_aws(&node, 3, None, "app", &certificate) else { return };
     assert_eq!(client.try_do(json!(["connect_signed"])), Err("AwsCrtError".to_owned()));
-    node.is_told("AWS's Signature 4 is not served");
+    node.is_told("AWS Signature Version 4 is not supported");
 }

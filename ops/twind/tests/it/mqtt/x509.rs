@@ -24,7 +24,7 @@ fn a_device_of_azures_sdk_signs_in_with_its_certificate_and_not_with_anothers() 
     assert_eq!(node.reported("lamp-7")["t"], 21);
     let mut stranger = Device::start_x509(&node, "lamp-7", &other).unwrap();
     assert_eq!(stranger.try_do(json!(["connect"])), Err("CredentialError".to_owned()));
-    wait_for("it is told", || refusals(&node), |audit| audit.contains("the certificate is not the device's"));
+    wait_for("it is told", || refusals(&node), |audit| audit.contains("not registered for this device"));
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn a_certificate_holds_until_it_ends_or_a_key_or_another_one_takes_its_place() {
     assert_eq!(sign_in(&node, &lamp), [0, 0]);
     let ended = lamp.renewed(dir.path(), "ended", 2020);
     assert_eq!(sign_in(&node, &ended), [0, 5]);
-    wait_for("it is told", || refusals(&node), |audit| audit.contains("certificate ended at 2020-01-01"));
+    wait_for("it is told", || refusals(&node), |audit| audit.contains("certificate expired at 2020-01-01"));
     assert_eq!(Client::connect(&node).sign_in("lamp-7", "", true), [0, 5], "no certificate, no password");
     let register = |pem: &str| {
         let body = json!({ "id": "lamp-7", "certificate": pem });

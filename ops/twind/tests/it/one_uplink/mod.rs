@@ -159,7 +159,7 @@ async fn a_gateway_whose_lan_address_is_not_there_yet_works_and_takes_part_once_
     for gateway in 1..=2 {
         store.report(gateway, 1).await;
         let failure = store.gateways[gateway - 1].status().lan_failure.unwrap();
-        assert!(failure.contains("nobody can listen"), "{failure}");
+        assert!(failure.contains("cannot listen on"), "{failure}");
     }
     assert_eq!(store.site()["uplink"]["holder"], json!(null));
     drop(taken);

@@ -118,7 +118,7 @@ fn a_device_that_two_gateways_hear_goes_from_one_to_the_other_ever_more_seldom()
     // One of them waits, and says why.
     let waiting: Vec<_> = site.gateways.iter().flat_map(|gateway| gateway.core.status(gateway.now).waiting).collect();
     assert_eq!(waiting.len(), 1, "{waiting:?}");
-    assert!(waiting[0].twin.as_str() == LABEL && waiting[0].why.contains("serves it"), "{waiting:?}");
+    assert!(waiting[0].twin.as_str() == LABEL && waiting[0].why.contains("serves the device"), "{waiting:?}");
     // Nothing of what they said has vanished.
     for gateway in &site.gateways {
         let counters = gateway.core.counters;

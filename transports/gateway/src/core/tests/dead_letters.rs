@@ -83,7 +83,7 @@ fn what_a_replay_cannot_help_is_said_and_left() {
     bench.report("large", "v", 1).unwrap();
     bench.drain(&mut node);
     let Outlook::None(why) = outlook_of(&bench, "large") else { panic!("{:?}", outlooks(&bench)) };
-    assert!(why.contains("too large"), "{why}");
+    assert!(why.contains("exceeds the size limit"), "{why}");
     let error = bench.core.replay(id_of(&bench, "large"), bench.now).unwrap_err();
     assert!(matches!(error, NotReplayed::Useless { .. }) && error.to_string().contains("discard it"), "{error}");
     assert_eq!(ids(&bench).len(), 1);

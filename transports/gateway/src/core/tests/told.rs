@@ -90,7 +90,7 @@ fn a_device_that_waits_says_why_and_the_log_tells_it_once() {
     assert!(bench.core.connected(session, bench.now));
     assert!(bench.core.take_attach(bench.now).is_some());
     for _ in 0..3 {
-        assert!(why(&mut bench).contains("not answered"));
+        assert!(why(&mut bench).contains("not responded"));
     }
     assert_eq!(LINES.get(), 1);
 
@@ -102,7 +102,7 @@ fn a_device_that_waits_says_why_and_the_log_tells_it_once() {
     let refused = node.take(&first);
     bench.core.batch_acked(Class::State, first.batch, refused, bench.now);
     assert!(bench.take().is_none());
-    assert!(why(&mut bench).contains("no credit"));
+    assert!(why(&mut bench).contains("no flow-control credit"));
     bench.core.credited(Class::State, 1 << 20);
     bench.drain(&mut node);
     assert_eq!(why(&mut bench), "");
