@@ -9,21 +9,21 @@ use crate::ids::{GatewayName, SiteId};
 use crate::limits::IDEMPOTENCY_KEPT_MIN;
 use crate::numbers::{AttachmentNo, Boot, Seq};
 
-/// A document rule that a value breaks.
+/// A violation of a document rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message} (at {pointer:?})")]
 pub struct RuleViolation {
     /// Stable code: `depth`, `key`, `string-length`, `integer-range`, `number`, `nodes`, `not-an-object`, ...
     pub code: String,
-    /// JSON pointer to what is wrong, from the document's root (`/desired/a/b`) where the section is known.
+    /// JSON pointer to the offending value, from the document's root (`/desired/a/b`) if the section is known.
     pub pointer: String,
-    /// The explanation for people; names the value and the bound.
+    /// A human-readable explanation, with the value and the limit.
     pub message: String,
-    /// The limit that was broken, if it is a number.
+    /// The limit that was exceeded, if it is a number.
     pub limit: Option<u64>,
 }
 
-/// Why a command was not carried out.
+/// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// No such twin.
@@ -31,10 +31,10 @@ pub enum Refusal {
         "there is no twin {twin}; register it with PUT, or set its site's enrolment to \"open\" so that its gateway can attach it"
     )]
     NotFound {
-        /// The id asked for.
+        /// The requested twin id.
         twin: String,
     },
-    /// Nothing stands at the path.
+    /// No property exists at the path.
     #[error("there is nothing at {pointer}")]
     PathNotFound {
         /// JSON pointer.
@@ -58,7 +58,7 @@ pub enum Refusal {
         pointer: String,
         /// The actual size, in bytes.
         size_bytes: u64,
-        /// The bound.
+        /// The limit, in bytes.
         limit_bytes: u64,
     },
     /// The twin belongs to another site.
@@ -81,7 +81,7 @@ pub enum Refusal {
         /// The name.
         name: GatewayName,
     },
-    /// The name is taken. Credentials are shown once: remove the gateway first to get new ones.
+    /// The gateway name is taken. Credentials are shown only once: rotate them to get new ones.
     #[error(
         "site {site} already has a gateway {name}; its credentials are shown only once: rotate them to get new ones \
          (`twinctl gateway rotate`)"
@@ -92,7 +92,8 @@ pub enum Refusal {
         /// The name.
         name: GatewayName,
     },
-    /// The hello's boot is not above the committed one: the disk was rolled back, or two gateways use one identity.
+    /// The gateway's boot number is not greater than the committed one: its disk was rolled back, or two gateways share
+    /// an identity.
     #[error(
         "boot number {boot} is not above {committed}, the last one committed for this outbox, or another outbox has \
          replaced it: the gateway's disk was rolled back or copied, or a second process uses the same credentials; \
@@ -104,7 +105,7 @@ pub enum Refusal {
         /// The boot that is committed.
         committed: Boot,
     },
-    /// Another gateway has a session with these credentials, and its site's policy is to let no second one in.
+    /// Another gateway has a session with these credentials, and the site's policy refuses a second session.
     #[error(
         "another gateway is already connected with the credentials of {gateway}: give each gateway its own \
          credentials, or rotate these credentials"
@@ -113,19 +114,19 @@ pub enum Refusal {
         /// The gateway whose credentials are in use.
         gateway: String,
     },
-    /// The stay is not attached (any more known): attach first.
+    /// The stay is not attached, or the node no longer knows the attachment: attach first.
     #[error("the device is not attached to this gateway: attach it first")]
     NotAttached,
     /// A newer stay or another gateway's attachment took over: this content will never be applied.
     #[error("superseded: a newer attachment of the device has replaced this one")]
     Superseded,
-    /// Numbers are missing before this message: resend from `next`.
+    /// Earlier sequence numbers are missing: resend from `next`.
     #[error("gap in sequence numbers: resend from {next}")]
     Gap {
-        /// First number that the twin has not seen.
+        /// The first sequence number that the twin has not seen.
         next: Seq,
     },
-    /// Another attachment is newer than the one the gateway saw: attach again once the device was heard again.
+    /// A newer attachment exists than the gateway knew of: attach again after hearing the device again.
     #[error("a newer attachment ({last}) exists: attach again when the gateway next hears from the device")]
     Conflict {
         /// The current attachment.
@@ -146,7 +147,7 @@ pub enum Refusal {
     /// The device did not answer a method call in time. It may still carry it out.
     #[error("the device did not respond within {timeout_ms} ms; it may or may not have executed the call")]
     TimedOut {
-        /// The timeout.
+        /// The timeout, in milliseconds.
         timeout_ms: u64,
     },
     /// The link or the node was lost after a method call was sent.
@@ -154,30 +155,30 @@ pub enum Refusal {
         "the connection was lost after the call was sent; the device may or may not have executed the call, which is not retried"
     )]
     OutcomeUnknown,
-    /// A budget is used up.
+    /// A resource budget is exhausted.
     #[error("busy: {what} is exhausted; try again in {retry_after_ms} ms")]
     Busy {
         /// Names the exhausted budget.
         what: String,
-        /// When to try again.
+        /// How long to wait before retrying, in milliseconds.
         retry_after_ms: u64,
     },
-    /// Leadership or the chain was lost: for reads try again; for writes the outcome is unknown, trying again is safe
-    /// where the change is numbered or conditional.
+    /// Leadership or a preceding log entry was lost. Reads can be retried. A write's outcome is unknown, and a retry is
+    /// safe if the change is numbered or conditional.
     #[error("unavailable: {message}; try again in {retry_after_ms} ms")]
     Unavailable {
         /// Description of the cause.
         message: String,
-        /// When to try again.
+        /// How long to wait before retrying, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The request contradicts itself or the protocol.
+    /// The request is inconsistent or violates the protocol.
     #[error("{message}")]
     Invalid {
         /// Description of the invalid input.
         message: String,
     },
-    /// Twins or gateways hang on the site.
+    /// The site still has twins or gateways.
     #[error("site {site} still has {hanging}; delete them first, or delete them with the site (cascade=true)")]
     SiteNotEmpty {
         /// The site.
@@ -185,13 +186,13 @@ pub enum Refusal {
         /// Describes the twins and gateways that the site still has.
         hanging: String,
     },
-    /// The site is on its way out: nothing new comes into it, and nothing brings it back.
+    /// The site is being deleted. Nothing can be added to it, and the deletion cannot be cancelled.
     #[error("site {site} is being deleted; it can be created again once the deletion has finished")]
     SiteDeleting {
         /// The site.
         site: SiteId,
     },
-    /// The site that always exists.
+    /// The default site cannot be deleted.
     #[error("site {site} always exists and cannot be deleted")]
     SiteNeeded {
         /// The site.
@@ -209,7 +210,7 @@ pub enum Refusal {
         /// Describes the key's earlier use: "change 7 of twin a".
         used_for: String,
     },
-    /// The limit of remembered idempotency keys is reached, and the oldest is too young to be forgotten.
+    /// The limit of stored idempotency keys is reached, and the oldest key has not expired yet.
     #[error(
         "the limit of {keys} idempotency keys for {of} is reached, and each key is kept for at least {minutes} \
          minutes; the oldest expires in {retry_after_ms} ms: try again then, combine several requests into one, or \
@@ -221,11 +222,11 @@ pub enum Refusal {
         keys: u64,
         /// Describes the scope in which the keys are remembered: "changes of twin a".
         of: String,
-        /// When the oldest is forgotten.
+        /// Time until the oldest key expires, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The idempotency key made credentials before. They are stored nowhere, so they cannot be shown a second time, and no second ones
-    /// are made.
+    /// The idempotency key was already used to create credentials. They are not stored, so they cannot be shown again,
+    /// and no new credentials are created.
     #[error(
         "idempotency key {key:?} already created {what}: the secret was shown once and is not stored, and this \
          request created nothing. If the first response was lost, {instead}"
@@ -275,7 +276,7 @@ impl Refusal {
         }
     }
 
-    /// When trying again makes sense.
+    /// Returns how long to wait before retrying, if a retry can help.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Busy { retry_after_ms, .. }
