@@ -5,9 +5,12 @@ use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use twin_consensus::peers::{ClusterMember, MemberLookup};
 use twin_storage::consensus::Raft;
+
+use crate::limits::COPY_LOOK_INTERVAL;
 
 /// A node's current role in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,6 +87,8 @@ pub(crate) async fn watch_role(
             () = stop.cancelled() => return,
             changed = serves.changed() => if changed.is_err() { return },
             changed = metrics.changed() => if changed.is_err() { return },
+            // A leader that restarted at new addresses commits them after its election, which Raft's metrics do not show.
+            () = sleep_until(Instant::now() + COPY_LOOK_INTERVAL), if !is_active => {}
         }
     }
 }

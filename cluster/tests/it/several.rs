@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use twin_cluster::membership::role::NodeRole;
+use twin_cluster::peers::PeersOptions;
 use twin_cluster::{ClusterOptions, NodeHandle};
 use twin_cluster_harness::nodes::{LOG_BYTES, Member, PATIENCE, Three, free, more_than, peers, surely, value};
-use twin_cluster_harness::world::twin;
+use twin_cluster_harness::world::{features, twin};
 use twin_core::clock::SystemClock;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::refusal::Refusal;
@@ -288,5 +289,44 @@ async fn a_node_that_is_away_stops_no_writes_however_much_it_misses() {
     // Only the one that was away can confirm this.
     three.put(|at| at != other, "t", 8).await;
     three.wires.heal();
+    three.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn two_nodes_at_new_addresses_find_each_other_through_the_third() {
+    async fn stop(node: Member) -> tempfile::TempDir {
+        node.cluster.node().shutdown().await;
+        node.directory
+    }
+    let mut three = Three::start().await;
+    let first = three.nodes.remove(0);
+    let (socket, wire) = (first.socket, first.wire);
+    let first = stop(first).await;
+    // The first node lacks this write, so the second one wins their election.
+    three.put(|_| true, "t", 1).await;
+    let (third, second) = (stop(three.nodes.remove(1)).await, stop(three.nodes.remove(0)).await);
+    let options = peers(first.path(), socket, wire);
+    three.nodes.push(Member::start(first, "n1", options).await);
+
+    // The second node announces its new address only once it leads.
+    let socket = free();
+    let wire = three.wires.to(socket).unwrap();
+    let moved = PeersOptions { joined: three.joined[1].clone(), ..peers(second.path(), socket, wire) };
+    let options = ClusterOptions { peers: Some(moved), features: features(), ..ClusterOptions::default() };
+    let storage =
+        Storage::open(StorageOptions { log_bytes_max: LOG_BYTES, ..StorageOptions::in_directory(second.path()) })
+            .unwrap();
+    let stats = storage.stats();
+    let cluster = NodeHandle::start(storage, options, Arc::new(SystemClock::new())).await.unwrap().first_cell();
+    until("the second node leads", || cluster.is_ready()).await;
+    cluster.node().reached_at("http://n2".into(), "n2:8443".into());
+    three.nodes.push(Member { directory: second, cluster, stats, socket, wire });
+
+    let socket = free();
+    let wire = three.wires.to(socket).unwrap();
+    let moved = PeersOptions { joined: three.joined[2].clone(), ..peers(third.path(), socket, wire) };
+    three.nodes.push(Member::start(third, "n3", moved).await);
+    three.whole().await;
+    assert_eq!(three.read("t").await, Some(1.into()));
     three.stop().await;
 }
