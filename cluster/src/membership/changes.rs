@@ -83,6 +83,7 @@ impl Membership {
                 "{name} takes the place of another node, and gets its vote once it has caught up: try again then"
             )));
         }
+        self.until_ready_to_lead(raft, row.replica).await?;
         self.hand_over_to(raft, SuccessorRequirement::Is(row.replica)).await?;
         Ok(())
     }

@@ -76,6 +76,26 @@ impl Membership {
         join_all(leads.iter().map(hand_over)).await
     }
 
+    /// Waits until a replica of the first cell has flushed an entry that was appended after the call.
+    ///
+    /// Recent heartbeats may be from before a restart, and openraft's target accepts a transfer only if its flushed log is the leader's. A
+    /// transfer cannot be taken back: if the target does not accept it, any node wins the election.
+    pub(super) async fn until_ready_to_lead(&self, raft: &Raft, replica: ReplicaId) -> Result<(), Refusal> {
+        self.successor(raft, SuccessorRequirement::Is(replica))?;
+        let before = raft.metrics().borrow_watched().last_log_index;
+        self.directory.node_table().rewrite_node(replica).await?;
+        let has_flushed = |metrics: &RaftMetrics| {
+            let matched = metrics.replication.as_ref().and_then(|matched| matched.get(&replica).copied()).flatten();
+            matched.map(|log_id| log_id.index) > before
+        };
+        let wait = raft.wait(Some(HANDOVER_STEP_TIMEOUT));
+        wait.metrics(has_flushed, "the successor has flushed a new entry").await.map(drop).map_err(|_| {
+            unavailable(
+                "that node has not confirmed a new log entry, and may still be starting: the lead stays here".into(),
+            )
+        })
+    }
+
     /// Moves the lead. The caller holds the guard against changes of the voters.
     async fn transfer_lead(&self, raft: &Raft, wanted: SuccessorRequirement) -> Result<(), Refusal> {
         let next = self.successor(raft, wanted)?;

@@ -27,26 +27,24 @@ fn the_lead_goes_where_operators_want_it() {
 }
 
 #[test]
-fn nobody_is_told_that_a_node_leads_where_another_one_took_the_lead() {
+fn the_lead_stays_where_the_preferred_node_is_not_ready_for_it() {
     let three = Three::start();
-    let mut refused = false;
-    // Until one was asked for while it still counted as there: it stands still, as one does that has just started.
-    wait_for(
-        "the lead went elsewhere",
-        || {
-            three.whole();
-            let active = three.active();
-            let next = &three.members[(active + 1) % 3];
-            next.process().signal("-STOP");
-            let active = three.members[active].process();
-            let (status, answer) = active.request("POST", &format!("nodes/{}/prefer", next.name), None);
-            next.process().signal("-CONT");
-            assert_ne!(status, 204, "{} leads though it stood still", next.name);
-            refused |= answer.to_string().contains("took the lead, as that node was not ready");
-            refused
-        },
-        |refused| *refused,
-    );
+    // A paused node still counts as present for a moment, like one that has just restarted.
+    let prefer = || {
+        three.whole();
+        let before = three.active();
+        let (active, next) = (three.members[before].process(), &three.members[(before + 1) % 3]);
+        next.process().signal("-STOP");
+        let (status, answer) = active.request("POST", &format!("nodes/{}/prefer", next.name), None);
+        let stays = three.active_of(active) == before;
+        next.process().signal("-CONT");
+        assert_ne!(status, 204, "{} leads though it stood still", next.name);
+        (answer.to_string(), stays)
+    };
+    // Retried, as a busy machine has elections of its own.
+    wait_for("the request is refused and the lead stays", prefer, |(answer, stays)| {
+        *stays && answer.contains("has not confirmed a new log entry")
+    });
 }
 
 #[test]
