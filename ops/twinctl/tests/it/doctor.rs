@@ -243,8 +243,19 @@ fn a_cluster_without_a_leader_is_looked_at_by_the_copy_of_a_node() {
         &ran,
         "WRONG",
         "cluster",
-        &["no node leads: n2, n3 do not answer", "46 s old", "-> start them again", "twind recover"],
+        &["no leader is heard from here: no answer from n2, n3", "46 s old", "may have a leader", "twind recover"],
     );
+}
+
+#[test]
+fn a_standby_that_does_not_hear_one_voter_does_not_claim_that_none_leads() {
+    let nodes =
+        r#"{"nodes":[{"name":"n1","state":"away"},{"name":"n2","state":"standby"},{"name":"n3","state":"standby"}]}"#;
+    let unheard = || problem("503 Service Unavailable", "", r#"{"code":"no-active-node"}"#);
+    let server = Server::start([well(), vec![unheard(), json("200 OK", nodes)]].concat());
+    let ran = Operator::new().run(&server.url(), &["doctor"]);
+    says(&ran, "WRONG", "cluster", &["no leader is heard from here: no answer from n1", "may be the leader"]);
+    assert!(!ran.stdout.contains("twind recover"), "{}", ran.stdout);
 }
 
 #[test]
@@ -259,7 +270,7 @@ fn a_cluster_with_a_node_away_is_told_so() {
         json("200 OK", r#"{"sites":[]}"#),
     ]);
     let ran = Operator::new().run(&server.url(), &["doctor"]);
-    says(&ran, "warn", "cluster", &["node n3 does not answer", "node invite --replace n3"]);
+    says(&ran, "WRONG", "cluster", &["node n3 does not answer", "node invite --replace n3"]);
     says(&ran, "warn", "cluster", &["writes stop with the loss of one more node"]);
 }
 
@@ -321,7 +332,7 @@ fn neither_a_node_of_another_cluster_nor_a_proxy_speaks_for_the_cluster() {
     let ran = Operator::new().run(&[stranger.url(), proxy.url(), member.url()].join(","), &["doctor"]);
     says(&ran, "ok", "reachable", &[&format!("{} answers", member.url())]);
     says(&ran, "ok", "token", &["taken"]);
-    says(&ran, "warn", "cluster", &["node n1 does not answer: a node of another cluster is at its address"]);
+    says(&ran, "WRONG", "cluster", &["node n1 does not answer: a node of another cluster is at its address"]);
 
     // Nor while the cluster has no leader.
     let stranger = Server::start([refuses(), refuses()]);
@@ -350,7 +361,7 @@ fn nodes_that_are_away_are_asked_before_recovery_is_advised_and_their_clocks_are
     let lists = [nodes.as_str(), r#"{"sites":[]}"#, r#"{"entries":[]}"#, cells].map(|body| json("200 OK", body));
     let server = Server::start(well().into_iter().chain(lists));
     let ran = Operator::new().run(&server.url(), &["doctor"]);
-    says(&ran, "warn", "cluster", &["node n4 runs, and does not answer the active one -> look at the network"]);
+    says(&ran, "WRONG", "cluster", &["node n4 runs, and does not answer the active one -> look at the network"]);
     says(&ran, "warn", "cells", &["a majority of cell berlin runs", "does not hear n4 -> look at the network"]);
     assert!(!ran.stdout.contains("recover berlin"), "{}", ran.stdout);
     says(&ran, "WRONG", "cells", &["`twinctl cell recover paris --from n3`"]);
@@ -428,6 +439,6 @@ fn a_node_that_is_cut_off_is_found_at_a_given_address_though_it_advertises_anoth
     let lists = [nodes, r#"{"sites":[]}"#, r#"{"entries":[]}"#, r#"{"cells":[]}"#].map(|body| json("200 OK", body));
     let active = Server::start([vec![json("200 OK", nodes)], well(), lists.to_vec()].concat());
     let ran = Operator::new().run(&[active.url(), cut_off.url()].join(","), &["doctor"]);
-    says(&ran, "warn", "cluster", &["node n2 runs, and does not answer the active one"]);
-    says(&ran, "warn", "cluster", &["node n3 does not answer -> start it again"]);
+    says(&ran, "WRONG", "cluster", &["node n2 runs, and does not answer the active one"]);
+    says(&ran, "WRONG", "cluster", &["node n3 does not answer -> start it again"]);
 }

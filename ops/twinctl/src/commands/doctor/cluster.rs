@@ -57,7 +57,9 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
         let remedy = "an election may just have ended: run it again in some seconds. If it stays so, look at that node's log and disk";
         return findings.add(FindingSeverity::Wrong, "cluster", &found, remedy);
     }
-    if voters.values().filter(|answers| **answers).count() > voters.len() / 2 {
+    // Only a voter that answers is known not to lead.
+    let answering = voters.values().filter(|answers| **answers).count();
+    if answering == voters.len() {
         let found = format!(
             "no node leads, though {} answer (the newest copy is {age})",
             present.iter().copied().collect::<Vec<_>>().join(", ")
@@ -66,9 +68,15 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
                       and at their disks";
         return findings.add(FindingSeverity::Wrong, "cluster", &found, remedy);
     }
-    let found = format!("no node leads: {} do not answer (the newest copy on the others is {age})", away.join(", "));
-    let remedy = "start them again with their disks; if those are lost for good, make a cluster of one of a disk that is left, by \
-                  `twind recover`. That takes in further cells, and names those for which it needs another disk";
+    let found = format!("no leader is heard from here: no answer from {} (the newest copy is {age})", away.join(", "));
+    let remedy = if answering > voters.len() / 2 {
+        "retry in a few seconds, as an election may be under way. If this persists, a node that does not answer may be the leader: check the \
+         network between the nodes (UDP, the addresses of --peer), and run doctor with all their addresses in --url"
+    } else {
+        "if they are running, they may have a leader: check the network between the nodes (UDP, the addresses of --peer), and run doctor with \
+         their addresses in --url. Otherwise start them with their disks. Only if those are lost for good, make a cluster of one from a \
+         remaining disk with `twind recover`, which includes further cells and names those that need another disk"
+    };
     findings.add(FindingSeverity::Wrong, "cluster", &found, remedy)
 }
 
@@ -116,7 +124,7 @@ pub(super) fn look(
             ),
             _ => continue,
         };
-        findings.add(FindingSeverity::Warning, "cluster", &found, &remedy)?;
+        findings.add(FindingSeverity::Wrong, "cluster", &found, &remedy)?;
     }
     if losses_survived > 0 {
         findings.fine("cluster", &format!("{} nodes, and any one may be lost", nodes.len()))?;

@@ -133,7 +133,7 @@ fn a_standby_through_which_nobody_would_answer_is_not_ready() {
     let listed = wait_for("both others are missed", || ask(&["node", "ls"]), is_alone);
     assert!(listed.lines().any(|line| line.starts_with(&**gone) && line.contains("away")), "{listed}");
     let found = ask(&["doctor"]);
-    assert!(found.contains("no node leads: ") && found.contains("twind recover"), "{found}");
+    assert!(found.contains("no leader is heard from here") && found.contains("twind recover"), "{found}");
     let sites = left.process().request("GET", "sites?consistency=stale", None);
     assert_eq!((sites.0, &sites.1["sites"][0]["id"]), (200, &json!("default")));
     let (_, nodes) = left.process().request("GET", "nodes?consistency=stale", None);
