@@ -6,13 +6,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use twin_client::http::StatusCode;
-use twin_client::{ApiPath, Ca, Events, Options, Request, Stream, UrlError, Urls};
+use twin_client::{ApiPath, Ca, Events, Method, Options, Request, Stream, UrlError, Urls};
 use twin_small_file::{read_given_file, read_given_text};
 
 use crate::cli::ConnectionArgs;
 use crate::commands::doctor::UnixSeconds;
 use crate::failure::CommandError;
-use crate::limits::{CA_BYTES_MAX, LOOK_TIMEOUT, NODES_MAX, TOKEN_BYTES_MAX};
+use crate::limits::{CA_BYTES_MAX, LOOK_TIMEOUT, NODES_MAX, PROBE_TIMEOUT, TOKEN_BYTES_MAX};
 
 /// Asks the nodes of one cluster.
 pub(crate) struct Client {
@@ -81,6 +81,19 @@ impl Client {
         let defaults = Options::new(urls, &read_token(token_file)?);
         let rest = twin_client::Client::new(Options { ca, retry_for: Duration::ZERO, user_agent, ..defaults })?;
         Ok(Self { rest, cell: None })
+    }
+
+    /// Starts at the first node that answers a probe, or else at the last one; skipped nodes are tried afterwards.
+    ///
+    /// The kernel accepts connections for a process that hangs. A request sent there would wait for the full timeout, and a change could then
+    /// not be retried elsewhere.
+    pub(crate) fn starting_at_responsive_node(self) -> Result<Self, CommandError> {
+        let probe = Request::new(Method::HEAD, ApiPath::root("healthz")).timeout(PROBE_TIMEOUT);
+        let is_silent = |base: &&String| !self.at(base).is_ok_and(|node| node.rest.exchange(&probe).is_ok());
+        let mut bases = self.bases().to_vec();
+        let skipped = bases.iter().take(bases.len() - 1).take_while(is_silent).count();
+        bases.rotate_left(skipped);
+        Ok(Self { rest: self.rest.at(read_urls(&bases.join(","))?), cell: self.cell })
     }
 
     /// For requests that are for one cell, where there are several.

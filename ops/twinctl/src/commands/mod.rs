@@ -51,7 +51,11 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Manual { folder } => return Ok(clap_mangen::generate_to(Cli::command(), folder)?),
         _ => {}
     }
-    let client = Client::new(&cli.connection)?;
+    let mut client = Client::new(&cli.connection)?;
+    // The doctor asks each node itself.
+    if !matches!(cli.command, Command::Doctor) {
+        client = client.starting_at_responsive_node()?;
+    }
     match cli.command {
         Command::Gateway(command) => gateway::run(&client, output, command),
         Command::Twin(command) => twin::run(&client, output, command),

@@ -24,6 +24,17 @@ fn the_next_node_is_asked_where_one_is_not_there() {
 }
 
 #[test]
+fn a_node_that_hangs_is_skipped_before_a_change_is_sent() {
+    // Connections wait in the backlog, as those of a paused process do.
+    let hanging = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let server = Server::start([json("200 OK", TWIN)]);
+    let list = format!("http://{},{}", hanging.local_addr().unwrap(), server.url());
+    let ran = Operator::new().run(&list, &["twin", "patch", "a", "{}"]);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(server.asked().line, "PATCH /api/v1/twins/a");
+}
+
+#[test]
 fn a_request_without_an_answer_goes_to_another_node_only_if_it_may_be_repeated() {
     let operator = Operator::new();
     for (arguments, may_repeat) in [

@@ -12,6 +12,9 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 /// No step of a test takes this long unless something is broken.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The request with which `twinctl` picks one of several nodes. It is answered outside the script.
+const PROBE: &str = "HEAD /healthz";
+
 /// A request that a client sent.
 #[derive(Debug)]
 pub(crate) struct Asked {
@@ -50,16 +53,21 @@ impl Server {
         let (sender, asked) = channel();
         let answers: Vec<String> = answers.into_iter().collect();
         thread::spawn(move || {
-            for answer in answers {
+            let mut answers = answers.iter().peekable();
+            while let Some(&answer) = answers.peek() {
                 let (mut stream, _) = listener.accept().unwrap();
                 stream.set_read_timeout(Some(STEP_TIMEOUT)).unwrap();
                 let asked = match &config {
-                    None => serve(&mut stream, &answer),
+                    None => serve(&mut stream, answer),
                     Some(config) => {
                         let session = ServerConnection::new(Arc::clone(config)).unwrap();
-                        serve(&mut StreamOwned::new(session, stream), &answer)
+                        serve(&mut StreamOwned::new(session, stream), answer)
                     }
                 };
+                if asked.as_ref().is_ok_and(|asked| asked.line == PROBE) {
+                    continue;
+                }
+                answers.next();
                 // A client that turned away asked nothing.
                 let Ok(asked) = asked else { continue };
                 if sender.send(asked).is_err() {
@@ -108,6 +116,7 @@ pub(crate) fn lines(text: &str) -> String {
 
 fn serve(stream: &mut (impl Read + Write), answer: &str) -> io::Result<Asked> {
     let asked = read_request(&mut *stream)?;
+    let answer = if asked.line == PROBE { "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" } else { answer };
     stream.write_all(answer.as_bytes())?;
     stream.flush()?;
     Ok(asked)
