@@ -10,6 +10,7 @@ use twin_gateway::limits::{OUTBOX_BYTES_MAX_DEFAULT, OUTBOX_BYTES_MIN};
 use twin_gateway::{Credentials, DeadLetterId, Lan, NodeList, NodeListError};
 use twin_sim::dead_letters::{Chosen, Task};
 use twin_sim::replay::{Rate, ReplayOptions, state_dir_beside};
+use twin_sim::store::IdPrefix;
 use twin_table_file::DecimalSeparator;
 
 /// Simulated devices for Twinmesh, over the gateway SDK.
@@ -169,6 +170,9 @@ pub(crate) struct SimulatedDeviceArgs {
     /// Devices of the store
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) devices: u32,
+    /// Prefix of the devices' twin ids; each further store in a cluster needs its own
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) id_prefix: Option<IdPrefix>,
     /// Reports a second of the store [default: one of each device]
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<u32>,

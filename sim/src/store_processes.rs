@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
-use twin_client::{Enrolment, SiteSettings};
+use twin_client::{Client, Enrolment, SiteSettings};
 use twin_core::clock::{Clock as _, SystemClock};
 use twin_gateway::Credentials;
-use twin_sim::store::{prepare, rest_client};
+use twin_sim::store::{layout, prepare, rest_client};
 use twin_small_file::read_small_file;
 
 use crate::cli::StoreArgs;
@@ -102,6 +102,7 @@ fn gateways(args: &StoreArgs, folder: &Path) -> anyhow::Result<Vec<Credentials>>
     };
     let ca = args.ca.as_deref().map(read).transpose()?;
     let rest = rest_client(&args.urls(), &read(&args.token_file)?, ca.as_deref())?;
+    check_ids_are_free(&rest, args)?;
     let (id, open) = (args.site.to_string(), SiteSettings { enrolment: Some(Enrolment::Open), title: None });
     let site = rest.site(&id).transpose().unwrap_or_else(|| rest.put_site(&id, &open)).context("the site")?;
     ensure!(
@@ -111,6 +112,22 @@ fn gateways(args: &StoreArgs, folder: &Path) -> anyhow::Result<Vec<Credentials>>
         args.site
     );
     prepare(&rest, &site, folder, args.gateways)
+}
+
+/// Refuses a store whose ids another site has. Stores with the same prefix share their first id, whatever their size.
+fn check_ids_are_free(rest: &Client, args: &StoreArgs) -> anyhow::Result<()> {
+    let first = layout(&args.floor.id_prefix.clone().unwrap_or_default(), 1, 1).pop();
+    // A token that may not read twins can still run a store, and the next request reports other errors.
+    let twin = first.and_then(|device| rest.twin(device.id.as_str()).ok().flatten());
+    match twin {
+        Some(twin) if twin.site != args.site.as_str() => bail!(
+            "twin {} belongs to site {}, and twin ids are unique in a cluster: give this store its own with --id-prefix {}-",
+            twin.device_id,
+            twin.site,
+            args.site
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// A gateway's process.
@@ -138,6 +155,9 @@ impl GatewayProcess {
         command.args(["--devices", &args.floor.devices.to_string()]);
         if let Some(rate) = args.floor.rate {
             command.args(["--rate", &rate.to_string()]);
+        }
+        if let Some(prefix) = &args.floor.id_prefix {
+            command.arg(format!("--id-prefix={}", prefix.as_str()));
         }
         if args.floor.lan {
             command.arg("--lan");

@@ -1,8 +1,31 @@
 //! Lays out a store's devices and assigns them to gateways.
 
-use twin_core::ids::TwinId;
+use std::str::FromStr;
+
+use twin_core::ids::{IdError, TwinId};
 
 use super::device::Kind;
+
+/// The text that a store's twin ids begin with. Ids are unique in a cluster, so each store there needs its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IdPrefix(String);
+
+impl FromStr for IdPrefix {
+    type Err = IdError;
+
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        // The longest id that a layout can have.
+        TwinId::new(&format!("{text}{}-{}", Kind::Screen.name(), usize::MAX))?;
+        Ok(Self(text.to_owned()))
+    }
+}
+
+impl IdPrefix {
+    /// The prefix as it was given.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
 
 /// A device and where it stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +41,7 @@ pub struct Placed {
 /// The devices of a store: of each 20 there are 16 labels, 3 sensors and a screen, and one fridge stands in the place of the third sensor.
 /// The same arguments give the same store, so that
 /// a store which is started again on its data finds its twins.
-pub fn layout(devices: usize, gateways: usize) -> Vec<Placed> {
+pub fn layout(prefix: &IdPrefix, devices: usize, gateways: usize) -> Vec<Placed> {
     let mut counts = [0; 4];
     (0..devices)
         .map(|index| {
@@ -30,7 +53,7 @@ pub fn layout(devices: usize, gateways: usize) -> Vec<Placed> {
             };
             let count = &mut counts[kind as usize];
             *count += 1;
-            let name = format!("{}-{count:04}", kind.name());
+            let name = format!("{}{}-{count:04}", prefix.as_str(), kind.name());
             let id = TwinId::new(&name).unwrap_or_else(|error| unreachable!("{name} is a twin id: {error}"));
             Placed { id, kind, gateway: index % gateways.max(1) }
         })
@@ -43,7 +66,7 @@ mod tests {
 
     #[test]
     fn a_store_has_each_device_once_and_loads_its_gateways_evenly() {
-        let placed = layout(1000, 10);
+        let placed = layout(&IdPrefix::default(), 1000, 10);
         let ids: std::collections::HashSet<_> = placed.iter().map(|p| p.id.clone()).collect();
         assert_eq!(ids.len(), 1000);
         for gateway in 0..10 {

@@ -13,7 +13,7 @@ mod service;
 mod stats;
 
 pub use device::Kind;
-pub use layout::{Placed, layout};
+pub use layout::{IdPrefix, Placed, layout};
 pub use options::StoreOptions;
 pub use prepare::{prepare, rest_client};
 pub use service::{Store, StoreError};

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use twin_core::clock::Clock;
 use twin_gateway::{Credentials, TraceBatch};
 
+use super::layout::IdPrefix;
+
 /// The options of a simulated store. Sites, gateways and their credentials are the caller's to prepare.
 #[derive(Clone)]
 pub struct StoreOptions {
@@ -20,6 +22,8 @@ pub struct StoreOptions {
     pub of: usize,
     /// Devices of the whole store, spread evenly over its gateways.
     pub devices: usize,
+    /// The prefix of their twin ids.
+    pub id_prefix: IdPrefix,
     /// Reports per second of the whole store, events and answers to desired changes not counted.
     pub reports_per_s: f64,
     /// The directory that holds the outboxes.

@@ -52,7 +52,7 @@ impl Store {
             return Err(StoreError::NoGateway);
         }
         let counts = Arc::new(StoreCounters::default());
-        let mut placed = layout(options.devices, options.of);
+        let mut placed = layout(&options.id_prefix, options.devices, options.of);
         placed.retain(|placed| options.place.contains(&placed.gateway));
         let mut gateways = Vec::with_capacity(options.gateways.len());
         let mut running = JoinSet::new();

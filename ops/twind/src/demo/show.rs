@@ -16,7 +16,7 @@ use twin_client::{ApiPath, Method, Request};
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::ids::TwinId;
 use twin_node::telemetry::{self, TelemetryOptions};
-use twin_sim::store::{Kind, Latencies, Store, StoreOptions, prepare};
+use twin_sim::store::{IdPrefix, Kind, Latencies, Store, StoreOptions, prepare};
 use twin_sim::traces::trace_batch;
 
 use super::SITE;
@@ -130,6 +130,7 @@ async fn show(
         of: credentials.len(),
         gateways: credentials,
         devices: args.devices as usize,
+        id_prefix: IdPrefix::default(),
         reports_per_s: f64::from(args.rate.unwrap_or(args.devices)),
         state_dir: workplace.gateways(),
         on_lan: true,

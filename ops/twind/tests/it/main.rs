@@ -46,6 +46,7 @@ mod replayed;
 mod restored;
 mod same_credentials;
 mod sealed;
+mod second_store;
 mod simulator;
 mod slow_requests;
 mod spans;

@@ -1,0 +1,31 @@
+//! Two simulated stores in one cluster.
+
+use std::process::{Command, Stdio};
+
+use serde_json::json;
+use twin_testkit::blocking::wait_for;
+
+use crate::process::Twind;
+use crate::simulator;
+
+#[test]
+fn a_second_simulated_store_is_refused_until_it_has_ids_of_its_own() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = Twind::start(&folder.path().join("node"));
+    std::fs::write(folder.path().join("token"), &node.token).unwrap();
+    assert_eq!(node.request("PUT", "twins/label-0001", Some(json!({"desired": {}}))).0, 201);
+    let (quic, http) = (node.ready["quic"].as_str().unwrap(), node.ready["http"].as_str().unwrap());
+    let mut store = Command::new(simulator::program());
+    store.current_dir(folder.path()).args(["store", "--cluster", quic, "--url", http, "--token-file", "token"]);
+    store.args(["--site", "shop", "--gateways", "1", "--devices", "1"]).stdout(Stdio::null());
+
+    let said = crate::cluster::three::gives_up(store.stderr(Stdio::piped()).spawn().unwrap());
+    assert!(said.contains("label-0001 belongs to site default") && said.contains("--id-prefix shop-"), "{said}");
+    assert_eq!(node.request("GET", "sites/shop", None).0, 404, "nothing was created");
+
+    let mut running = store.args(["--id-prefix", "shop-"]).stderr(Stdio::null()).spawn().unwrap();
+    let twin = || node.request("GET", "twins/shop-label-0001", None).1;
+    wait_for("its device has a twin", twin, |twin| twin["site"] == "shop");
+    assert!(Command::new("kill").args(["-TERM", &running.id().to_string()]).status().unwrap().success());
+    running.wait().unwrap();
+}
