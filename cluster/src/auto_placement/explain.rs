@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use twin_core::ids::{GatewayName, SiteId};
-use twin_core::numbers::WallTime;
+use twin_core::numbers::{CellId, WallTime};
 use twin_core::refusal::Refusal;
 
 use super::measurements::AutoPlacement;
 use super::surveys::SiteSurveys;
 use crate::limits::NEARER_MARGIN;
-use crate::nearness::{PlacementDecision, PlacementHistory};
+use crate::nearness::{CellRoundTrips, PlacementDecision, PlacementHistory};
 use crate::sites::PlacementView;
+
+/// The explanation for a site that has had no survey of all cells.
+const NOT_MEASURED_YET: &str = "not measured yet: no survey has covered all cells, each with a leader and a second voter. After `cell add` that takes a few minutes";
 
 /// The part of the rule that decides about a site now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +80,7 @@ impl AutoPlacement {
             });
         };
         let row = self.cell.directory.latest_move(site)?;
+        let is_connected = view.gateways.iter().any(|gateway| gateway.connected);
         let mut sites = self.cell.nearness.sites.lock();
         if let Some(surveys) = sites.get_mut(site) {
             surveys.follow(row.clone(), self.cell.node.clock.monotonic());
@@ -87,7 +91,7 @@ impl AutoPlacement {
             None if *site == SiteId::default_site() => {
                 (PlacementReason::Pinned, format!("site {site} always stays in its cell"))
             }
-            None => self.describe_rule(site, self.site_standing(row.as_ref()), surveys)?,
+            None => self.describe_rule(site, self.site_standing(row.as_ref()), surveys, is_connected)?,
         };
         let latest = surveys.and_then(|surveys| surveys.latest.clone());
         drop(sites);
@@ -125,6 +129,7 @@ impl AutoPlacement {
         site: &SiteId,
         standing: PlacementHistory,
         surveys: Option<&SiteSurveys>,
+        is_connected: bool,
     ) -> Result<(PlacementReason, String), Refusal> {
         let verdict = match surveys {
             Some(surveys) => surveys.trend.verdict(standing, self.cell.node.clock.monotonic()),
@@ -132,7 +137,16 @@ impl AutoPlacement {
             None => PlacementDecision::Unmeasured,
         };
         let held = surveys.and_then(|surveys| surveys.held.as_deref());
+        let cells = self.cell.registry().cell_ids()?;
+        let is_early = match surveys {
+            Some(SiteSurveys { latest: Some(latest), unanswered: 0, .. }) => lacks_a_cell(&latest.distances, &cells),
+            Some(_) => false,
+            None => is_connected,
+        };
         Ok(match (verdict, held) {
+            (PlacementDecision::Stay, _) | (PlacementDecision::Unmeasured, None) if is_early => {
+                (PlacementReason::Unmeasured, NOT_MEASURED_YET.to_owned())
+            }
             (PlacementDecision::Pinned, _) => (
                 PlacementReason::Pinned,
                 format!("an operator named its cell; `twinctl site move {site} --auto` leaves it to the rule"),
@@ -166,6 +180,11 @@ impl AutoPlacement {
     }
 }
 
+/// Was a survey taken before one of these cells existed, or had a leader that had measured its voters?
+fn lacks_a_cell(distances: &[CellRoundTrips], cells: &[CellId]) -> bool {
+    !cells.iter().all(|cell| distances.iter().any(|distance| distance.cell == *cell && distance.to_voter.is_some()))
+}
+
 fn unmeasured_in_words(surveys: Option<&SiteSurveys>) -> &'static str {
     match surveys {
         None => "no gateway of the site is connected, so nothing is measured",
@@ -178,5 +197,21 @@ fn unmeasured_in_words(surveys: Option<&SiteSurveys>) -> &'static str {
             "the way to some cell could not be measured: its leader is away, advertises no address, or is not reached from the site"
         }
         Some(_) => "the ways to the cells are being measured",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_survey_lacks_a_cell_that_is_new_but_not_one_that_the_site_cannot_reach() {
+        let (cells, measured) = ([CellId::new(1), CellId::new(2)], Some(Duration::from_millis(3)));
+        let first = CellRoundTrips { cell: cells[0], to_leader: measured, to_voter: measured };
+        let second = |to_leader, to_voter| CellRoundTrips { cell: cells[1], to_leader, to_voter };
+        assert!(lacks_a_cell(&[first], &cells));
+        assert!(lacks_a_cell(&[first, second(None, None)], &cells));
+        assert!(lacks_a_cell(&[first, second(measured, None)], &cells));
+        assert!(!lacks_a_cell(&[first, second(None, measured)], &cells));
     }
 }
