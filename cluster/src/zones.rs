@@ -40,6 +40,11 @@ fn nearness(one: &str, other: &str) -> usize {
     one.split('/').zip(other.split('/')).take_while(|(one, other)| one == other && !one.is_empty()).count()
 }
 
+/// Is `zone` the zone `outer`, or a part of it? Any zone is within the empty one; a node without a zone is within no other.
+pub(crate) fn is_within(zone: &str, outer: &str) -> bool {
+    outer.is_empty() || zone.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
 /// A node that could vote in a cell.
 #[derive(Clone, Debug)]
 pub(crate) struct VoterCandidate {
@@ -76,6 +81,12 @@ mod tests {
         for text in ["", "/eu", "eu/", "eu//berlin", "eu berlin", "köln", &"x".repeat(ZONE_BYTES_MAX + 1)] {
             assert_eq!(text.parse::<Zone>(), Err(InvalidZone), "{text}");
         }
+    }
+
+    #[test]
+    fn a_zone_is_within_those_that_it_begins_with_in_whole_parts() {
+        assert!(["", "eu", "eu/de", "eu/de/berlin"].iter().all(|outer| is_within("eu/de/berlin", outer)));
+        assert!(["eu/denmark", "eu", "us/eu/de", ""].iter().all(|zone| !is_within(zone, "eu/de")));
     }
 
     #[test]

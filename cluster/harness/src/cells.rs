@@ -46,7 +46,7 @@ pub async fn add_cell(three: &Three, name: &str, near: usize) -> Vec<CellHandle>
     let begun = std::time::Instant::now();
     loop {
         let leads = &three.nodes[three.active(|_| true).await].cluster;
-        match leads.registry().add_cell(name, Some(&format!("n{}", near + 1))).await {
+        match leads.registry().add_cell(name, Some(&format!("n{}", near + 1)), None).await {
             Ok(added) => assert_eq!((&*added.name, added.voters.len(), added.sites), (name, 3, 0)),
             Err(_) if matches!(leads.registry().cell_named(name), Ok(Some(_))) => {}
             Err(refusal) => {

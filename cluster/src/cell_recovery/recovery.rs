@@ -136,7 +136,8 @@ impl CellRecovery {
             return Ok(false);
         }
         let away = self.node.registry().offline_nodes()?;
-        let present = self.node.registry().candidates()?.into_iter().filter(|(name, _)| !away.contains(name));
+        let present =
+            self.node.registry().candidates(&row.within)?.into_iter().filter(|(name, _)| !away.contains(name));
         let present: Vec<_> = present.map(|(_, candidate)| candidate).collect();
         let voters = fill_voters(row.voters.clone(), &row.zone, &present);
         if voters == row.voters {

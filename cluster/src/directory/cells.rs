@@ -72,9 +72,14 @@ impl Directory {
     }
 
     /// Adds a cell whose group these replicas begin. The caller has seen to it that no earlier release opens any node's files.
-    pub(crate) async fn add_cell(&self, name: String, voters: Vec<ReplicaId>) -> Result<CellRow, Refusal> {
+    pub(crate) async fn add_cell(
+        &self,
+        name: String,
+        voters: Vec<ReplicaId>,
+        within: String,
+    ) -> Result<CellRow, Refusal> {
         let writing = self.writing().await?;
-        let row = newest(&writing, self.new_cell(name, voters)).await?;
+        let row = CellRow { within, ..newest(&writing, self.new_cell(name, voters)).await? };
         let cluster = ClusterRow { last_cell: row.cell.get(), ..self.cluster()? };
         writing.commit(vec![Self::cell_change(&row), Self::cluster_change(&cluster)]).await?;
         self.look_for_cells();

@@ -141,6 +141,8 @@ record! {
         pub recovery: Option<RecoveryRow> = None,
         /// The group that this one was recovered from, while rows of sites still name that.
         pub follows: Option<CellId> = None,
+        /// The zone that all nodes with a copy are in; empty: any. Needs the feature `cell-within`.
+        pub within: String = String::new(),
     }
 }
 
@@ -168,6 +170,7 @@ impl CellRow {
             zone: String::new(),
             recovery: None,
             follows: None,
+            within: String::new(),
         }
     }
 }

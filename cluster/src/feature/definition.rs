@@ -136,8 +136,12 @@ impl Features {
 
     /// The names that a node with these features announces.
     pub fn names(&self) -> Vec<String> {
-        let named = self.iter().flat_map(|hooks| &hooks.cluster_features).filter(|feature| feature.is_named());
-        named.map(|feature| feature.name().to_owned()).collect()
+        self.supported().filter(|feature| feature.is_named()).map(|feature| feature.name().to_owned()).collect()
+    }
+
+    /// The cluster features of these features, and the named one of the core.
+    pub(crate) fn supported(&self) -> impl Iterator<Item = ClusterFeature> {
+        self.iter().flat_map(|hooks| hooks.cluster_features.iter().copied()).chain([ClusterFeature::CELL_WITHIN])
     }
 
     /// Do the core and these features together handle all rows of a type?

@@ -9,16 +9,16 @@ use twin_storage::consensus::ReplicaId;
 use super::handle::NodeHandle;
 use crate::FIRST_CELL;
 use crate::directory::CellRow;
-use crate::membership::ClusterMember;
+use crate::zones::is_within;
 
 /// The voters of a cell once one that is gone has lost its place to the member that votes in the fewest cells; `None`: none is gone, or nobody can take its
-/// place.
-fn replaced(row: &CellRow, cells: &[CellRow], members: &[ClusterMember]) -> Option<Vec<ReplicaId>> {
-    let gone = row.voters.iter().find(|voter| members.iter().all(|member| member.replica != **voter))?;
-    let votes = |member: &&ClusterMember| cells.iter().filter(|cell| cell.voters.contains(&member.replica)).count();
-    let free = members.iter().filter(|member| !row.voters.contains(&member.replica));
-    let new = free.min_by_key(votes)?;
-    Some(row.voters.iter().copied().filter(|voter| voter != gone).chain([new.replica]).collect())
+/// place. `members` are the replicas of all nodes, with their zones.
+fn replaced(row: &CellRow, cells: &[CellRow], members: &[(ReplicaId, String)]) -> Option<Vec<ReplicaId>> {
+    let gone = row.voters.iter().find(|voter| members.iter().all(|(replica, _)| replica != *voter))?;
+    let votes = |replica: &ReplicaId| cells.iter().filter(|cell| cell.voters.contains(replica)).count();
+    let free = members.iter().filter(|(replica, zone)| !row.voters.contains(replica) && is_within(zone, &row.within));
+    let new = free.map(|(replica, _)| *replica).min_by_key(votes)?;
+    Some(row.voters.iter().copied().filter(|voter| voter != gone).chain([new]).collect())
 }
 
 impl NodeHandle {
@@ -26,7 +26,9 @@ impl NodeHandle {
     pub(crate) async fn reconcile_voters(&self, row: &CellRow) -> Result<(), Refusal> {
         if self.role_in(FIRST_CELL).is_active() {
             let registry = &self.registry;
-            if let Some(voters) = replaced(row, &registry.cells()?, &registry.node_table().members()?) {
+            let members: Vec<(ReplicaId, String)> =
+                registry.node_table().nodes()?.into_iter().map(|(_, node)| (node.replica, node.zone)).collect();
+            if let Some(voters) = replaced(row, &registry.cells()?, &members) {
                 tracing::info!(cell = row.name, "another node takes the place of one that is gone");
                 return registry.set_voters_of_cell(row.cell, voters).await;
             }
@@ -53,18 +55,8 @@ mod tests {
             voters: voters.to_vec(),
             ..CellRow::first(1)
         };
-        let members = |replicas: &[ReplicaId]| -> Vec<ClusterMember> {
-            let text = String::new;
-            let member = |replica: &ReplicaId| ClusterMember {
-                node: *replica,
-                name: text(),
-                replica: *replica,
-                key: [0; 32],
-                peer: text(),
-                http: text(),
-                quic: text(),
-            };
-            replicas.iter().map(member).collect()
+        let members = |replicas: &[ReplicaId]| -> Vec<(ReplicaId, String)> {
+            replicas.iter().map(|replica| (*replica, String::new())).collect()
         };
         let cells = [cell(1, &[]), cell(2, &[1, 2, 3]), cell(3, &[2, 3, 4])];
         let replaced = |at: usize, present: &[ReplicaId]| super::replaced(&cells[at], &cells, &members(present));
@@ -73,5 +65,14 @@ mod tests {
         assert_eq!(replaced(1, &[1, 2, 4]), Some(vec![1, 2, 4]));
         assert_eq!(replaced(1, &[1, 2]), None, "nobody is left to take it");
         assert_eq!(replaced(0, &[1]), None, "all nodes have copies of the first cell");
+    }
+
+    #[test]
+    fn a_cell_within_a_zone_waits_for_a_node_there() {
+        let row = CellRow { voters: vec![1, 2, 3], within: "eu/de".to_owned(), ..CellRow::first(1) };
+        let members = [(1, "eu/de/berlin"), (2, "eu/de/bonn"), (4, "eu/fr/paris"), (5, ""), (6, "eu/de/ulm")];
+        let members = members.map(|(replica, zone): (ReplicaId, &str)| (replica, zone.to_owned()));
+        assert_eq!(replaced(&row, &[], &members[..4]), None);
+        assert_eq!(replaced(&row, &[], &members), Some(vec![1, 2, 6]));
     }
 }

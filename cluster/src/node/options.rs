@@ -33,6 +33,16 @@ pub enum StartError {
     /// The cluster uses a feature that this release does not have.
     #[error("the cluster uses the feature {0}, which this release does not support: install the cluster's release")]
     UnsupportedFeature(String),
+    /// The node has a copy of a cell that stays within a zone, and is started outside that zone.
+    #[error(
+        "this node has a copy of cell {cell}, which must stay within {within}: start it with a --zone there, or remove it from the cluster"
+    )]
+    OutsideZone {
+        /// The cell's name.
+        cell: String,
+        /// The zone that its copies stay in.
+        within: String,
+    },
     /// The rows of a new cluster could not be committed.
     #[error("the directory cannot be founded: {0}")]
     Founding(Refusal),

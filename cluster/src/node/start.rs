@@ -34,6 +34,7 @@ use crate::membership::{LocalNodeInfo, Membership, NODE_NAME_DEFAULT};
 use crate::moves::{MoveSignals, drive_moves};
 use crate::replica::{CellHandle, IdsBeingGranted, OpenedCell, ReplicaOptions};
 use crate::routing::{LeaderRoute, NodeRole};
+use crate::zones::{Zone, is_within};
 use crate::{FIRST_CELL, OLD_DIRECTORY};
 
 impl NodeHandle {
@@ -51,6 +52,7 @@ impl NodeHandle {
         }
         let joined = options.peers.as_ref().and_then(|peers| peers.joined.clone());
         let number = joined.as_ref().map_or(FOUNDING_REPLICA, |joined| joined.replica);
+        check_zone(&registry, number, options.zone.as_ref())?;
         let roster = Arc::new(MemberRoster::new(registry.clone(), joined));
 
         // 1. The socket for other nodes, and their word on whether this disk may take part.
@@ -232,6 +234,14 @@ impl NodeHandle {
         self.first_cell().spawn_until_stopped(self.first_cell().while_leading(drive_moves));
         self.first_cell().start_leader_tasks(raft);
     }
+}
+
+/// Refuses a zone that would take this node's copy of a cell out of the zone that the cell stays in.
+fn check_zone(registry: &Directory, replica: ReplicaId, zone: Option<&Zone>) -> Result<(), StartError> {
+    let zone = zone.map_or("", Zone::as_str);
+    let cells = registry.cells().map_err(|error| StartError::group("registry", error))?;
+    let left = cells.into_iter().find(|row| row.voters.contains(&replica) && !is_within(zone, &row.within));
+    left.map_or(Ok(()), |row| Err(StartError::OutsideZone { cell: row.name, within: row.within }))
 }
 
 /// Binds the socket for other nodes, unless this node is to stay alone.

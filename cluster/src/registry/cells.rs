@@ -3,8 +3,10 @@
 use tokio::time::timeout;
 use twin_consensus::refusals::owner_changed;
 use twin_core::refusal::Refusal;
+use twin_storage::ClusterFeature;
 use twin_storage::consensus::ReplicaId;
 
+use super::features::FeatureError;
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
 use crate::directory::{CellChangeError, CellRow, FIRST_CELL_NAME};
@@ -14,7 +16,7 @@ use crate::membership::changes::NodeChangeError;
 use crate::membership::overview::NodeState;
 use crate::node::MemberRequest;
 use crate::routing::NodeRole;
-use crate::zones::{VoterCandidate, fill_voters};
+use crate::zones::{VoterCandidate, Zone, fill_voters, is_within};
 
 /// A cell, as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +33,8 @@ pub struct CellView {
     pub recovering_from: Option<String>,
     /// The zone that it is to be led from, if there is one.
     pub zone: Option<String>,
+    /// The zone that all its copies stay in, if there is one.
+    pub within: Option<String>,
     /// The number of the cell's sites.
     pub sites: usize,
 }
@@ -67,6 +71,7 @@ impl RegistryHandle {
                 away,
                 recovering_from,
                 zone: Some(row.zone).filter(|zone| !zone.is_empty()),
+                within: Some(row.within).filter(|zone| !zone.is_empty()),
                 sites,
             }
         };
@@ -74,10 +79,15 @@ impl RegistryHandle {
     }
 
     /// Makes a further cell with three voters, led from the node `near`, or from one that leads none. To be asked of the leader of the first
-    /// one. Resolves when a node leads it, or a while later.
+    /// one. Resolves when a node leads it, or a while later. With `within`, only nodes in that zone ever get a copy.
     ///
     /// **Invariant:** no earlier release opens the files of any node from then on. It would lead the first cell without a look at claims.
-    pub async fn add_cell(&self, name: &str, near: Option<&str>) -> Result<CellView, NodeChangeError> {
+    pub async fn add_cell(
+        &self,
+        name: &str,
+        near: Option<&str>,
+        within: Option<&Zone>,
+    ) -> Result<CellView, NodeChangeError> {
         let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
         if name.is_empty() || name.len() > CELL_NAME_BYTES_MAX || !name.bytes().all(is_name) {
             let message = format!(
@@ -85,9 +95,17 @@ impl RegistryHandle {
             );
             return Err(Refusal::Invalid { message }.into());
         }
-        let voters = self.voters_near(near).await?;
+        let within = within.map_or("", Zone::as_str);
+        let voters = self.voters_near(near, within).await?;
         // Before the step that cannot be undone: a cell that is refused leaves the way back to the earlier release open.
         self.node.registry.new_cell(name.to_owned(), voters.clone())?;
+        if !within.is_empty() {
+            // An earlier release would drop the restriction from the cell's row.
+            self.require_feature(ClusterFeature::CELL_WITHIN).await.map_err(|error| match error {
+                FeatureError::Refusal(refusal) => NodeChangeError::Refused(refusal),
+                too_old @ FeatureError::NodesTooOld { .. } => NodeChangeError::Needed(too_old.to_string()),
+            })?;
+        }
         let others = self.node.other_nodes();
         self.node.raise_format_for_cells().await?;
         for ClusterMember { name, replica, .. } in &others {
@@ -99,7 +117,7 @@ impl RegistryHandle {
                 NodeChangeError::Needed(message)
             })?;
         }
-        let row = self.node.registry.add_cell(name.to_owned(), voters).await?;
+        let row = self.node.registry.add_cell(name.to_owned(), voters, within.to_owned()).await?;
         let is_led = || matches!(self.node.role_in(row.cell), NodeRole::Active | NodeRole::Standby { active: Some(_) });
         let led = async { while !is_led() && self.node.first_cell().pause(CELLS_LOOK_INTERVAL / 10).await {} };
         let _led_or_late = timeout(HANDOVER_STEP_TIMEOUT * 2, led).await;
@@ -108,7 +126,7 @@ impl RegistryHandle {
     }
 
     /// Three nodes that answer: the one that is named, or leads least, and two more by their zones.
-    async fn voters_near(&self, near: Option<&str>) -> Result<Vec<ReplicaId>, NodeChangeError> {
+    async fn voters_near(&self, near: Option<&str>, within: &str) -> Result<Vec<ReplicaId>, NodeChangeError> {
         let view = self.node.first_cell().proven_overview().await?;
         let cells = self.node.registry.cells()?;
         let members = self.node.registry.node_table().members()?;
@@ -125,7 +143,19 @@ impl RegistryHandle {
             let message = format!("a further cell needs {VOTERS_MAX} nodes, and there are {}", members.len());
             return Err(NodeChangeError::Needed(message));
         }
-        let (names, candidates): (Vec<String>, Vec<VoterCandidate>) = self.candidates()?.into_iter().unzip();
+        let (names, candidates): (Vec<String>, Vec<VoterCandidate>) = self.candidates(within)?.into_iter().unzip();
+        if names.len() < VOTERS_MAX {
+            return Err(NodeChangeError::Needed(format!(
+                "a cell within {within} needs {VOTERS_MAX} nodes in that zone, which has {}: start more with `twind serve --zone`",
+                names.len()
+            )));
+        }
+        if let Some(near) = near.filter(|near| names.iter().all(|name| name != near)) {
+            return Err(NodeChangeError::Needed(format!(
+                "node {near} is not in zone {within}: name one of {}",
+                names.join(", ")
+            )));
+        }
         let leader = names.iter().zip(&candidates).min_by_key(|(name, candidate)| {
             let founded = cells.iter().filter(|cell| cell.voters.first() == Some(&candidate.replica)).count();
             let leads = founded + usize::from(view.active.as_ref() == Some(*name));
@@ -143,10 +173,10 @@ impl RegistryHandle {
         self.node.registry.remove_cell(name).await
     }
 
-    /// All nodes as candidates for a vote in a further cell, with their names.
-    pub(crate) fn candidates(&self) -> Result<Vec<(String, VoterCandidate)>, Refusal> {
+    /// The nodes within a zone as candidates for a vote in a further cell, with their names.
+    pub(crate) fn candidates(&self, within: &str) -> Result<Vec<(String, VoterCandidate)>, Refusal> {
         let (cells, nodes) = (self.node.registry.cells()?, self.node.registry.node_table().nodes()?);
-        let candidates = nodes.into_iter().map(|(_, row)| {
+        let candidates = nodes.into_iter().filter(|(_, row)| is_within(&row.zone, within)).map(|(_, row)| {
             let votes = cells.iter().filter(|cell| cell.voters.contains(&row.replica)).count();
             (row.name, VoterCandidate { replica: row.replica, zone: row.zone, votes })
         });

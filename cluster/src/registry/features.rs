@@ -44,8 +44,8 @@ impl RegistryHandle {
 
     /// Commits the first use of a named feature. Runs on the registry's leader, under the lock that joining nodes take.
     pub(crate) async fn enable_feature(&self, name: &str) -> Result<(), FeatureError> {
-        let mut supported = self.node.options.features.iter().flat_map(|hooks| hooks.cluster_features.iter().copied());
-        let feature = supported.find(|feature| feature.name() == name).ok_or_else(owner_changed)?;
+        let feature =
+            self.node.options.features.supported().find(|feature| feature.name() == name).ok_or_else(owner_changed)?;
         let writing = self.node.registry.writing().await?;
         crate::refusals::newest(&writing, self.check_nodes_support(feature)).await?;
         Ok(writing.commit(vec![NodeTable::feature_change(feature)]).await?)

@@ -32,8 +32,23 @@ impl RegistryHandle {
                 );
                 return Err(NodeChangeError::Needed(message));
             }
+            self.check_zones_can_spare(name)?;
         }
         self.node.membership.remove_node(&view, name).await
+    }
+
+    /// Refuses if no other node could take over this one's copy of a cell that stays within a zone.
+    fn check_zones_can_spare(&self, name: &str) -> Result<(), NodeChangeError> {
+        for cell in self.node.registry.cells()?.into_iter().filter(|cell| !cell.within.is_empty()) {
+            let in_zone = self.candidates(&cell.within)?;
+            if in_zone.len() <= VOTERS_MAX && in_zone.iter().any(|(node, _)| node == name) {
+                return Err(NodeChangeError::Needed(format!(
+                    "cell {} needs {VOTERS_MAX} nodes within {}: add one there first, or replace {name} with `twinctl node invite --replace {name}`",
+                    cell.name, cell.within
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Moves the lead to a node, which must have caught up. If it has no vote, it gets that of another one first.

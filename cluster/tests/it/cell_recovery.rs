@@ -117,7 +117,7 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     nodes.push(n4);
     let first = handles(&nodes);
     let voters = led(&first, async |leads| {
-        let added = leads.registry().add_cell("berlin", Some("n4")).await;
+        let added = leads.registry().add_cell("berlin", Some("n4"), None).await;
         leads.registry().cells().await?.into_iter().nth(1).map(|cell| cell.voters).ok_or_else(|| again(added))
     });
     assert_eq!(voters.await, ["n4", "n1", "n2"]);

@@ -7,8 +7,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::numbers::WallTime;
+use twin_node::{JoinOptions, NodeOptions};
 
-use crate::cells::{answered, leader, three_with};
+use crate::cells::{answered, leader, start, three_with};
 use crate::looks::until;
 
 /// The system's clocks, of which the monotonic one can be put forward.
@@ -59,6 +60,43 @@ async fn a_cell_gets_the_zone_of_its_node_and_its_lead_returns_there() {
         leader(n1, "berlin")
     };
     until(later, |leader| leader == "n2");
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cell_within_a_zone_has_all_its_copies_there_or_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = |options: &mut NodeOptions| {
+        let is_abroad = options.cluster.node_name.as_deref() == Some("n1");
+        options.cluster.zone = (if is_abroad { "eu/fr/paris" } else { "eu/de/berlin" }).parse().ok();
+    };
+    let (mut nodes, clients) = three_with(folder.path(), place).await;
+    let n1 = &clients[0];
+    let add = |within: &str, near: Option<&str>, statuses: &[u16]| {
+        answered(|| n1.post("cells", json!({"name": "germany", "within": within, "near": near})), statuses)
+    };
+    let listed = || answered(|| n1.get("nodes"), &[200])["nodes"].as_array().unwrap().clone();
+    let until_placed = |count: usize| {
+        until(listed, |nodes| nodes.iter().filter(|node| node["zone"].is_string()).count() == count);
+    };
+    until_placed(3);
+    add("eu//de", None, &[422]);
+    until(|| add("eu/de", None, &[409]), |refused| refused.to_string().contains("in that zone, which has 2"));
+
+    let at = listed()[0]["peer"].as_str().unwrap().to_owned();
+    let token = answered(|| n1.post("nodes:invite", json!({})), &[201])["token"].as_str().unwrap().to_owned();
+    nodes.push(start(folder.path(), "n4", Some(JoinOptions { at, token }), place).await);
+    until_placed(4);
+    until(|| add("eu/de", Some("n1"), &[409]), |refused| refused.to_string().contains("n1 is not in zone eu/de"));
+    // 400: it was added, and the answer was lost.
+    add("eu/de", Some("n2"), &[201, 400]);
+    let cell = answered(|| n1.get("cells"), &[200])["cells"][1].clone();
+    assert_eq!((&cell["within"], &cell["nodes"]), (&json!("eu/de"), &json!(["n2", "n3", "n4"])));
+
+    // No node could take over the copy of n4.
+    answered(|| n1.send("DELETE", "nodes/n4", &[], None), &[409]);
     for node in nodes {
         node.shutdown().await;
     }

@@ -194,6 +194,9 @@ pub(crate) enum CellCommand {
         /// The node that leads it at first, and whose zone it gets; one that leads no other cell unless given.
         #[arg(long, value_name = "NODE")]
         near: Option<String>,
+        /// Keep all its copies on nodes in this zone, such as eu/de; refused if fewer than three are there.
+        #[arg(long, value_name = "ZONE")]
+        within: Option<String>,
     },
     /// Recover a cell that has lost its majority for good, from one node's copy. Writes that only the lost nodes had are lost.
     Recover {

@@ -28,6 +28,7 @@ struct CellView {
     away: Vec<String>,
     recovering_from: Option<String>,
     zone: Option<String>,
+    within: Option<String>,
     sites: u64,
 }
 
@@ -40,8 +41,12 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) 
             client.ask(Request::new(Method::DELETE, ApiPath::new("cells").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("cell {name}: removed")) }
         }
-        CellCommand::Add { name, near } => {
-            let body = json!({ "name": name, "near": near });
+        CellCommand::Add { name, near, within } => {
+            let mut body = json!({ "name": name, "near": near });
+            // Earlier releases refuse the member, even if it is null.
+            if let Some(within) = within {
+                body["within"] = within.into();
+            }
             let answer = client.ask(Request::new(Method::POST, ApiPath::new("cells")).json(body.to_string()))?;
             let added: CellView = answer.read()?;
             if output.json {
@@ -86,14 +91,14 @@ fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
     if output.json {
         return cells.iter().try_for_each(|cell| output::line(cell.get()));
     }
-    let mut table = TextTable::new(&["CELL", "LED BY", "NODES", "SITES", "ZONE"]);
+    let mut table = TextTable::new(&["CELL", "LED BY", "NODES", "SITES", "ZONE", "WITHIN"]);
     for cell in &cells {
         let cell: CellView =
             serde_json::from_str(cell.get()).map_err(|error| answer.not_understood(error.to_string()))?;
         let recovering = cell.recovering_from.map(|from| format!("(being recovered from {from})"));
         let leader = recovering.or(cell.leader).unwrap_or_else(|| "-".to_owned());
-        let zone = cell.zone.unwrap_or_else(|| "-".to_owned());
-        table.row([cell.name, leader, cell.nodes.join(", "), cell.sites.to_string(), zone]);
+        let [zone, within] = [cell.zone, cell.within].map(|zone| zone.unwrap_or_else(|| "-".to_owned()));
+        table.row([cell.name, leader, cell.nodes.join(", "), cell.sites.to_string(), zone, within]);
     }
     output::text(&table.render())
 }

@@ -4,6 +4,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
+use twin_cluster::zones::Zone;
 use twin_cluster::{CellChangeError, CellView};
 use twin_core::value::Value;
 use utoipa::ToSchema;
@@ -43,13 +44,15 @@ pub(crate) struct CellBody {
     /// The zone that it is led from whenever a node there can; null: any.
     #[schema(required)]
     zone: Option<String>,
+    /// The zone that all its copies stay in; null: any.
+    within: Option<String>,
     /// How many sites it has.
     sites: usize,
 }
 
 impl From<CellView> for CellBody {
-    fn from(CellView { name, leader, voters, away, recovering_from, zone, sites }: CellView) -> Self {
-        Self { name, leader, nodes: voters, away, recovering_from, zone, sites }
+    fn from(CellView { name, leader, voters, away, recovering_from, zone, within, sites }: CellView) -> Self {
+        Self { name, leader, nodes: voters, away, recovering_from, zone, within, sites }
     }
 }
 
@@ -63,6 +66,9 @@ pub(crate) struct AddBody {
     name: String,
     /// The node that leads it at first, and whose zone it gets; one that leads no other cell unless given.
     near: Option<String>,
+    /// A zone such as `eu/de`: only nodes in it ever get a copy of the cell.
+    #[schema(max_length = 128, pattern = "^[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*$")]
+    within: Option<String>,
 }
 
 #[utoipa::path(
@@ -82,7 +88,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     responses(
         (status = 201, description = "Added", body = CellBody),
         (status = 404, description = "There is no such node"),
-        (status = 409, description = "There are not three nodes, or one does not answer or has an earlier release"),
+        (status = 409, description = "There are not three nodes (in the zone `within`, with `near` among them), or one does not answer or has an earlier release"),
     ),
 )]
 pub(crate) async fn post(
@@ -93,7 +99,7 @@ pub(crate) async fn post(
     QueryParameters::read(&request, &[])?;
     keyless(&request, "adding a cell (a repeat is refused, as its name is taken)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["name", "near"], "a cell")?;
+    let given = members(body.value, &["name", "near", "within"], "a cell")?;
     let text = |member: &str| match given.get(member) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.to_string())),
@@ -101,8 +107,10 @@ pub(crate) async fn post(
     };
     let (name, near) = (text("name")?, text("near")?);
     let name = name.ok_or_else(|| HttpProblem::rule("not-a-string", "/name", "a cell has a name"))?;
+    let within = text("within")?.map(|zone| zone.parse::<Zone>()).transpose();
+    let within = within.map_err(|error| HttpProblem::rule("not-a-zone", "/within", error.to_string()))?;
     audit_detail(&request, format!("cell {name}"));
-    let added = rest.cluster.registry()?.add_cell(&name, near.as_deref()).await?;
+    let added = rest.cluster.registry()?.add_cell(&name, near.as_deref(), within.as_ref()).await?;
     json(StatusCode::CREATED, &CellBody::from(added))
 }
 
