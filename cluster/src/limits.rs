@@ -277,5 +277,10 @@ pub const NEW_SITE_MARGIN: (Duration, u32) = (Duration::from_millis(5), 10);
 pub const NEARER_MARGIN: (Duration, u32) = (Duration::from_millis(10), 30);
 /// Time for which every survey must find that margin. Longer than a lead stays away from its zone after a restart.
 pub const NEARER_FOR: Duration = Duration::from_secs(15 * 60);
+/// Redirects of a gateway without a session in between, and the time that they must span, before its cell's leader counts as unreachable for it.
+/// Longer than a failover, or a lost handshake.
+pub const UNREACHABLE_AFTER: (u32, Duration) = (3, Duration::from_secs(10));
+/// Redirects are forgotten after this long without another: a gateway pauses for 30 s at most, and an attempt takes less than that.
+pub const REDIRECT_LIFE: Duration = Duration::from_secs(90);
 /// Time after a move in which a site does not move by itself.
 pub const REST_AFTER_MOVE: Duration = Duration::from_secs(3600);

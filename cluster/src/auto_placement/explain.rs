@@ -86,7 +86,7 @@ impl AutoPlacement {
             surveys.follow(row.clone(), self.cell.node.clock.monotonic());
         }
         let surveys = sites.get(site);
-        let (rule, detail) = match &place.moving {
+        let (rule, mut detail) = match &place.moving {
             Some(cell) => (PlacementReason::Moving, format!("the site is on its way to cell {cell}")),
             None if *site == SiteId::default_site() => {
                 (PlacementReason::Pinned, format!("site {site} always stays in its cell"))
@@ -95,6 +95,11 @@ impl AutoPlacement {
         };
         let latest = surveys.and_then(|surveys| surveys.latest.clone());
         drop(sites);
+        let blocked =
+            view.gateways.iter().find_map(|gateway| Some((&gateway.name, gateway.unreachable_address.as_ref()?)));
+        if let Some((gateway, address)) = blocked {
+            detail = format!("{detail}; gateway {gateway} cannot reach the cell's leader at {address}");
+        }
         let mut distances = Vec::new();
         if let Some(latest) = &latest {
             for ((cell, reach), distance) in latest.cells.iter().zip(&latest.distances) {

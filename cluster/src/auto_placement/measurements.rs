@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
-use twin_core::ids::SiteId;
+use twin_core::ids::{GatewayId, SiteId};
 
 use super::surveys::SiteSurveys;
 use crate::FIRST_CELL;
 use crate::directory::moves::{MoveRow, PlacedBy};
 use crate::limits::NEARNESS_LOOK_INTERVAL;
-use crate::nearness::PlacementHistory;
+use crate::nearness::{PlacementHistory, RedirectStreak};
 use crate::replica::CellHandle;
 
 /// Measurements of a cell's leader.
@@ -22,6 +22,8 @@ pub(crate) struct DistanceMeasurements {
     pub(super) sites: Mutex<HashMap<SiteId, SiteSurveys>>,
     /// Round trips to the nearest other voter at the latest looks; empty: none answers.
     pub(super) to_voter: Mutex<VecDeque<Duration>>,
+    /// Of gateways that were redirected here and have not arrived. Only authenticated ones, so bounded by their number.
+    pub(super) redirects: Mutex<HashMap<GatewayId, RedirectStreak>>,
     /// Cloned by each [`AutoMovePauseGuard`].
     pub(super) holds: Arc<()>,
 }
@@ -51,9 +53,11 @@ impl AutoPlacement {
                     self.measure_voters();
                     self.survey_sites().await;
                     self.request_moves().await;
+                    self.move_blocked_site().await;
                 } else {
                     self.cell.nearness.sites.lock().clear();
                     self.cell.nearness.to_voter.lock().clear();
+                    self.cell.nearness.redirects.lock().clear();
                 }
             }
         };

@@ -2,12 +2,14 @@
 //!
 //! The leader of each cell has one gateway of each of its sites measure the way to all leaders (`surveys`), who say how far their nearest other voter is
 //! (`reach`). It applies the [rule](crate::nearness), and asks the leader of the registry for the move (`moving`). `explain` shows it all to operators.
+//! A new site that cannot reach its leader at all is found by its gateways' `redirects`.
 //! Measurements live in the leader's memory only; the registry keeps by whom a site is placed.
 
 mod explain;
 mod measurements;
 mod moving;
 mod reach;
+mod redirects;
 mod surveys;
 
 pub use explain::{CellDistance, PlacementExplanation, PlacementReason};

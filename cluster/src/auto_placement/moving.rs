@@ -19,13 +19,13 @@ use crate::registry::RegistryHandle;
 /// A move that the rule wants; from a cell to itself: a new site has found its place.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct AutoMoveRequest {
-    site: SiteId,
+    pub(super) site: SiteId,
     /// The site's row of moves by which the rule decided.
-    seen: Option<MoveRow>,
-    from: CellId,
-    to: CellId,
+    pub(super) seen: Option<MoveRow>,
+    pub(super) from: CellId,
+    pub(super) to: CellId,
     /// For people.
-    reason: String,
+    pub(super) reason: String,
 }
 
 /// The registry's answer to an [`AutoMoveRequest`].
@@ -91,7 +91,7 @@ impl AutoPlacement {
         ))
     }
 
-    async fn ask_for_nearer_move(&self, wanted: AutoMoveRequest) -> Result<AutoMoveAnswer, Refusal> {
+    pub(super) async fn ask_for_nearer_move(&self, wanted: AutoMoveRequest) -> Result<AutoMoveAnswer, Refusal> {
         match self.cell.node().cell(FIRST_CELL).filter(|first| first.role().is_active()) {
             Some(first) => first.auto_placement().grant_nearer_move(wanted).await,
             None => self.cell.node().ask_leader(FIRST_CELL, &MemberRequest::MoveNearer(wanted)).await,

@@ -6,6 +6,7 @@
 //! **Invariant:** a site that has found its place moves only to a cell that every survey of [`NEARER_FOR`](crate::limits::NEARER_FOR) found nearer by
 //! the margin, and at most once in [`REST_AFTER_MOVE`](crate::limits::REST_AFTER_MOVE). A new leader knows no surveys, and so waits anew.
 
+mod redirects;
 mod rule;
 #[cfg(test)]
 mod spread_tests;
@@ -13,5 +14,6 @@ mod spread_tests;
 mod tests;
 mod turns;
 
+pub(crate) use redirects::RedirectStreak;
 pub(crate) use rule::{CellRoundTrips, PlacementDecision, PlacementHistory, SurveyTrend};
 pub(crate) use turns::{is_survey_due, requests_of_look};

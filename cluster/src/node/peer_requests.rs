@@ -77,6 +77,8 @@ pub(crate) enum MemberRequest {
     EnableFeature(String),
     /// Do these ids belong to other sites than those that want them? To the leader of this cell.
     CheckIds(CellId, IdCheck, Vec<(TwinId, SiteId)>),
+    /// The node with this replica has redirected a gateway. To the leader of the gateway's cell.
+    Redirected(GatewayId, ReplicaId),
 }
 
 /// Outcome of each claim of a question.
@@ -153,6 +155,12 @@ impl NodeHandle {
                 Some(cell) => cell.gateway_backend().proven_owner(&site).await,
                 None => Err(owner_changed()),
             }),
+            MemberRequest::Redirected(gateway, by) => {
+                if let Some(cell) = self.led_cell_of_site(&gateway.site) {
+                    cell.auto_placement().note_redirect(&gateway, by);
+                }
+                encode_response::<()>(&Ok(()))
+            }
             MemberRequest::Health(cell) => encode_response(&self.registry().health_of_cell(cell)),
             MemberRequest::RoundTrips => encode_response(&self.round_trips_from_here()),
             MemberRequest::WallClock => encode_response(&Ok::<_, Refusal>(self.clock.wall())),

@@ -178,7 +178,8 @@ impl GatewayBackend {
     /// here.
     ///
     /// The gateway has proven who it is: where a site is served is no stranger's business. And a session that is welcomed tells it of all nodes.
-    async fn redirect(&self, site: &SiteId, downlink: &dyn Downlink) -> Result<Option<SessionGrant>, Refusal> {
+    async fn redirect(&self, gateway: &GatewayId, downlink: &dyn Downlink) -> Result<Option<SessionGrant>, Refusal> {
+        let site = &gateway.site;
         let cell = if self.cell.registry().has_further_cells() {
             self.cell.registry().cell_of_site(site)?.unwrap_or(FIRST_CELL)
         } else {
@@ -188,7 +189,15 @@ impl GatewayBackend {
         if cell == self.cell.id && !self.cell.registry().has_further_cells() {
             return Ok(None);
         }
-        let owner = self.cell.node().ask_leader(cell, &MemberRequest::Owner(site.clone())).await?;
+        let node = self.cell.node();
+        let (question, notice) = (
+            MemberRequest::Owner(site.clone()),
+            MemberRequest::Redirected(gateway.clone(), node.membership.own.replica),
+        );
+        // The leader gets the notice before the gateway arrives. An earlier release refuses it, which does no harm.
+        let (owner, _noted) =
+            tokio::join!(node.ask_leader::<OwnerOrder>(cell, &question), node.ask_leader::<()>(cell, &notice));
+        let owner = owner?;
         downlink.hand_on(gateway_address(leader).as_deref());
         Ok(Some(SessionGrant { session: self.cell.sessions.next_number(), owner, enrolment_open: false }))
     }
@@ -236,9 +245,10 @@ impl SessionBackend for GatewayBackend {
 
     async fn open_session(&self, hello: VerifiedHello, downlink: Arc<dyn Downlink>) -> Result<SessionGrant, Refusal> {
         let gateway = hello.gateway.clone();
-        if let Some(grant) = self.redirect(&gateway.site, &*downlink).await? {
+        if let Some(grant) = self.redirect(&gateway, &*downlink).await? {
             return Ok(grant);
         }
+        self.cell.auto_placement().note_arrival(&gateway);
         let generation = self.cell.sessions.generation();
         let owner = self.cell.directory.proven(|| self.cell.owner_order(&gateway.site)).await?;
         let policy = self.cell.directory.site(&gateway.site)?.map(|row| row.conflict).unwrap_or_default();

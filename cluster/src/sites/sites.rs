@@ -95,6 +95,8 @@ pub struct GatewayView {
     pub status: Option<GatewayStatus>,
     /// The gateway stays away, as it has reported to a later life of this cluster.
     pub left_as_stale: bool,
+    /// The address of the cell's leader, if the gateway reaches other nodes and keeps failing to reach that one.
+    pub unreachable_address: Option<String>,
     /// SHA-256 of its certificate's public key, in hexadecimal; `None`: it proves itself by a secret.
     pub certificate_sha256: Option<String>,
     /// When the certificate ends that it showed for its session, if it did and that has an end.
@@ -258,6 +260,7 @@ impl Sites {
 
     fn gateway_view(&self, site: &SiteId, name: GatewayName, row: &GatewayRow) -> GatewayView {
         let gateway = GatewayId { site: site.clone(), name };
+        let unreachable_address = self.cell.auto_placement().unreachable_address(&gateway);
         self.cell.sessions.look(&gateway, |session, heard| GatewayView {
             name: gateway.name.clone(),
             title: row.title.clone(),
@@ -274,6 +277,7 @@ impl Sites {
             last_seen: heard.map(|heard| heard.at),
             status: heard.and_then(|heard| heard.status),
             left_as_stale: heard.is_some_and(|heard| heard.left_as_stale),
+            unreachable_address: unreachable_address.filter(|_| session.is_none()),
         })
     }
 

@@ -160,6 +160,7 @@ impl Connector {
         if let SessionOutcome::Ended(end) = &over
             && let Some(next) = end.next()
         {
+            tracing::info!(from = %reached.address, to = next, "redirected; if this repeats, check that the firewall allows the new address");
             self.names.lock().await.handed_on(next);
         }
         if matches!(over, SessionOutcome::Ended(SessionEnd::Stopped)) {

@@ -239,6 +239,9 @@ pub(crate) struct GatewayBody {
     status: Option<StatusBody>,
     /// Does it stay away because it has reported to a later lineage of this cluster, such as a backup that was tried out?
     left_for_later_lineage: bool,
+    /// The address of its cell's leader, if it reaches other nodes and keeps failing to reach that one; otherwise missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unreachable_address: Option<String>,
     /// SHA-256 of its certificate's public key (SubjectPublicKeyInfo) in hexadecimal; null: it proves itself by a secret.
     certificate_sha256: Option<String>,
     /// When the certificate ends that it showed for its session; null: it has none now, or no end.
@@ -346,6 +349,7 @@ impl From<GatewayView> for GatewayBody {
             last_seen: gateway.last_seen.and_then(time),
             status: gateway.status.map(Into::into),
             left_for_later_lineage: gateway.left_as_stale,
+            unreachable_address: gateway.unreachable_address,
             certificate_sha256: gateway.certificate_sha256,
             certificate_ends_at: gateway.certificate_ends_at.and_then(time),
         }

@@ -1,5 +1,7 @@
 //! Gateways that are away, come and go, or have something to say.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use twin_client::http::StatusCode;
 use twin_client::{ApiPath, Problem};
@@ -38,6 +40,7 @@ struct GatewayHealth {
     /// Missing: the node is of an earlier release.
     #[serde(default)]
     left_for_later_lineage: bool,
+    unreachable_address: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -121,6 +124,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
     let all: Vec<(&SiteGateways, &GatewayHealth)> =
         sites.iter().flat_map(|site| site.gateways.iter().map(move |gateway| (site, gateway))).collect();
     let connected = all.iter().filter(|(_, gateway)| gateway.connected).count();
+    look_for_firewalls(findings, &all)?;
     let mut quiet = true;
     for (what, holds, remedy) in [
         (
@@ -236,6 +240,26 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
         )?;
     }
     if quiet { findings.fine("gateways", &format!("{connected} connected")) } else { Ok(()) }
+}
+
+/// Names each address that gateways are redirected to and fail to reach.
+fn look_for_firewalls(
+    findings: &mut DoctorFindings,
+    all: &[(&SiteGateways, &GatewayHealth)],
+) -> Result<(), CommandError> {
+    let mut blocked = BTreeMap::<&str, Vec<String>>::new();
+    for (site, gateway) in all {
+        if let Some(address) = gateway.unreachable_address.as_deref() {
+            blocked.entry(address).or_default().push(format!("{}/{}", site.id, gateway.name));
+        }
+    }
+    for (address, names) in blocked {
+        let found = format!("{} cannot reach their cell's leader at {address}: {}", names.len(), listed(&names));
+        let remedy =
+            "allow that address in the site's firewall, or move the site with `twinctl site move SITE --cell NAME`";
+        findings.add(FindingSeverity::Wrong, "gateways", &found, remedy)?;
+    }
+    Ok(())
 }
 
 fn look_at_page(client: &Client, cursor: Option<&str>) -> Result<RawResponse, CommandError> {

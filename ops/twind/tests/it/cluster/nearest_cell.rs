@@ -45,8 +45,8 @@ fn explain_near(three: &Three, lines: &[TestNetwork], cell: usize) -> Value {
     three.any().request("GET", "sites/store/place", None).1
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_store_goes_to_its_nearest_cell_unless_an_operator_has_named_one() {
+/// Starts three nodes with the cells `east` and `west`, and the store's line to each node.
+fn start_with_lines() -> (Three, Vec<TestNetwork>) {
     let three = Three::start_with(None, &["--advertise", "127.0.0.2"]);
     let lines: Vec<TestNetwork> = three.members.iter().map(|_| TestNetwork::new().unwrap()).collect();
     for (member, line) in three.members.iter().zip(&lines) {
@@ -58,10 +58,64 @@ async fn a_store_goes_to_its_nearest_cell_unless_an_operator_has_named_one() {
         let add = || three.any().request("POST", "cells", Some(json!({"name": name, "near": near})));
         wait_for("the cell is added", add, |(status, _)| matches!(status, 201 | 400));
     }
-    let place = |place: Value| {
-        let put = || three.any().request("PUT", "sites/store", Some(json!({ "place": place })));
-        wait_for("the site is placed", put, |(status, _)| *status < 300).1["place"].clone()
+    (three, lines)
+}
+
+fn put_place(three: &Three, place: &Value) -> Value {
+    let put = || three.any().request("PUT", "sites/store", Some(json!({ "place": place })));
+    wait_for("the site is placed", put, |(status, _)| *status < 300).1["place"].clone()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_leaves_a_cell_that_its_firewall_blocks_unless_it_is_pinned() {
+    let (three, lines) = start_with_lines();
+    let front = |quic: &str| SocketAddr::from((FRONT, quic.parse::<SocketAddr>().unwrap().port())).to_string();
+    // Called at each look, as the lead may move. Returns the blocked member.
+    let block_east = || {
+        let [east, _] = leaders(&three);
+        for (member, line) in three.members.iter().zip(&lines) {
+            line.set_weather(NetworkImpairment {
+                delay: Duration::ZERO,
+                lost_every: (member.name == east).then_some(1),
+            });
+        }
+        three.members.iter().position(|member| member.name == east).unwrap()
     };
+    put_place(&three, &json!({"cell": "east"}));
+    block_east();
+    let fronts: Vec<String> = three.members.iter().map(|member| front(&member.quic)).collect();
+    let reporting = Reporting::start_at(&three, &fronts.join(","), "shelf");
+
+    let doctor = || (block_east(), twinctl(three.folder.path(), three.any(), &["doctor"]));
+    let is_named = |(at, said): &(usize, String)| said.contains(&format!("leader at {}: store/g-", fronts[*at]));
+    let (blocked, _) = wait_for("doctor names the address", doctor, is_named);
+    let is_logged = |log: &String| log.lines().any(|line| line.contains("firewall") && line.contains(&fronts[blocked]));
+    wait_for("the leader's log names it too", || three.members[blocked].log(), is_logged);
+    assert_eq!(answer(three.any(), "GET", "sites/store", None).1["place"]["cell"], "east");
+
+    put_place(&three, &json!({"auto": true}));
+    let place = || {
+        block_east();
+        let place = three.any().request("GET", "sites/store", None).1["place"].clone();
+        // The store got through while the lead moved, and settled.
+        if place["cell"] == "east" && place["why"] == "nearest" && place["moving"].is_null() {
+            put_place(&three, &json!({"auto": true}));
+        }
+        place
+    };
+    wait_for("the store has left", place, |place| place["cell"].is_string() && place["cell"] != "east");
+    // The new cell's lead may move to the blocked node.
+    for line in &lines {
+        line.set_weather(NetworkImpairment::default());
+    }
+    reporting.goes_on();
+    reporting.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_goes_to_its_nearest_cell_unless_an_operator_has_named_one() {
+    let (three, lines) = start_with_lines();
+    let place = |place: Value| put_place(&three, &place);
     assert_eq!(place(json!({"cell": "east"}))["why"], "pinned");
     explain_near(&three, &lines, 1);
     let reporting = Reporting::start(&three, "shelf");

@@ -20,9 +20,14 @@ pub struct Reporting {
 
 impl Reporting {
     pub fn start(three: &Three, device: &'static str) -> Self {
+        Self::start_at(three, &addresses(three), device)
+    }
+
+    /// Starts a gateway that is given these addresses.
+    pub fn start_at(three: &Three, nodes: &str, device: &'static str) -> Self {
         let credentials = three.admit_gateway("g");
         let state = tempfile::tempdir().unwrap();
-        let gateway = Gateway::open(Options::new(addresses(three), credentials, state.path())).unwrap();
+        let gateway = Gateway::open(Options::new(nodes, credentials, state.path())).unwrap();
         let (acked, stop) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
         let (its_acked, its_stop) = (acked.clone(), stop.clone());
         let task = tokio::spawn(async move {

@@ -1,0 +1,80 @@
+//! The rule by which a cell's leader counts as unreachable for a gateway: other nodes keep redirecting the gateway to it, and it never arrives.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use twin_core::numbers::CellId;
+use twin_storage::consensus::ReplicaId;
+
+use crate::FIRST_CELL;
+use crate::limits::{REDIRECT_LIFE, UNREACHABLE_AFTER};
+
+/// The redirects of one gateway since its last session. Times are of the monotonic clock.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RedirectStreak {
+    first_at: Duration,
+    last_at: Duration,
+    count: u32,
+    /// The nodes that redirected the gateway, and that it therefore reaches.
+    reached: BTreeSet<ReplicaId>,
+}
+
+impl RedirectStreak {
+    /// Records a redirect by a node.
+    pub(crate) fn add(&mut self, by: ReplicaId, now: Duration) {
+        if self.count == 0 || self.is_expired(now) {
+            *self = Self { first_at: now, ..Self::default() };
+        }
+        (self.last_at, self.count) = (now, self.count.saturating_add(1));
+        self.reached.insert(by);
+    }
+
+    /// Has the gateway stopped trying?
+    pub(crate) fn is_expired(&self, now: Duration) -> bool {
+        now.saturating_sub(self.last_at) > REDIRECT_LIFE
+    }
+
+    /// Does the gateway fail to reach the leader?
+    pub(crate) fn is_blocked(&self, now: Duration) -> bool {
+        let (count, span) = UNREACHABLE_AFTER;
+        self.count >= count && self.last_at.saturating_sub(self.first_at) >= span && !self.is_expired(now)
+    }
+
+    /// One of these cells whose leader the gateway reaches. The first cell is the last choice.
+    pub(crate) fn reachable_cell(&self, leaders: &[(CellId, ReplicaId)]) -> Option<CellId> {
+        let reached = leaders.iter().filter(|(_, leader)| self.reached.contains(leader));
+        reached.map(|(cell, _)| *cell).min_by_key(|cell| *cell == FIRST_CELL)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Redirects by nodes, at times in seconds.
+    fn streak(redirects: &[(ReplicaId, u64)]) -> RedirectStreak {
+        let mut streak = RedirectStreak::default();
+        for (by, at) in redirects {
+            streak.add(*by, Duration::from_secs(*at));
+        }
+        streak
+    }
+
+    #[test]
+    fn only_redirects_that_go_on_for_a_while_show_a_blocked_leader() {
+        let is_blocked = |redirects: &[(ReplicaId, u64)], at| streak(redirects).is_blocked(Duration::from_secs(at));
+        assert!(is_blocked(&[(1, 50), (1, 55), (2, 60)], 60));
+        assert!(!is_blocked(&[(1, 50), (1, 51), (2, 52)], 70), "a failover");
+        assert!(!is_blocked(&[(1, 50), (2, 70)], 70), "too few");
+        assert!(!is_blocked(&[(1, 50), (1, 55), (2, 60)], 600), "the gateway was switched off");
+        assert!(!is_blocked(&[(1, 50), (1, 55), (2, 600)], 600), "the earlier ones are forgotten");
+    }
+
+    #[test]
+    fn a_further_cell_whose_leader_is_reached_comes_before_the_first() {
+        let leaders = [(FIRST_CELL, 1), (CellId::new(2), 2), (CellId::new(3), 3)];
+        assert_eq!(streak(&[(1, 0), (3, 0)]).reachable_cell(&leaders), Some(CellId::new(3)));
+        assert_eq!(streak(&[(1, 0), (4, 0)]).reachable_cell(&leaders), Some(FIRST_CELL));
+        assert_eq!(streak(&[(4, 0)]).reachable_cell(&leaders), None);
+    }
+}
