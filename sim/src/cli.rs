@@ -10,6 +10,7 @@ use twin_gateway::limits::{OUTBOX_BYTES_MAX_DEFAULT, OUTBOX_BYTES_MIN};
 use twin_gateway::{Credentials, DeadLetterId, Lan, NodeList, NodeListError};
 use twin_sim::dead_letters::{Chosen, Task};
 use twin_sim::replay::{Rate, ReplayOptions, state_dir_beside};
+use twin_sim::store::IdPrefix;
 use twin_table_file::DecimalSeparator;
 
 /// Simulates Twinmesh devices and gateways, using the gateway SDK.
@@ -173,6 +174,9 @@ pub(crate) struct SimulatedDeviceArgs {
     /// Number of devices
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) devices: u32,
+    /// Prefix of the devices' twin ids; each further store in a cluster needs its own
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) id_prefix: Option<IdPrefix>,
     /// Reports per second for the whole store [default: one per device]
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<u32>,

@@ -210,6 +210,9 @@ pub(crate) enum CellCommand {
         /// The cell's initial leader, which also sets its zone. Defaults to a node that leads no other cell.
         #[arg(long, value_name = "NODE")]
         near: Option<String>,
+        /// Keep all its copies on nodes in this zone, such as eu/de; refused if fewer than three are there.
+        #[arg(long, value_name = "ZONE")]
+        within: Option<String>,
     },
     /// Recover a cell that has permanently lost its majority, from one node's replica.
     ///

@@ -58,7 +58,9 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
             "an election may have just ended: retry in a few seconds. If this persists, check that node's log and disk";
         return findings.add(FindingSeverity::Wrong, "cluster", &found, remedy);
     }
-    if voters.values().filter(|answers| **answers).count() > voters.len() / 2 {
+    // Only a voter that answers is known not to lead.
+    let answering = voters.values().filter(|answers| **answers).count();
+    if answering == voters.len() {
         let found = format!(
             "no leader, although {} are responding (the newest replica is {age})",
             present.iter().copied().collect::<Vec<_>>().join(", ")
@@ -67,9 +69,15 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
                       network between them, and their disks";
         return findings.add(FindingSeverity::Wrong, "cluster", &found, remedy);
     }
-    let found = format!("no leader: no response from {} (the newest remaining replica is {age})", away.join(", "));
-    let remedy = "restart these nodes with their data; if their disks are permanently lost, create a one-node cluster from a surviving \
-                  disk with `twind recover`, which also recovers additional cells and lists those that need another node's disk";
+    let found = format!("no leader is reachable from here: no response from {} (the newest replica is {age})", away.join(", "));
+    let remedy = if answering > voters.len() / 2 {
+        "retry in a few seconds, as an election may be under way. If this persists, a node that does not answer may be the leader: check the \
+         network between the nodes (UDP, the addresses of --peer), and run doctor with all their addresses in --url"
+    } else {
+        "if they are running, they may have a leader: check the network between the nodes (UDP, the addresses of --peer), and run doctor with \
+         their addresses in --url. Otherwise start them with their disks. Only if those are permanently lost, create a one-node cluster from a \
+         remaining disk with `twind recover`, which also recovers additional cells and lists those that need another disk"
+    };
     findings.add(FindingSeverity::Wrong, "cluster", &found, remedy)
 }
 
@@ -116,7 +124,7 @@ pub(super) fn look(
             ),
             _ => continue,
         };
-        findings.add(FindingSeverity::Warning, "cluster", &found, &remedy)?;
+        findings.add(FindingSeverity::Wrong, "cluster", &found, &remedy)?;
     }
     if losses_survived > 0 {
         findings.fine("cluster", &format!("{} nodes; tolerates the loss of any one", nodes.len()))?;
