@@ -26,6 +26,13 @@ pub(crate) struct DistanceMeasurements {
     pub(super) holds: Arc<()>,
 }
 
+impl DistanceMeasurements {
+    /// Drops the measurements of a deleted site.
+    pub(crate) fn forget(&self, site: &SiteId) {
+        self.sites.lock().remove(site);
+    }
+}
+
 /// The automatic placement of one cell's sites. Cheap to clone.
 #[derive(Clone)]
 pub struct AutoPlacement {

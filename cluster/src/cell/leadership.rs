@@ -213,13 +213,20 @@ impl CellLeadership {
         if let Some(_none_are_kept) = self.cell.kept_events.keep_none_of(&events) {
             return self.lead.commit(rows, events, done);
         }
-        let kept: Vec<Option<(EventKind, Bytes)>> =
-            events.iter().map(|event| kind_of(event).zip(kept_row(event))).collect();
+        let kept: Vec<_> = events.iter().map(|event| self.row_of_event(event)).collect();
         let mut numbering = self.cell.kept_events.numbering();
         for (event, kept) in events.iter_mut().zip(kept) {
             event.no = kept.and_then(|(kind, row)| numbering.keep(&self.lead, kind, row, &mut rows));
         }
         self.lead.commit(rows, events, done)
+    }
+
+    /// The kind and the row under which an event is kept; `None`: such events are not kept.
+    fn row_of_event(&self, event: &TwinEvent) -> Option<(EventKind, Bytes)> {
+        let kind = kind_of(event)?;
+        // If the site's row is unreadable, the event counts as the oldest incarnation's, so no later site sees it.
+        let incarnation = self.cell.directory.get().and_then(|directory| directory.site_incarnation(&event.site).ok());
+        Some((kind, kept_row(event, incarnation.unwrap_or_default())?))
     }
 
     /// Adds to a twin's deletion all rows that the twin owns, and that its grain has not deleted itself.

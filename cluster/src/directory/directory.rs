@@ -183,7 +183,11 @@ impl Directory {
         };
         let placed = registry.placed(site)?.filter(|placed| placed.cell == self.id);
         let placed = placed.ok_or_else(|| in_another_cell(format_args!("site {site}")))?;
-        Ok(SiteRow { cell: placed.cell, epoch: placed.epoch, ..SiteRow::new(EnrolmentPolicy::default(), 0) })
+        Ok(SiteRow {
+            cell: placed.cell,
+            epoch: placed.epoch,
+            ..SiteRow::new(EnrolmentPolicy::default(), placed.incarnation)
+        })
     }
 
     /// Creates a site or changes it. With a key it does so once: a repeat must not undo what others changed meanwhile.

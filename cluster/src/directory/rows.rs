@@ -194,6 +194,8 @@ record! {
         pub title: String = String::new(),
         /// Claims with lower numbers are those of an earlier site of this id.
         pub claims_from: u64 = 0,
+        /// Higher than that of every earlier site of this id: the cluster's epoch floor when the site was created.
+        pub incarnation: u64 = 0,
     }
 }
 
@@ -211,6 +213,7 @@ impl SiteRow {
             uplink: UplinkRow::default(),
             title: String::new(),
             claims_from: 0,
+            incarnation: epoch_floor,
         }
     }
 }

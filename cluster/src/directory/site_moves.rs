@@ -282,6 +282,7 @@ impl Directory {
             cell: row.to,
             epoch: row.epoch,
             claims_from: placed.claims_from,
+            incarnation: placed.incarnation,
             ..SiteRow::new(EnrolmentPolicy::default(), 0)
         };
         let placed = RowChange::put(Family::Site, site_family::key(site), encode(&stub));

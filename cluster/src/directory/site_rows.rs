@@ -58,6 +58,16 @@ impl Directory {
         Ok(SiteRowPage { rows: rows.collect::<Result<_, Refusal>>()?, more: scan.more })
     }
 
+    /// The [incarnation](SiteRow::incarnation) of a site in any cell; 0 if there is no such site. The cell's own row comes first, since
+    /// its copy of the registry may lag.
+    pub(crate) fn site_incarnation(&self, site: &SiteId) -> Result<u64, Refusal> {
+        let row = match self.placed(site)? {
+            None => self.registry().placed(site)?,
+            own => own,
+        };
+        Ok(row.map_or(0, |row| row.incarnation))
+    }
+
     /// All sites that are being deleted.
     pub(crate) fn sites_being_deleted(&self) -> Result<Vec<SiteId>, Refusal> {
         let mut found = Vec::new();

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use twin_core::event::{EventNo, TwinEvent, TwinEventKind};
-use twin_core::ids::GatewayId;
+use twin_core::ids::{GatewayId, SiteId};
 use twin_core::numbers::WallTime;
 use twin_core::op::Op;
 use twin_core::path::Path;
@@ -124,6 +124,13 @@ pub enum ObserverEvent {
     Gateway(GatewayChange),
     /// A site came from another cell. For nodes that merge the events of cells, and not for clients.
     Arrival(SiteArrival),
+    /// A site has left this cell, so earlier events with its id may not be those of the site that has the id now. Sent to no client.
+    Departure {
+        /// The site.
+        site: SiteId,
+        /// Whether the site was deleted rather than moved.
+        is_deleted: bool,
+    },
     /// From here on more reports make events than before. Tells ids from before apart from later ones, and is sent to no client.
     MoreReports,
 }
@@ -133,7 +140,7 @@ impl ObserverEvent {
     pub fn kept_no(&self) -> Option<EventNo> {
         match self {
             Self::Twin(event) => event.no,
-            Self::Gateway(_) | Self::MoreReports => None,
+            Self::Gateway(_) | Self::Departure { .. } | Self::MoreReports => None,
             Self::Arrival(arrival) => Some(arrival.no),
         }
     }

@@ -254,6 +254,11 @@ impl EventBroadcaster {
         self.spread(ObserverEvent::Arrival(arrival));
     }
 
+    /// Marks the end of a site's events in this cell.
+    pub(crate) fn site_departed(&self, site: &SiteId, is_deleted: bool) {
+        self.spread(ObserverEvent::Departure { site: site.clone(), is_deleted });
+    }
+
     fn spread(&self, event: ObserverEvent) {
         let mut kept = self.kept.lock();
         // It changes under the lock alone.

@@ -40,6 +40,8 @@ record! {
         alarm: Option<Box<RecordedAlarm>>,
         /// The payload is the JSON that stands in the string.
         is_quoted: bool = false,
+        /// Tells the events of a deleted site from those of a later site with its id.
+        site_incarnation: u64 = 0,
     }
 }
 
@@ -102,7 +104,7 @@ pub(crate) fn kind_of(event: &TwinEvent) -> Option<EventKind> {
 }
 
 /// The row of an event; `None`: it is not kept.
-pub(crate) fn kept_row(event: &TwinEvent) -> Option<Bytes> {
+pub(crate) fn kept_row(event: &TwinEvent, site_incarnation: u64) -> Option<Bytes> {
     let (event_row, alarm, is_quoted) = match &event.kind {
         TwinEventKind::Event { name, payload } => {
             let (text, is_quoted) = (payload.to_text(), payload.to_value().is_err());
@@ -114,11 +116,12 @@ pub(crate) fn kept_row(event: &TwinEvent) -> Option<Bytes> {
     };
     let (twin, site) = (event.twin.clone(), event.site.clone());
     let (incarnation, at) = (event.incarnation, event.at);
-    Some(encode(&KeptEventRow { twin, site, incarnation, at, event: event_row, alarm, is_quoted }))
+    Some(encode(&KeptEventRow { twin, site, incarnation, at, event: event_row, alarm, is_quoted, site_incarnation }))
 }
 
-fn read_event(no: EventNo, row: &[u8]) -> Result<TwinEvent, Refusal> {
-    let KeptEventRow { twin, site, incarnation, at, event, alarm, is_quoted } =
+/// Decodes an event, and the incarnation of its site.
+fn read_event(no: EventNo, row: &[u8]) -> Result<(TwinEvent, u64), Refusal> {
+    let KeptEventRow { twin, site, incarnation, at, event, alarm, is_quoted, site_incarnation } =
         decode("kept event", row).map_err(|error| unreadable("an event", error))?;
     let kind = match (event, alarm) {
         (Some((name, payload)), _) => {
@@ -131,7 +134,7 @@ fn read_event(no: EventNo, row: &[u8]) -> Result<TwinEvent, Refusal> {
         (None, Some(alarm)) => TwinEventKind::Alarm { alarm },
         (None, None) => return Err(unreadable("an event", "it is of a kind that this release does not know")),
     };
-    Ok(TwinEvent { twin, site, incarnation, at, kind, no: Some(no) })
+    Ok((TwinEvent { twin, site, incarnation, at, kind, no: Some(no) }, site_incarnation))
 }
 
 /// Rows of one kind behind a number, oldest first, and whether there are more.
@@ -168,6 +171,8 @@ pub struct EventReplay {
     replays: EventReplayer,
     after: EventNo,
     wants: EventPredicate,
+    /// Events of earlier incarnations of a site are withheld.
+    site_incarnation: u64,
     /// The observer may lack some, and has not heard of that yet.
     lacks_some: bool,
     is_lack_told: bool,
@@ -190,7 +195,12 @@ impl EventReplay {
     /// `None`: it is not known which events the observer has.
     pub(crate) fn new(replays: EventReplayer, after: Option<EventNo>, wants: EventPredicate) -> Self {
         let lacks_some = after.is_none();
-        Self { replays, after: after.unwrap_or_default(), wants, lacks_some, is_lack_told: false }
+        Self { replays, after: after.unwrap_or_default(), wants, site_incarnation: 0, lacks_some, is_lack_told: false }
+    }
+
+    /// For an observer of one site: withholds the events of deleted sites that had its id. They count as [missing](ReplayPage::lacks_some).
+    pub fn of_site_incarnation(self, site_incarnation: u64) -> Self {
+        Self { site_incarnation, ..self }
     }
 
     /// The number up to which the pages so far contain every kept event.
@@ -203,11 +213,11 @@ impl EventReplay {
         let EventReplayer { reader, observers, runtime, places } = self.replays.clone();
         // It is never closed.
         let place = places.acquire_owned().await;
-        let (after, wants) = (self.after, Arc::clone(&self.wants));
+        let (after, wants, site_incarnation) = (self.after, Arc::clone(&self.wants), self.site_incarnation);
         let read = runtime.spawn_blocking(move || {
             let _place = place;
             // What comes behind it the observer hears as it happens. Both kinds are read behind this look, so that neither lacks any up to it.
-            read_page(&reader, after, observers.kept_up_to(), &wants)
+            read_page(&reader, after, observers.kept_up_to(), &wants, site_incarnation)
         });
         let (mut page, up_to) = read.await.unwrap_or_else(|_| Err(owner_changed()))?;
         self.after = up_to;
@@ -223,6 +233,7 @@ fn read_page(
     after: EventNo,
     newest: EventNo,
     wants: &EventPredicate,
+    site_incarnation: u64,
 ) -> Result<(ReplayPage, EventNo), Refusal> {
     let (mut rows, mut up_to) = (Vec::new(), newest.max(after));
     for kind in EventKind::ALL {
@@ -247,9 +258,9 @@ fn read_page(
             return Ok((ReplayPage { arrival: Some(arrival), more: true, ..page }, no));
         }
         match read_event(no, &row) {
-            Ok(event) => page.events.push(event),
-            // It would be as unreadable the next time, and those behind it are wanted.
-            Err(_) => page.lacks_some = true,
+            Ok((event, incarnation)) if incarnation >= site_incarnation => page.events.push(event),
+            // A deleted site's event, or a row that would be as unreadable the next time. The later ones are still wanted.
+            _ => page.lacks_some = true,
         }
     }
     Ok((page, up_to))
@@ -289,19 +300,19 @@ mod tests {
         let events = texts.map(|of| event(text(of)));
         for kind in events.into_iter().chain([event((&payload).into()), TwinEventKind::Alarm { alarm }]) {
             let event = outbound(kind);
-            let row = kept_row(&event).unwrap();
+            let row = kept_row(&event, 5).unwrap();
             assert!(kind_of(&event).is_some());
-            assert_eq!(read_event(event.no.unwrap(), &row).unwrap(), event);
+            assert_eq!(read_event(event.no.unwrap(), &row).unwrap(), (event, 5));
         }
         let created = outbound(TwinEventKind::Created);
-        assert!(kept_row(&created).is_none() && kind_of(&created).is_none());
+        assert!(kept_row(&created, 5).is_none() && kind_of(&created).is_none());
     }
 
     #[test]
     fn the_largest_event_fits_into_an_entry_whatever_it_holds() {
         // Nine bytes each in MessagePack, and four in JSON.
         let payload = Value::Array(vec![0.5.into(); EVENT_BYTES_MAX / 4 - 1]);
-        let row = kept_row(&outbound(TwinEventKind::Event { name: "e".into(), payload: payload.into() })).unwrap();
+        let row = kept_row(&outbound(TwinEventKind::Event { name: "e".into(), payload: payload.into() }), 0).unwrap();
         let others = (twin_core::limits::TURNS_BYTES_MAX + 100 * 1024) as u64;
         assert!(row.len() as u64 + others < ENTRY_BYTES_MAX, "{}", row.len());
     }

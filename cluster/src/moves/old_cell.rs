@@ -147,6 +147,7 @@ impl SiteMoves {
         for row_type in site_row_types().filter(|row_type| row_type.owner != RowOwner::SiteIndex) {
             self.delete_site_rows(&lead, site, row_type).await?;
         }
+        self.cell.observers.site_departed(site, false);
         directory.forget_site(&lead, site, &gone).await
     }
 

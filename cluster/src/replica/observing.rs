@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use twin_core::document::TwinDocument;
 use twin_core::event::EventNo;
-use twin_core::ids::{GatewayId, TwinId};
+use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::refusal::Refusal;
 
 use super::handle::CellHandle;
 use crate::events::event_ring::EventWithId;
@@ -49,6 +50,11 @@ impl CellHandle {
     /// With an observation that was begun before, there is no gap between the two.
     pub fn replay(&self, after: Option<EventNo>, wants: EventPredicate) -> EventReplay {
         self.store.replay(after, wants)
+    }
+
+    /// A number that is higher for a site than for every deleted site that had its id; 0 if there is no such site.
+    pub fn site_incarnation(&self, site: &SiteId) -> Result<u64, Refusal> {
+        self.directory.site_incarnation(site)
     }
 
     /// Number of followers waiting for something to happen to a twin.

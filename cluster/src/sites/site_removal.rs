@@ -80,6 +80,7 @@ impl Sites {
                     self.cell.gateways.erase(&lead, &GatewayId { site: site.clone(), name }).await?;
                 }
                 self.erase_site_rows(&lead, site).await?;
+                self.forget_in_memory(site);
                 directory.erase_site(&lead, site).await.map(|()| false)
             };
             let begun = begun.await;
@@ -125,11 +126,18 @@ impl Sites {
         lead.confirmed().await?;
         self.erase_site_rows(lead, site).await?;
         self.cell.store.hook().inspect(|hook| hook.site_erased(site));
-        self.cell.uplinks.forget(site);
+        self.forget_in_memory(site);
         if self.cell.id != FIRST_CELL {
             return self.release_site(lead, site).await;
         }
         self.cell.directory.erase_site(lead, site).await
+    }
+
+    /// Keeps the leader's in-memory state of a site from passing to a later site with its id.
+    fn forget_in_memory(&self, site: &SiteId) {
+        self.cell.uplinks.forget(site);
+        self.cell.nearness.forget(site);
+        self.cell.observers.site_departed(site, true);
     }
 
     /// Deletes the rows of all types that a site owns. Idempotent.

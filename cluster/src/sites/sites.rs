@@ -30,6 +30,8 @@ pub struct SiteView {
     pub place: Option<PlacementView>,
     /// Rises with each move of the site.
     pub epoch: u64,
+    /// Higher than that of every deleted site that had this id.
+    pub incarnation: u64,
     /// The policy for two gateways with the same credentials.
     pub conflict: ConflictPolicy,
     /// The site is being deleted, with all that belongs to it.
@@ -221,6 +223,7 @@ impl Sites {
             cell: row.cell,
             place: self.place(site)?,
             epoch: row.epoch,
+            incarnation: row.incarnation,
             conflict: row.conflict,
             deleting: row.deleting,
             uplink: UplinkView::new(row, &gateways, |pinned| self.cell.uplinks.is_reached_by_fewer(site, pinned)),
@@ -258,22 +261,26 @@ impl Sites {
 
     fn gateway_view(&self, site: &SiteId, name: GatewayName, row: &GatewayRow) -> GatewayView {
         let gateway = GatewayId { site: site.clone(), name };
-        self.cell.sessions.look(&gateway, |session, heard| GatewayView {
-            name: gateway.name.clone(),
-            title: row.title.clone(),
-            created_at: row.created_at,
-            connected: session.is_some(),
-            peer: session.map(|session| session.hello.peer.clone()),
-            way: session.map(|session| session.hello.way.clone()),
-            is_on_lan: session.is_some_and(|session| session.hello.lan.is_some()),
-            agent: session.map(|session| session.hello.agent.clone()),
-            connected_at: session.map(|session| session.opened_at),
-            old_key_until: row.ending_now(self.cell.node.clock.wall()).map(|ending| ending.until),
-            certificate_sha256: row.key().certificate_sha256(),
-            certificate_ends_at: session.and_then(|session| session.hello.ends_at),
-            last_seen: heard.map(|heard| heard.at),
-            status: heard.and_then(|heard| heard.status),
-            left_as_stale: heard.is_some_and(|heard| heard.left_as_stale),
+        self.cell.sessions.look(&gateway, |session, heard| {
+            // A former leader may remember a gateway that was deleted meanwhile, and whose name this one has taken.
+            let heard = heard.filter(|heard| session.is_some() || heard.at >= row.created_at);
+            GatewayView {
+                name: gateway.name.clone(),
+                title: row.title.clone(),
+                created_at: row.created_at,
+                connected: session.is_some(),
+                peer: session.map(|session| session.hello.peer.clone()),
+                way: session.map(|session| session.hello.way.clone()),
+                is_on_lan: session.is_some_and(|session| session.hello.lan.is_some()),
+                agent: session.map(|session| session.hello.agent.clone()),
+                connected_at: session.map(|session| session.opened_at),
+                old_key_until: row.ending_now(self.cell.node.clock.wall()).map(|ending| ending.until),
+                certificate_sha256: row.key().certificate_sha256(),
+                certificate_ends_at: session.and_then(|session| session.hello.ends_at),
+                last_seen: heard.map(|heard| heard.at),
+                status: heard.and_then(|heard| heard.status),
+                left_as_stale: heard.is_some_and(|heard| heard.left_as_stale),
+            }
         })
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use twin_cluster::event_ring::ObserverEvent;
 use twin_cluster::{EnrolmentPolicy, MoveBreakpoint, TwinQuery};
 use twin_cluster_harness::cells::{add_cell, ask, leader, make, make_site};
 use twin_cluster_harness::moves::{Cells, led, new_site};
@@ -79,10 +80,10 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
         assert!(other.sites().site(&site).await.is_err_and(|refusal| refusal.retry_after().is_some()));
     }
 
-    // Nothing but the mark of the site's return, unless the lead has moved.
+    // Nothing but the marks of the site's departure and return, unless the lead has moved.
     while let Ok(Ok(heard)) = tokio::time::timeout(Duration::from_millis(100), observation.events.recv()).await {
         assert!(
-            matches!(heard.event, twin_cluster::event_ring::ObserverEvent::Arrival(_)),
+            matches!(heard.event, ObserverEvent::Departure { is_deleted: false, .. } | ObserverEvent::Arrival(_)),
             "the twins live on: {heard:?}"
         );
     }

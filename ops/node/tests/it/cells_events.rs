@@ -31,7 +31,7 @@ fn observe_only_cell(client: &Client) -> (Events, String) {
     until(observed, Option::is_some).unwrap()
 }
 
-async fn press(gateway: &Gateway, numbers: RangeInclusive<u64>) {
+pub(super) async fn press(gateway: &Gateway, numbers: RangeInclusive<u64>) {
     for number in numbers {
         let receipt = gateway.event(&TwinId::new("label").unwrap(), "pressed", &json!(number)).await.unwrap();
         tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("the event is acked").unwrap();

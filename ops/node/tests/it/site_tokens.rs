@@ -7,8 +7,11 @@ use serde_json::{Value, json};
 use twin_changes::{AzureJobFields, ChangePlan, Changes};
 use twin_cluster::limits::TOKENS_MAX;
 use twin_cluster_harness::changes::{id, plan};
+use twin_core::ids::TwinId;
+use twin_gateway::{Gateway, Options, Severity};
 
-use crate::cells::{answered, leader, put, refused, three};
+use crate::cells::{add_gateway, answered, leader, put, refused, report, three};
+use crate::cells_events::press;
 use crate::http::{Client, Response, read_chunk};
 use crate::looks::{PATIENCE, until};
 use crate::world::World;
@@ -222,6 +225,50 @@ async fn tokens_end_with_their_site_and_take_no_room_of_others() {
     assert_eq!(admin.get("tokens").json()["tokens"].as_array().unwrap().len(), 2);
     let events = RefCell::new(events);
     until(|| events.borrow_mut().line(), String::is_empty);
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_site_shows_no_events_alarms_or_counts_of_the_deleted_one() {
+    let world = World::start().await;
+    let (admin, label) = (world.client(), TwinId::new("label").unwrap());
+    let (folder, node) = (tempfile::tempdir().unwrap(), world.node.quic_addr().to_string());
+    let open =
+        |name: &str| Gateway::open(Options::new(node.clone(), add_gateway(&admin), folder.path().join(name))).unwrap();
+    let summary = |client: &Client| client.get("sites:summary?site=store").expect(200).json()["sites"][0].clone();
+    // This observer stays, so that the ring keeps everything.
+    let mut of_all_sites = admin.observe("events");
+    let before = of_all_sites.next_id();
+
+    admin.put("sites/store", json!({ "enrolment": "open", "title": "Old" })).expect(201);
+    let gateway = open("old");
+    report(&gateway, &label, 1).await;
+    press(&gateway, 1..=1).await;
+    gateway.alarm(&label, "warm", Severity::Major, &json!({})).await.unwrap().acked().await.unwrap();
+    gateway.shutdown().await;
+    until(|| summary(&admin), |site| site["twins"]["alarms"] == 1);
+    answered(|| admin.delete("sites/store?cascade=true"), &[204, 404]);
+
+    admin.put("sites/store", json!({ "enrolment": "open" })).expect(201);
+    let manager = token_of(&admin, "store", "read");
+    let site = summary(&manager);
+    assert!(site["title"].is_null() && site["twins"]["total"] == 0 && site["twins"]["alarms"] == 0, "{site}");
+    let gateway = open("new");
+    report(&gateway, &label, 2).await;
+    press(&gateway, 2..=2).await;
+    for (client, path) in [(&manager, "events"), (&manager, "twins/label/events"), (&admin, "events?site=store")] {
+        // The ring has everything after the first id, and only the rows serve the second.
+        for id in [before.as_str(), "nonsense"] {
+            let mut events = client.observe_after(path, id);
+            let (kind, reset) = events.next();
+            assert!(kind == "reset" && reset["eventsFollow"] == false, "{path} after {id}: {kind} {reset}");
+            assert_eq!(events.next().1["payload"], 2, "{path} after {id}");
+        }
+    }
+    let mut events = admin.observe_after("events", "nonsense");
+    assert_eq!(events.next().0, "reset");
+    assert_eq!(events.next().1["payload"], 1, "an observer of all sites loses nothing");
+    gateway.shutdown().await;
     world.node.shutdown().await;
 }
 

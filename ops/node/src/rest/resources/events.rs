@@ -261,7 +261,7 @@ pub(crate) fn write_event(chunk: &mut String, EventWithId { id, event }: &EventW
     let (kind, data) = match event {
         ObserverEvent::Twin(event) => twin_data(event),
         ObserverEvent::Gateway(change) => ("gateway", gateway_data(change)),
-        ObserverEvent::MoreReports => return,
+        ObserverEvent::Departure { .. } | ObserverEvent::MoreReports => return,
         ObserverEvent::Arrival(arrival) => {
             let _ = write!(chunk, "id: {id}\n{ARRIVAL}{} {}\n\n", arrival.from.get(), arrival.after);
             return;

@@ -21,6 +21,8 @@ use crate::rest::request::segments::parse_site;
 #[derive(Debug, Default)]
 pub(crate) struct EventFilter {
     pub(crate) site: Option<SiteId>,
+    /// The incarnation of that site. Kept events of earlier ones do not pass.
+    pub(crate) site_incarnation: u64,
     pub(crate) twin: Option<TwinId>,
     prefix: Option<String>,
     place: Option<DocumentPath>,
@@ -108,7 +110,7 @@ impl EventFilter {
                     && self.condition.is_none()
             }
             ObserverEvent::Arrival(arrival) => self.site.as_ref().is_none_or(|site| *site == arrival.site),
-            ObserverEvent::MoreReports => false,
+            ObserverEvent::Departure { .. } | ObserverEvent::MoreReports => false,
         }
     }
 

@@ -40,6 +40,9 @@ pub(crate) struct SummaryBody<'a> {
 #[schema(as = SiteSummary)]
 pub(crate) struct SiteSummaryBody {
     pub(crate) id: String,
+    /// Tells the site from a later one with its id.
+    #[serde(skip)]
+    pub(crate) incarnation: u64,
     /// Title for people; null: they call the site by its id.
     title: Option<String>,
     /// Gateways that have credentials.
@@ -150,9 +153,11 @@ impl SiteSummaryBody {
             title: gateway.title.clone(),
             folded: gateway.title.to_lowercase(),
         };
+        let is_current = |counts: &&SiteCounts| counts.site_incarnation == site.incarnation;
         let statuses = || site.gateways.iter().filter_map(|gateway| gateway.status);
         Self {
             id: site.id.to_string(),
+            incarnation: site.incarnation,
             title: Some(site.title.clone()).filter(|title| !title.is_empty()),
             gateways: site.gateways.len(),
             connected: site.gateways.len() - away().count(),
@@ -160,7 +165,7 @@ impl SiteSummaryBody {
             // What a gateway claims is up to it.
             backlog_messages: statuses().fold(0, |sum, status| sum.saturating_add(status.backlog_messages)),
             oldest_message_ms: statuses().filter_map(|status| status.health.oldest_message_ms).max().unwrap_or(0),
-            twins: counts.map(|counts| counts.get(&site.id).map(Into::into).unwrap_or_default()),
+            twins: counts.map(|counts| counts.get(&site.id).filter(is_current).map(Into::into).unwrap_or_default()),
             gateways_found: Vec::new(),
             titled: site.gateways.iter().filter(|gateway| !gateway.title.is_empty()).map(titled).collect(),
         }

@@ -3,6 +3,9 @@
 //! **Invariant:** an observer that reads its stream, and comes back with the last id that it read, is sent each event and alarm of a device that
 //! was committed, or hears that some are missing. Wherever the live stream has a gap, because the observer was away or too slow, the
 //! [kept events](twin_cluster::replay) behind the last one that it has come first.
+//!
+//! **Invariant:** a stream of one site has no event of a deleted site with that id. Kept events carry their site's incarnation. Those in the
+//! ring do not, so such a stream is not resumed from the ring across the site's departure.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -45,6 +48,9 @@ impl ClusterAccess {
         after: Option<Result<EventId, StreamResetReason>>,
     ) -> Result<FilteredSubscription, Refusal> {
         filter.site = self.limit(filter.site)?;
+        if let Some(site) = &filter.site {
+            filter.site_incarnation = self.cell.site_incarnation(site)?;
+        }
         Ok(FilteredSubscription { observation: self.cell.observe_with(&filter.reports(), after).await, filter })
     }
 }
@@ -55,7 +61,19 @@ impl FilteredSubscription {
         let Self { observation, filter } = self;
         let mut silence = interval(EVENTS_KEEP_ALIVE);
         silence.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let EventSubscription { reset, heard, begun_at, mut missed, events } = observation;
+        let EventSubscription { mut reset, heard, begun_at, mut missed, events } = observation;
+        let is_part = is_part(request);
+        // A merged stream follows its site through moves. For any other, a site that left may have been replaced in another cell.
+        let ends_site = |observed: &Arc<EventWithId>| match &observed.event {
+            ObserverEvent::Departure { site, is_deleted } => {
+                filter.site.as_ref() == Some(site) && (*is_deleted || !is_part)
+            }
+            _ => false,
+        };
+        if missed.iter().any(ends_site) {
+            reset = Some(StreamResetReason::TooOld);
+            missed.clear();
+        }
         let missed_up_to = if missed.is_empty() { 0 } else { begun_at.number };
         missed.truncate(EVENTS_PER_CHUNK);
         missed.shrink_to_fit();
@@ -70,7 +88,7 @@ impl FilteredSubscription {
                 kept: Some(StoredEventCursor { life, no: heard.unwrap_or_default() }),
                 ..begun_at
             };
-            let replay = rest.cluster.cell.replay(heard, wants(&filter));
+            let replay = replay_after(&rest.cluster.cell, heard, &filter);
             catching_up = Some(ReplayState { replay, reset: Some(reset), then: begun_at });
         } else if missed.is_empty() {
             // Also who hears nothing for long, or nothing of what it filters, knows where it was.
@@ -86,7 +104,7 @@ impl FilteredSubscription {
             at,
             filter,
             silence,
-            is_part: is_part(request),
+            is_part,
             is_of_only_cell: rest.cell.is_none(),
             cluster: rest.cluster.cell.clone(),
             closing: rest.closing.clone(),
@@ -247,7 +265,7 @@ impl EventObserver {
         let (filter, observed) = (Arc::clone(&self.filter), Arc::clone(observed));
         let looked = tokio::task::spawn_blocking(move || match &observed.event {
             ObserverEvent::Twin(event) => filter.concerns(&event.twin, &event.site),
-            ObserverEvent::Gateway(_) | ObserverEvent::MoreReports => false,
+            ObserverEvent::Gateway(_) | ObserverEvent::Departure { .. } | ObserverEvent::MoreReports => false,
             ObserverEvent::Arrival(_) => true,
         });
         looked.await.unwrap_or(true)
@@ -257,7 +275,7 @@ impl EventObserver {
     fn write_lagged(&mut self, chunk: &mut String, missed: u64) {
         let _ = write!(chunk, "event: lagged\ndata: {{\"missed\":{missed}}}\n\n");
         let heard = self.at.kept.map(|kept| kept.no);
-        let replay = self.cluster.replay(heard, wants(&self.filter));
+        let replay = replay_after(&self.cluster, heard, &self.filter);
         self.catching_up = Some(ReplayState { replay, reset: None, then: self.at });
     }
 
@@ -291,10 +309,11 @@ impl EventObserver {
     }
 }
 
-/// The predicate that selects the kept events that an observer wants.
-fn wants(filter: &Arc<EventFilter>) -> EventPredicate {
-    let filter = Arc::clone(filter);
-    Arc::new(move |twin, site| filter.passes_what_happened_to(twin, site))
+/// Replays the kept events after `heard` that pass a filter.
+fn replay_after(cell: &CellHandle, heard: Option<EventNo>, filter: &Arc<EventFilter>) -> EventReplay {
+    let wanted = Arc::clone(filter);
+    let wants: EventPredicate = Arc::new(move |twin, site| wanted.passes_what_happened_to(twin, site));
+    cell.replay(heard, wants).of_site_incarnation(filter.site_incarnation)
 }
 
 /// The id of the same position in the ring, for an observer that has at least the kept events up to `no`.

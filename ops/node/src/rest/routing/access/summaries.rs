@@ -132,10 +132,11 @@ pub(crate) async fn summarize(
         None if sought.is_none() => return Ok(HttpResponse::Ok().content_type(JSON).body(latest.body.clone())),
         None => &latest.sites[..],
         Some(only) => {
+            let incarnation = rest.cluster.cell.site_incarnation(&only)?;
             one = match latest.sites.binary_search_by(|site| site.id.as_str().cmp(only.as_str())) {
-                Ok(at) => [latest.sites[at].clone()],
+                Ok(at) if latest.sites[at].incarnation == incarnation => [latest.sites[at].clone()],
                 // One that was made since, or there is none.
-                Err(_) => [SiteSummaryBody::new(
+                _ => [SiteSummaryBody::new(
                     &rest.cluster.site(&only).await?,
                     latest.counts.as_ref().map(|counts| &counts.of_sites),
                 )],
