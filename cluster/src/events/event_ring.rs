@@ -122,7 +122,7 @@ pub enum ObserverEvent {
     Twin(TwinEvent),
     /// A change of a gateway's session on this node.
     Gateway(GatewayChange),
-    /// A site came from another cell. For nodes that merge the events of cells, and not for clients.
+    /// A site came from another cell. For nodes that merge the events of cells; a client of one cell gets a reset instead.
     Arrival(SiteArrival),
     /// A site has left this cell, so earlier events with its id may not be those of the site that has the id now. Sent to no client.
     Departure {

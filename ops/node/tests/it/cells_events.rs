@@ -11,6 +11,7 @@ use crate::cells::{PATIENCE, add_gateway, answered, leader, put, refused, report
 use crate::cells_moves::move_to;
 use crate::http::{Client, Events};
 use crate::looks::until;
+use crate::site_tokens::token_of;
 
 /// Opens a stream, once its cells have leaders.
 fn observe(client: &Client, path: &str, id: &str) -> Events {
@@ -130,6 +131,60 @@ async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_
         let resets = hear(&mut observe(&clients[1], "events", &id), 1..=12);
         assert_eq!(resets[0], json!({"reason": "unknown", "eventsFollow": false}), "{id}");
     }
+
+    gateway.shutdown().await;
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
+/// The resets and the device's numbers up to `last`, without repeats. Shorter if the stream ends first.
+fn sequence_up_to(mut events: Events, last: u64) -> Vec<String> {
+    let (mut sequence, begun) = (Vec::new(), Instant::now());
+    while begun.elapsed() < PATIENCE && sequence.last() != Some(&last.to_string()) {
+        let line = events.line();
+        if line.is_empty() {
+            break;
+        }
+        let Some(data) = line.strip_prefix("data: ") else { continue };
+        let data: Value = serde_json::from_str(data).unwrap();
+        if data["eventsFollow"].is_boolean() {
+            sequence.push("reset".to_owned());
+        } else if let Some(number) = data["payload"].as_u64() {
+            sequence.push(number.to_string());
+        }
+    }
+    sequence.dedup();
+    sequence
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reset_follows_the_gap_that_a_sites_stay_in_another_cell_leaves() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three(folder.path()).await;
+    let admin = &clients[0];
+    let (_keeps_events, id) = observe_only_cell(admin);
+    answered(|| admin.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
+    leader(admin, "berlin");
+    put(admin, "sites/store", &json!({"enrolment": "open", "place": {"cell": "first"}}));
+    let (credentials, state) = (add_gateway(admin), tempfile::tempdir().unwrap());
+    let gateway = Gateway::open(Options::new(nodes[0].quic_addr().to_string(), credentials, state.path())).unwrap();
+    report(&gateway, &TwinId::new("label").unwrap(), 1).await;
+    press(&gateway, 1..=1).await;
+    for (cell, number) in [("berlin", 2), ("first", 3)] {
+        move_to(admin, cell);
+        press(&gateway, number..=number).await;
+    }
+    // Retried, since a stream ends when the lead moves, and a node may not know yet that the cell is gone.
+    let expect_gap = |client: &Client, id: &str| {
+        until(|| sequence_up_to(observe(client, "events", id), 3), |heard| *heard == ["reset", "1", "reset", "3"]);
+    };
+
+    // A store's token hears only the cell that has the site now. An id of another start is what a failover leaves.
+    expect_gap(&token_of(admin, "store", "read"), &format!("{:016x}{}", 1, &id[16..]));
+    // An observer of all cells has the same gap once the other cell is removed.
+    answered(|| admin.delete("cells/berlin"), &[204, 404]);
+    expect_gap(admin, &format!("1:{id},2:{id}"));
 
     gateway.shutdown().await;
     for node in nodes {

@@ -17,7 +17,7 @@ use crate::looks::{PATIENCE, until};
 use crate::world::World;
 
 /// Makes a token of a site under a name that no lost answer has taken.
-fn token_of(admin: &Client, site: &str, scope: &str) -> Client {
+pub(super) fn token_of(admin: &Client, site: &str, scope: &str) -> Client {
     let tries = Cell::new(0);
     let add = || {
         let name = format!("{site}-{scope}-{}", tries.replace(tries.get() + 1));

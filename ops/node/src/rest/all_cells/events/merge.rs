@@ -26,7 +26,7 @@ pub(super) struct MergedEventStream {
     streams: Vec<CellEventStream>,
     /// The next chunk.
     chunk: String,
-    /// The observer has had a `reset` for a cell that is gone.
+    /// The observer has had a `reset` for a cell that is gone, and no event since.
     knows_of_removal: bool,
     keep_alive: Interval,
     closing: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -113,6 +113,7 @@ impl MergedEventStream {
             }
             if !event.is_empty() {
                 self.write(&event);
+                self.knows_of_removal = false;
             }
         }
         got_further

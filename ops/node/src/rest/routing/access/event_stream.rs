@@ -248,13 +248,19 @@ impl EventObserver {
     async fn write(&mut self, chunk: &mut String, observed: &Arc<EventWithId>) {
         self.at = at_kept(observed.id, self.replayed_up_to);
         let is_replayed = observed.event.kept_no().is_some_and(|no| no <= self.replayed_up_to);
-        if !is_replayed && self.passes(&observed.event) && self.holds(observed).await {
-            write_event(chunk, observed);
+        if !is_replayed && self.filter.passes(&observed.event) && self.holds(observed).await {
+            self.write_passed(chunk, observed);
         }
     }
 
-    fn passes(&self, event: &ObserverEvent) -> bool {
-        (self.is_part || !matches!(event, ObserverEvent::Arrival(_))) && self.filter.passes(event)
+    /// Writes an event that has passed the filter. A site's arrival ends a gap, since the site's events before it are in another cell: a
+    /// node that merges all cells fills the gap, and any other observer gets a `reset`.
+    fn write_passed(&self, chunk: &mut String, observed: &EventWithId) {
+        if !self.is_part && matches!(observed.event, ObserverEvent::Arrival(_)) {
+            write_reset(chunk, observed.id, StreamResetReason::Unknown, false);
+        } else {
+            write_event(chunk, observed);
+        }
     }
 
     /// Does the observer's condition hold for the event's twin? It is read off this thread, which has other clients.
@@ -290,10 +296,10 @@ impl EventObserver {
             None if page.lacks_some => write_reset(chunk, self.at, StreamResetReason::TooOld, false),
             None => {}
         }
-        let arrival = page.arrival.map(ObserverEvent::Arrival).filter(|arrival| self.passes(arrival));
+        let arrival = page.arrival.map(ObserverEvent::Arrival).filter(|arrival| self.filter.passes(arrival));
         for event in page.events.into_iter().map(ObserverEvent::Twin).chain(arrival) {
             self.at = at_kept(self.at, event.kept_no().unwrap_or_default());
-            write_event(chunk, &EventWithId { id: self.at, event });
+            self.write_passed(chunk, &EventWithId { id: self.at, event });
         }
         if page.more {
             self.at = at_kept(self.at, up_to);
