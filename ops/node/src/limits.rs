@@ -96,6 +96,10 @@ pub const ASK_BYTES_MAX: usize = 2 * AUDIT_PAGE_BYTES_MAX;
 pub const OBSERVERS_MAX: usize = 2_000;
 /// Tokens of sites get an event stream, an export or memory for an answer while less than one in so many places is taken: the rest is the back office's.
 pub const SITE_TOKENS_SHARE: usize = 2;
+/// Event streams of one site's tokens at a time: enough for a store's consoles and screens, and a twentieth of all stores' share.
+pub const SITE_OBSERVERS_MAX: usize = 50;
+/// Exports of one site's tokens at a time: half of all stores' share, and room for a retry beside an export whose connection broke.
+pub const SITE_EXPORTS_MAX: usize = 2;
 /// Silence after which an event stream carries a comment, so that proxies keep it open, and so that an observer that closed its
 /// connection does not keep its place: only what is sent to it shows that it is gone.
 pub const EVENTS_KEEP_ALIVE: Duration = Duration::from_secs(2);

@@ -25,7 +25,7 @@ use crate::options::NodeOptions;
 use crate::rest::ClusterAccess;
 use crate::rest::{
     BackupContext, BatchPacer, ClusterRouting, ConsoleCodes, NodeRouting, RestServer, RestState, RestTls, ServiceKind,
-    SingleNodeRouting, SiteSummaries,
+    SingleNodeRouting, SiteStreams, SiteSummaries,
 };
 use crate::telemetry;
 
@@ -171,6 +171,7 @@ fn rest_state(
         observers,
         observers_of_all_cells: Arc::new(Semaphore::new(observers_max)),
         observers_max,
+        site_streams: SiteStreams::default(),
         batches,
         split_batches: Arc::new(Semaphore::new(BATCHES_MAX)),
         answers: Arc::default(),

@@ -40,6 +40,7 @@ pub(crate) use connections::strangers::AnonymousConnections;
 pub(crate) use resources::console_codes::ConsoleCodes;
 pub(crate) use routing::access::{ClusterAccess, SiteSummaries};
 pub(crate) use routing::forward::{ClusterRouting, NodeRouting, SingleNodeRouting};
+pub(crate) use routing::site_streams::SiteStreams;
 
 /// The state that the handlers work on.
 #[derive(Clone)]
@@ -72,6 +73,8 @@ pub(crate) struct RestState {
     pub(crate) observers_of_all_cells: Arc<Semaphore>,
     /// Places of each of these two.
     pub(crate) observers_max: usize,
+    /// Bounds the event streams and exports of each site's tokens.
+    pub(crate) site_streams: SiteStreams,
     /// Bounds the batches under way.
     pub(crate) batches: Arc<Semaphore>,
     /// Bounds the batches that this node splits among cells. Apart from `batches`, where their parts need places.

@@ -200,6 +200,21 @@ async fn its_streams_tell_of_its_site_alone_also_of_an_id_that_another_site_had_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn one_site_cannot_take_the_event_streams_of_the_others() {
+    let (world, admin, manager) = two_stores().await;
+    let open: Vec<_> = (0..twin_node::limits::SITE_OBSERVERS_MAX).map(|_| manager.observe("events")).collect();
+    let colleague = token_of(&admin, "kassel", "read");
+    for path in ["events", "twins/ours/events"] {
+        assert_eq!(colleague.open("GET", path).0, 429, "{path}");
+    }
+    colleague.get("exports").expect(200);
+    token_of(&admin, "lyon", "read").observe("events");
+    drop(open);
+    until(|| colleague.open("GET", "events").0, |status| *status == 200);
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tokens_end_with_their_site_and_take_no_room_of_others() {
     let (world, admin, manager) = two_stores().await;
     let add = |body: Value| admin.post("tokens", body);

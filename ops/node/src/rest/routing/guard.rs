@@ -14,6 +14,7 @@ use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
 
 use super::auth::source;
 use super::dispatch::RouteService;
+use super::site_streams::SiteStreamPermit;
 use crate::audit::{Kind, Record, SecurityEventKind};
 use crate::limits::{ADMISSION_CHECK_INTERVAL, AUDIT_RETRY_AFTER};
 use crate::rest::RestState;
@@ -130,6 +131,7 @@ pub(crate) fn unaudited(error: &crate::audit::AuditError) -> HttpProblem {
 
 /// An answer that goes on and on ends when its token does, or when the token's site has left the cell that answers.
 fn while_admitted(response: ServiceResponse, admin: AuthenticatedAdmin, rest: &Data<RestState>) -> ServiceResponse {
+    let permit = response.request().extensions_mut().remove::<SiteStreamPermit>();
     if !matches!(response.response().body().size(), BodySize::Stream) {
         return response;
     }
@@ -137,7 +139,7 @@ fn while_admitted(response: ServiceResponse, admin: AuthenticatedAdmin, rest: &D
     let rest = response.request().app_data::<Data<RestState>>().unwrap_or(rest).clone();
     response.map_body(|_, body| {
         let checked_at = rest.clock.monotonic();
-        BoxBody::new(TokenCheckedBody { body, admin, rest, checked_at })
+        BoxBody::new(TokenCheckedBody { body, admin, rest, checked_at, _permit: permit })
     })
 }
 
@@ -147,6 +149,7 @@ struct TokenCheckedBody {
     rest: Data<RestState>,
     /// Monotonic.
     checked_at: Duration,
+    _permit: Option<SiteStreamPermit>,
 }
 
 impl MessageBody for TokenCheckedBody {

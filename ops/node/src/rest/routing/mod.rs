@@ -9,4 +9,5 @@ pub(crate) mod guard;
 pub(crate) mod of_cell;
 pub(crate) mod request_log;
 pub(crate) mod routes;
+pub(crate) mod site_streams;
 pub(crate) mod site_tokens;

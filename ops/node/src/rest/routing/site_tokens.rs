@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 
+use actix_web::HttpMessage as _;
 use actix_web::dev::{Extensions, ServiceRequest};
 use actix_web::http::uri::PathAndQuery;
 use actix_web::http::{StatusCode, Uri};
@@ -16,8 +17,8 @@ use twin_core::numbers::CellId;
 
 use super::auth::{admit, source};
 use super::dispatch::RoutedPath;
+use super::site_streams::admit_stream;
 use crate::audit::SecurityEventKind;
-use crate::limits::{EVENTS_GONE_AFTER, EXPORTS_MAX, SITE_TOKENS_SHARE};
 use crate::rest::RestState;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::parameters;
@@ -110,7 +111,10 @@ pub(crate) fn confine(
         });
         return Err(outside_site(site));
     }
-    check_share(rest, place)?;
+    if let Some(permit) = admit_stream(rest, place.path(), site)? {
+        // The guard moves it into the body of the response.
+        request.extensions_mut().insert(permit);
+    }
     let mut data = Extensions::new();
     data.insert(Data::new(RestState { cluster: rest.cluster.limited_to(site.clone()), ..rest.clone() }));
     request.add_data_container(Rc::new(data));
@@ -133,22 +137,6 @@ fn force_site_parameter(request: &mut ServiceRequest, site: &SiteId) -> Result<b
     parts.path_and_query = Some(PathAndQuery::try_from(target).map_err(|error| unreadable(&error))?);
     request.head_mut().uri = Uri::from_parts(parts).map_err(|error| unreadable(&error))?;
     Ok(true)
-}
-
-/// Keeps places for event streams and exports free, so that stores cannot shut the back office out.
-fn check_share(rest: &RestState, place: &RoutedPath) -> Result<(), HttpProblem> {
-    let (places, all, what) = match place.path() {
-        "/events" | "/twins/{id}/events" => (&rest.observers, rest.observers_max, "event streams"),
-        "/exports" => (&rest.exports, EXPORTS_MAX, "exports"),
-        _ => return Ok(()),
-    };
-    let share = all / SITE_TOKENS_SHARE;
-    if all.saturating_sub(places.available_permits()) < share {
-        return Ok(());
-    }
-    let detail = format!("{share} {what} are open, and further ones are not for tokens of sites; try again later");
-    let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(share as u64);
-    Err(problem.retry_after(EVENTS_GONE_AFTER))
 }
 
 pub(super) fn outside_site(site: &SiteId) -> HttpProblem {
