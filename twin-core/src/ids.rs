@@ -200,6 +200,11 @@ impl SiteId {
     pub fn default_site() -> Self {
         Self("default".into())
     }
+
+    /// Stands in for the name of a site that the recipient may not learn.
+    pub(crate) fn undisclosed() -> Self {
+        Self("undisclosed".into())
+    }
 }
 
 /// A gateway, by site and name.

@@ -64,7 +64,7 @@ pub enum Refusal {
     /// The twin belongs to another site.
     #[error("the twin belongs to site {site}")]
     OtherSite {
-        /// The site that the twin belongs to.
+        /// The site that the twin belongs to. Gateways and devices get `undisclosed`.
         site: SiteId,
     },
     /// No such site.
@@ -267,6 +267,14 @@ impl Refusal {
             Self::KeyReused { .. } => "idempotency-key-reused",
             Self::KeysUsedUp { .. } => "idempotency-keys-used-up",
             Self::KeySpent { .. } => "idempotency-key-spent",
+        }
+    }
+
+    /// The refusal for a gateway or device, which must not learn the names of other sites.
+    pub fn without_foreign_site(self) -> Self {
+        match self {
+            Self::OtherSite { .. } => Self::OtherSite { site: SiteId::undisclosed() },
+            other => other,
         }
     }
 

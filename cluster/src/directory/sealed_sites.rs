@@ -54,3 +54,11 @@ pub(crate) fn moves(site: &SiteId) -> Refusal {
         retry_after_ms: RETRY_MOVE_MS,
     }
 }
+
+/// Takes the name of a twin's site out of a temporary refusal. Any site's gateway or token may have asked for the twin.
+pub(super) fn without_site_name(mut refusal: Refusal, site: &SiteId) -> Refusal {
+    if let Refusal::Busy { what: text, .. } | Refusal::Unavailable { message: text, .. } = &mut refusal {
+        *text = text.replace(&format!("site {site}"), "the twin's site");
+    }
+    refusal
+}

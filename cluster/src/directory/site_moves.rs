@@ -15,7 +15,7 @@ use super::claim_rules;
 use super::directory::{Directory, unreadable};
 use super::moves::{MarkRow, MoveRow, MoveStep, PlacedBy, SiteMoveMark};
 use super::rows::{ClusterRow, SiteRow};
-use super::sealed_sites::moves;
+use super::sealed_sites::{moves, without_site_name};
 use super::sites::EnrolmentPolicy;
 use crate::limits::REASON_BYTES_MAX;
 use crate::refusals::newest;
@@ -146,7 +146,7 @@ impl Directory {
     /// **Invariant:** a cell never says that there is no twin of an id that another cell may have: a gateway would give up a message for good.
     pub(crate) fn closed_to(&self, twin: &TwinId, site: Option<&SiteId>) -> Option<Refusal> {
         if let Some(site) = site {
-            return self.sealed.check(site).err();
+            return self.sealed.check(site).err().map(|refusal| without_site_name(refusal, site));
         }
         if !self.registry().has_further_cells() {
             return None;
@@ -160,7 +160,8 @@ impl Directory {
         if self.registry.is_none() && self.placed(&claim.site).is_ok_and(|row| row.is_some_and(is_void)) {
             return None;
         }
-        self.sealed.check(&claim.site).and_then(|()| self.site(&claim.site)).err()
+        let refusal = self.sealed.check(&claim.site).and_then(|()| self.site(&claim.site)).err()?;
+        Some(without_site_name(refusal, &claim.site))
     }
 }
 

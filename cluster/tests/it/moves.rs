@@ -76,7 +76,8 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
         let other = &other[leader(other, |_| true).await];
         let answer = other.call(&twin("label-7"), TwinCommand::Read, 10).await;
         assert!(answer.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{answer:?}");
-        assert!(other.history(&twin("label-7"), None).await.is_err_and(|refusal| refusal.retry_after().is_some()));
+        let refusal = other.history(&twin("label-7"), None).await.unwrap_err();
+        assert!(refusal.retry_after().is_some() && !refusal.to_string().contains(site.as_str()), "{refusal}");
         assert!(other.sites().site(&site).await.is_err_and(|refusal| refusal.retry_after().is_some()));
     }
 

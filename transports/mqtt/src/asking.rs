@@ -104,7 +104,7 @@ async fn answer(
     backend.submit(device, command, bytes, ReplyHandle::once(move |answer| drop(reply.send(answer))));
     tokio::select! {
         biased;
-        answer = answered => Ok(answer.unwrap_or(Err(Refusal::OutcomeUnknown))),
+        answer = answered => Ok(answer.unwrap_or(Err(Refusal::OutcomeUnknown)).map_err(Refusal::without_foreign_site)),
         why = link.ended() => Err(DisconnectReason::Closed(why)),
     }
 }

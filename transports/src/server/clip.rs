@@ -5,7 +5,7 @@ use twin_core::refusal::Refusal;
 /// Longest text in a refusal that goes down: 256 refusals of three texts each stay below a frame.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// Shortens the free texts of a refusal.
+/// Prepares a refusal for a gateway: shortens its free texts, and withholds the name of another site.
 pub(super) fn clipped(mut refusal: Refusal) -> Refusal {
     match &mut refusal {
         Refusal::Rule(violation) => {
@@ -27,7 +27,7 @@ pub(super) fn clipped(mut refusal: Refusal) -> Refusal {
         // The others hold numbers and names, which have short bounds of their own.
         _ => {}
     }
-    refusal
+    refusal.without_foreign_site()
 }
 
 /// Shortens a text to what a refusal may say.

@@ -201,8 +201,10 @@ async fn another_gateways_streams_are_refused_counted_and_logged() {
     let (mut gateway, _) = ByHand::open(node, &foreign, &hello(&foreign, 3)).await;
     let refused = scene.recorded.send(&gateway).await;
     assert_eq!(refused[..3], [Refusal::NotAttached, Refusal::NotAttached, Refusal::NotAttached]);
-    assert!(matches!(&refused[3..], [Refusal::OtherSite { .. }]), "{refused:?}");
-    assert!(matches!(gateway.attach(&label(), STAY, 1).await, Err(Refusal::OtherSite { .. })));
+    let is_undisclosed =
+        |refusal: &Refusal| matches!(refusal, Refusal::OtherSite { site } if site.as_str() == "undisclosed");
+    assert!(matches!(&refused[3..], [refusal] if is_undisclosed(refusal)), "{refused:?}");
+    assert!(gateway.attach(&label(), STAY, 1).await.is_err_and(|refusal| is_undisclosed(&refusal)));
     scene.nothing_changed();
     logged(node, "messages-refused", "elsewhere/gw");
     assert!(logged(node, "device-refused", "label").contains("belongs to site store"));
