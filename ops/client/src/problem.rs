@@ -84,7 +84,8 @@ impl Problem {
 
 /// The text without control characters, by which a server could steer a terminal or forge lines of a log.
 fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }).collect()
+    let is_bidi_control = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.chars().map(|c| if c.is_control() || is_bidi_control(c) { char::REPLACEMENT_CHARACTER } else { c }).collect()
 }
 
 impl fmt::Display for Problem {
@@ -138,6 +139,7 @@ mod tests {
     fn a_body_that_is_no_problem_is_shown_without_its_control_characters() {
         let problem = Problem::read(502, None, b"<h1>Bad\x1b[31m Gateway</h1>\n");
         assert_eq!(problem.to_string(), "refused: 502\n  <h1>Bad\u{fffd}[31m Gateway</h1>");
+        assert!(Problem::read(502, None, "a\u{202e}b".as_bytes()).to_string().ends_with("a\u{fffd}b"));
         assert_eq!(Problem::read(500, None, b"").to_string(), "refused: 500");
     }
 

@@ -6,6 +6,7 @@
 
 mod addresses;
 mod audit;
+mod bidi;
 mod error;
 mod features;
 pub mod identity;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use tracing_subscriber::fmt::MakeWriter;
 
+use crate::bidi::escape_bidi_controls;
 use crate::limits::{LOG_EXIT_TIMEOUT, LOG_QUEUE_BYTES_MAX, LOG_RETRY_PAUSE};
 
 /// The queue of this process.
@@ -118,7 +119,7 @@ pub(crate) struct LogLine;
 
 impl Write for LogLine {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        LOG.push(line);
+        LOG.push(escape_bidi_controls(&String::from_utf8_lossy(line)).as_bytes());
         Ok(line.len())
     }
 

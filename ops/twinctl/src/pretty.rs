@@ -2,10 +2,12 @@
 
 use std::fmt::Write as _;
 
+use crate::table::steers_terminal;
+
 const INDENT: &str = "  ";
 
-/// Indents valid JSON text. Valid JSON has most control characters escaped in its strings; U+007F to U+009F need not
-/// be, and are escaped here because a terminal may obey them.
+/// Indents valid JSON text. Valid JSON has most control characters escaped in its strings; U+007F to U+009F and bidirectional
+/// controls need not be, and are escaped here because a terminal may obey them.
 pub(crate) fn indent(json: &str) -> String {
     let mut text = String::with_capacity(json.len() * 2);
     let mut depth = 0_usize;
@@ -14,7 +16,7 @@ pub(crate) fn indent(json: &str) -> String {
     let mut just_opened = false;
     for c in json.chars() {
         if in_string {
-            if c.is_control() {
+            if steers_terminal(c) {
                 // Writing to a string does not fail.
                 let _ = write!(text, "\\u{:04x}", u32::from(c));
             } else {
@@ -71,5 +73,6 @@ mod tests {
     #[test]
     fn a_string_cannot_steer_the_terminal() {
         assert_eq!(indent("[\"\u{9b}2J\"]"), "[\n  \"\\u009b2J\"\n]");
+        assert_eq!(indent("\"\u{202e}\""), "\"\\u202e\"");
     }
 }

@@ -4,7 +4,12 @@ use std::fmt::Write as _;
 
 /// Text that can't steer a terminal: names and messages come from gateways and devices.
 pub(crate) fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }).collect()
+    text.chars().map(|c| if steers_terminal(c) { char::REPLACEMENT_CHARACTER } else { c }).collect()
+}
+
+/// Control characters, and the bidirectional embeddings, overrides and isolates, which would reorder the rest of a line.
+pub(crate) fn steers_terminal(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// A cell that is longer than this moves the rest of its own row, not of all rows.
@@ -75,5 +80,6 @@ mod tests {
         let mut table = TextTable::new(&["AGENT"]);
         table.row(["\u{1b}[2J\nforged".to_owned()]);
         assert_eq!(table.render(), "AGENT\n\u{fffd}[2J\u{fffd}forged\n");
+        assert_eq!(printable("\u{5d0}\u{202e}a\u{2067}"), "\u{5d0}\u{fffd}a\u{fffd}");
     }
 }

@@ -22,6 +22,7 @@ use super::file::AuditSeriesFile;
 use super::line::{Kind, Line, Record};
 use super::losses::LostAuditLines;
 use super::read::{AuditPage, AuditReader};
+use crate::bidi::escape_bidi_controls;
 use crate::limits::{
     AUDIT_FILE_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_SYNC_INTERVAL, AUDIT_TIMEOUT, AUDIT_WRITTEN_TOGETHER_MAX,
 };
@@ -212,7 +213,7 @@ impl AuditWriter {
         record.clip();
         let series = &mut self.series[record.kind as usize];
         let line = Line { n: self.last + 1, at: rfc3339(self.clock.wall()), node: None, record };
-        let mut bytes = serde_json::to_vec(&line)?;
+        let mut bytes = escape_bidi_controls(&serde_json::to_string(&line)?).into_owned().into_bytes();
         bytes.push(b'\n');
         series.append(&bytes)?;
         self.last = line.n;
