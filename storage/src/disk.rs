@@ -16,8 +16,8 @@ pub trait Disk: Debug + Send + Sync {
     /// earlier release. `WouldBlock`: another process has it.
     fn open(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>>;
 
-    /// Opens an empty one that [`Self::put_in_place`] puts in the place of the one that is there. Only for state files of earlier
-    /// releases, which a disk that is none of the system's does not have.
+    /// Opens an empty one that [`Self::put_in_place`] puts in the place of the one that is there. For compaction and for state
+    /// files of earlier releases; a simulated disk needs neither.
     fn replace(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         let _ = file;
         Err(io::ErrorKind::Unsupported.into())
@@ -107,6 +107,17 @@ impl DirectoryDisk {
     }
 }
 
+/// Gives a file that root has created to the owner of the file that it replaces, so that the node's own user can open it.
+#[cfg(unix)]
+fn inherit_owner(created: &std::fs::File, replaced: &Path) -> io::Result<()> {
+    use std::os::unix::fs::MetadataExt as _;
+    let owner = std::fs::metadata(replaced)?;
+    if created.metadata()?.uid() == 0 && owner.uid() != 0 {
+        std::os::unix::fs::fchown(created, Some(owner.uid()), Some(owner.gid()))?;
+    }
+    Ok(())
+}
+
 /// A file that has all its blocks on the disk, so that a write within its length finds room whatever becomes of the disk.
 ///
 /// Where a file system cannot do that (some of networks), or writes nothing over (btrfs, ZFS), such a write may find none.
@@ -182,9 +193,19 @@ impl Disk for DirectoryDisk {
 
     fn replace(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         let path = self.new_path(file);
-        let backend = Self::backend(&path, true)?;
-        backend.set_len(0)?;
-        Self::of(file, &path, backend)
+        // Created anew, so that root does not write through a link that the directory's owner has put there.
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+        let mut options = std::fs::OpenOptions::new();
+        options.read(true).write(true).create_new(true);
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let created = options.open(&path)?;
+        #[cfg(unix)]
+        inherit_owner(&created, &self.path(file))?;
+        Self::of(file, &path, FileBackend::new(created).map_err(io::Error::other)?)
     }
 
     fn put_in_place(&self, file: DataFileKind) -> io::Result<()> {

@@ -8,6 +8,7 @@
 //! - `log` holds the journal and its rounds, `state` the state file and its checkpoints;
 //! - [`BackupSource`] reads a backup while all goes on, and [`Restorer`] makes a node's files of it;
 //! - [`LogTail`] reads what the log has beyond that, where a node's disk is all that is left of a cluster;
+//! - [`compact`] returns the unused space of a stopped node's files;
 //! - [`SealOptions`] says how values are sealed at rest;
 //! - [`StateReader`] reads rows, [`StorageBudgets`] is asked before proposing, [`StorageStats`] counts.
 
@@ -19,6 +20,7 @@ mod budgets;
 mod chain;
 mod cluster_feature;
 mod codec;
+mod compaction;
 mod disk;
 mod entry;
 mod failure;
@@ -43,6 +45,7 @@ mod unsummed;
 
 pub use budgets::{Backpressure, StorageBudgets};
 pub use cluster_feature::ClusterFeature;
+pub use compaction::{CompactionError, CompactionOutcome, compact};
 pub use disk::{DirectoryDisk, Disk};
 pub use entry::{ApplyOutcome, ChainLink, EntryChange, EntryData, EntryError, RowChange};
 pub use failure::{DataFileKind, RESTORE_A_BACKUP, StorageFailure};

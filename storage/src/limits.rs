@@ -131,5 +131,7 @@ pub const BACKUP_END_BYTES_MAX: u64 = 32 * 1024 * 1024;
 pub const BACKUP_ROUNDS_MAX: u32 = 64;
 /// Rows of each family that are looked at to estimate how large a backup will be.
 pub const BACKUP_SAMPLE_ROWS: usize = 256;
+/// Rows that a compaction commits at once: redb keeps a record in memory of each page that a transaction writes.
+pub const COMPACTION_COMMIT_ROWS: usize = 100_000;
 /// Bytes of rows that a restore commits at once.
 pub const RESTORE_COMMIT_BYTES: u64 = 32 * 1024 * 1024;

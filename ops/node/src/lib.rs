@@ -33,7 +33,7 @@ pub use reload::ReloadError;
 pub use twin_automation_engine::AllowedHost;
 pub use twin_cluster::membership::NodeStopReason;
 pub use twin_cluster::zones::Zone;
-pub use twin_storage::StateKey;
+pub use twin_storage::{DirectoryDisk, StateKey, compact};
 pub use twin_transports::open_files;
 pub use twin_transports::swap::CertificateFiles;
 

@@ -32,6 +32,8 @@ pub(crate) enum Command {
     Restore(RestoreArgs),
     /// Makes a cluster of one of a node's data directory, where the majority of its cluster is lost for good
     Recover(RecoverArgs),
+    /// Returns the unused disk space of a stopped node's data directory
+    Compact(CompactArgs),
     /// Prints a script with which a shell completes commands and flags: `source <(twind completions bash)`
     Completions {
         /// The shell
@@ -43,6 +45,14 @@ pub(crate) enum Command {
         /// Folder that takes them
         folder: PathBuf,
     },
+}
+
+/// Options of `twind compact`.
+#[derive(Debug, Args)]
+pub(crate) struct CompactArgs {
+    /// The node's data directory. The node must be stopped
+    #[arg(long, value_name = "DIR", env = "TWIND_DATA_DIR", default_value = DATA_DIR_DEFAULT)]
+    pub(crate) data_dir: PathBuf,
 }
 
 /// Options of `twind recover`.

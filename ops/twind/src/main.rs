@@ -1,6 +1,7 @@
 //! The Twinmesh node.
 
 mod cli;
+mod compact;
 mod demo;
 mod health;
 mod open_files;
@@ -27,6 +28,7 @@ fn main() -> ExitCode {
     let without_runtime = match &cli.command {
         Command::Health(args) => Some(health::run(args)),
         Command::Restore(args) => Some(restore::run(args)),
+        Command::Compact(args) => Some(compact::run(args)),
         Command::Completions { shell } => {
             clap_complete::generate(*shell, &mut Cli::command(), "twind", &mut std::io::stdout());
             Some(Ok(()))
@@ -50,7 +52,11 @@ fn main() -> ExitCode {
             Command::Demo(args) => demo::run(args).await,
             Command::Recover(args) => recover::run(args).await,
             // Carried out above.
-            Command::Health(_) | Command::Restore(_) | Command::Completions { .. } | Command::Manual { .. } => Ok(()),
+            Command::Health(_)
+            | Command::Restore(_)
+            | Command::Compact(_)
+            | Command::Completions { .. }
+            | Command::Manual { .. } => Ok(()),
         }
     });
     // Nothing that a blocking thread still does may hold up the exit; what must be finished was waited for.

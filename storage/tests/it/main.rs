@@ -4,6 +4,7 @@ mod at_rest;
 mod backups;
 mod chain;
 mod checkpoints;
+mod compaction;
 mod corpus;
 mod damaged_pages;
 mod disk_full;

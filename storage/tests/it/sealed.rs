@@ -22,7 +22,7 @@ const SEAL: TableDefinition<'static, u32, &[u8]> = TableDefinition::new("seal");
 
 type Rows<'a> = Table<'a, &'static [u8], &'static [u8]>;
 
-fn sealed(directory: &Path, key: u8) -> StorageOptions {
+pub(crate) fn sealed(directory: &Path, key: u8) -> StorageOptions {
     let key = StateKey::from_text(&format!("{key:02x}").repeat(32)).expect("a key");
     StorageOptions {
         seal: Some(SealOptions { key, is_wanted: true, random: Arc::new(SystemRandom::new()) }),

@@ -17,6 +17,7 @@ mod cluster_audit;
 mod cluster_backup;
 mod cluster_drain;
 mod collector;
+mod compact;
 mod compose;
 mod compose_cluster;
 mod configuration;

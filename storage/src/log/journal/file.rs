@@ -211,6 +211,28 @@ impl Journal {
         Ok(slot)
     }
 
+    /// Writes a journal with the same content into an empty file, durably: the slots that are in use, and a spare one. Frames hold no
+    /// file offsets and slots are ordered by their sequence numbers, so a slot may move.
+    pub(crate) fn copy_live_slots(&self, target: &dyn StorageBackend) -> io::Result<()> {
+        let is_live = |at: &usize| self.slots[*at].entries > 0 || Some(*at) == self.current;
+        let mut live: Vec<usize> = (0..self.slots.len()).filter(is_live).collect();
+        // Recovery takes a slot whose position matches its sequence number for one that was never reused.
+        live.sort_unstable_by_key(|at| self.slots[*at].sequence);
+        target.set_len(self.slot_at(live.len() + 1))?;
+        let mut bytes = vec![0; self.header.slot_bytes as usize];
+        for (to, from) in live.iter().enumerate() {
+            self.file.read(self.slot_at(*from), &mut bytes)?;
+            target.write(self.slot_at(to), &bytes)?;
+        }
+        let mut header = JournalHeader { slots: live.len() as u64 + 1, ..self.header.clone() };
+        // One write for each copy of the header. Each also syncs the file.
+        for _ in 0..2 {
+            header.opening += 1;
+            header.write(target)?;
+        }
+        Ok(())
+    }
+
     /// A slot in which little is of use, where another one will soon be wanted. Its entries should be appended again.
     pub(in crate::log) fn sparse(&self) -> Option<usize> {
         if self.count_unused() > usize::from(self.keeps_spare) {

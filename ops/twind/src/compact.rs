@@ -1,0 +1,21 @@
+//! `twind compact`: returns the unused space of a stopped node's data directory.
+
+use std::io::Write as _;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use twin_node::{DirectoryDisk, compact};
+
+use crate::cli::CompactArgs;
+
+/// Compacts, and prints the sizes as one line of JSON.
+pub(crate) fn run(args: &CompactArgs) -> anyhow::Result<()> {
+    let outcome = compact(Arc::new(DirectoryDisk::new(&args.data_dir)))?;
+    let line = serde_json::json!({
+        "event": "compacted",
+        "dataDir": args.data_dir.display().to_string(),
+        "bytesBefore": outcome.before_bytes,
+        "bytesAfter": outcome.after_bytes,
+    });
+    writeln!(std::io::stdout(), "{line}").context("failed to print the result")
+}

@@ -1,0 +1,32 @@
+//! `twind compact`.
+
+use std::path::Path;
+use std::process::Output;
+
+use serde_json::{Value, json};
+
+use crate::process::{Twind, twind};
+
+fn compact(data_dir: &Path) -> Output {
+    twind(&["compact", "--data-dir", data_dir.to_str().unwrap()]).output().unwrap()
+}
+
+#[test]
+fn only_a_stopped_node_is_compacted_and_it_keeps_what_it_acknowledged() {
+    let dir = tempfile::tempdir().unwrap();
+    let absent = dir.path().join("absent");
+    assert!(!compact(&absent).status.success() && !absent.exists());
+
+    let node = Twind::start(dir.path());
+    assert!(!compact(dir.path()).status.success());
+    assert_eq!(node.request("PUT", "twins/label", Some(json!({"desired": {"price": 2}}))).0, 201);
+    node.kill();
+
+    let output = compact(dir.path());
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let result: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert!(result["event"] == "compacted" && result["bytesAfter"].is_u64(), "{result}");
+    let node = Twind::start(dir.path());
+    assert_eq!(node.request("GET", "twins/label/desired/price", None), (200, json!(2)));
+    node.kill();
+}
