@@ -8,6 +8,7 @@
 //! - `log` holds the journal and its group commits, `state` the state file and its checkpoints;
 //! - [`BackupSource`] reads an online backup, and [`Restorer`] creates a node's files from a backup;
 //! - [`LogTail`] reads the log entries after the last checkpoint, to recover a cluster from one node's disk;
+//! - [`compact`] returns the unused space of a stopped node's files;
 //! - [`SealOptions`] configures encryption at rest;
 //! - [`StateReader`] reads rows, [`StorageBudgets`] applies backpressure to proposals, and [`StorageStats`] holds the counters.
 
@@ -19,6 +20,7 @@ mod budgets;
 mod chain;
 mod cluster_feature;
 mod codec;
+mod compaction;
 mod disk;
 mod entry;
 mod failure;
@@ -43,6 +45,7 @@ mod unsummed;
 
 pub use budgets::{Backpressure, StorageBudgets};
 pub use cluster_feature::ClusterFeature;
+pub use compaction::{CompactionError, CompactionOutcome, compact};
 pub use disk::{DirectoryDisk, Disk};
 pub use entry::{ApplyOutcome, ChainLink, EntryChange, EntryData, EntryError, RowChange};
 pub use failure::{DataFileKind, RESTORE_A_BACKUP, StorageFailure};

@@ -82,6 +82,14 @@ pub(crate) fn moves(site: &SiteId) -> Refusal {
     }
 }
 
+/// Takes the name of a twin's site out of a temporary refusal. Any site's gateway or token may have asked for the twin.
+pub(super) fn without_site_name(mut refusal: Refusal, site: &SiteId) -> Refusal {
+    if let Refusal::Busy { what: text, .. } | Refusal::Unavailable { message: text, .. } = &mut refusal {
+        *text = text.replace(&format!("site {site}"), "the twin's site");
+    }
+    refusal
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

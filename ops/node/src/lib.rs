@@ -10,6 +10,7 @@
 
 mod addresses;
 mod audit;
+mod bidi;
 mod error;
 mod features;
 pub mod identity;
@@ -36,7 +37,7 @@ pub use reload::ReloadError;
 pub use twin_automation_engine::AllowedHost;
 pub use twin_cluster::membership::NodeStopReason;
 pub use twin_cluster::zones::Zone;
-pub use twin_storage::StateKey;
+pub use twin_storage::{DirectoryDisk, StateKey, compact};
 pub use twin_transports::open_files;
 pub use twin_transports::swap::CertificateFiles;
 

@@ -32,6 +32,8 @@ pub(crate) enum Command {
     Restore(RestoreArgs),
     /// Create a one-node cluster from a node's data directory, after a majority of nodes is permanently lost
     Recover(RecoverArgs),
+    /// Reclaim the unused disk space in a stopped node's data directory
+    Compact(CompactArgs),
     /// Print a shell completion script: `source <(twind completions bash)`
     Completions {
         /// The shell to generate completions for
@@ -43,6 +45,14 @@ pub(crate) enum Command {
         /// Output directory
         folder: PathBuf,
     },
+}
+
+/// Options of `twind compact`.
+#[derive(Debug, Args)]
+pub(crate) struct CompactArgs {
+    /// The node's data directory. The node must be stopped
+    #[arg(long, value_name = "DIR", env = "TWIND_DATA_DIR", default_value = DATA_DIR_DEFAULT)]
+    pub(crate) data_dir: PathBuf,
 }
 
 /// Options of `twind recover`.

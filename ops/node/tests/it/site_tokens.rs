@@ -7,14 +7,17 @@ use serde_json::{Value, json};
 use twin_changes::{AzureJobFields, ChangePlan, Changes};
 use twin_cluster::limits::TOKENS_MAX;
 use twin_cluster_harness::changes::{id, plan};
+use twin_core::ids::TwinId;
+use twin_gateway::{Gateway, Options, Severity};
 
-use crate::cells::{answered, leader, put, refused, three};
+use crate::cells::{add_gateway, answered, leader, put, refused, report, three};
+use crate::cells_events::press;
 use crate::http::{Client, Response, read_chunk};
 use crate::looks::{PATIENCE, until};
 use crate::world::World;
 
 /// Makes a token of a site under a name that no lost answer has taken.
-fn token_of(admin: &Client, site: &str, scope: &str) -> Client {
+pub(super) fn token_of(admin: &Client, site: &str, scope: &str) -> Client {
     let tries = Cell::new(0);
     let add = || {
         let name = format!("{site}-{scope}-{}", tries.replace(tries.get() + 1));
@@ -197,6 +200,21 @@ async fn its_streams_tell_of_its_site_alone_also_of_an_id_that_another_site_had_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn one_site_cannot_take_the_event_streams_of_the_others() {
+    let (world, admin, manager) = two_stores().await;
+    let open: Vec<_> = (0..twin_node::limits::SITE_OBSERVERS_MAX).map(|_| manager.observe("events")).collect();
+    let colleague = token_of(&admin, "kassel", "read");
+    for path in ["events", "twins/ours/events"] {
+        assert_eq!(colleague.open("GET", path).0, 429, "{path}");
+    }
+    colleague.get("exports").expect(200);
+    token_of(&admin, "lyon", "read").observe("events");
+    drop(open);
+    until(|| colleague.open("GET", "events").0, |status| *status == 200);
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tokens_end_with_their_site_and_take_no_room_of_others() {
     let (world, admin, manager) = two_stores().await;
     let add = |body: Value| admin.post("tokens", body);
@@ -222,6 +240,50 @@ async fn tokens_end_with_their_site_and_take_no_room_of_others() {
     assert_eq!(admin.get("tokens").json()["tokens"].as_array().unwrap().len(), 2);
     let events = RefCell::new(events);
     until(|| events.borrow_mut().line(), String::is_empty);
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_site_shows_no_events_alarms_or_counts_of_the_deleted_one() {
+    let world = World::start().await;
+    let (admin, label) = (world.client(), TwinId::new("label").unwrap());
+    let (folder, node) = (tempfile::tempdir().unwrap(), world.node.quic_addr().to_string());
+    let open =
+        |name: &str| Gateway::open(Options::new(node.clone(), add_gateway(&admin), folder.path().join(name))).unwrap();
+    let summary = |client: &Client| client.get("sites:summary?site=store").expect(200).json()["sites"][0].clone();
+    // This observer stays, so that the ring keeps everything.
+    let mut of_all_sites = admin.observe("events");
+    let before = of_all_sites.next_id();
+
+    admin.put("sites/store", json!({ "enrolment": "open", "title": "Old" })).expect(201);
+    let gateway = open("old");
+    report(&gateway, &label, 1).await;
+    press(&gateway, 1..=1).await;
+    gateway.alarm(&label, "warm", Severity::Major, &json!({})).await.unwrap().acked().await.unwrap();
+    gateway.shutdown().await;
+    until(|| summary(&admin), |site| site["twins"]["alarms"] == 1);
+    answered(|| admin.delete("sites/store?cascade=true"), &[204, 404]);
+
+    admin.put("sites/store", json!({ "enrolment": "open" })).expect(201);
+    let manager = token_of(&admin, "store", "read");
+    let site = summary(&manager);
+    assert!(site["title"].is_null() && site["twins"]["total"] == 0 && site["twins"]["alarms"] == 0, "{site}");
+    let gateway = open("new");
+    report(&gateway, &label, 2).await;
+    press(&gateway, 2..=2).await;
+    for (client, path) in [(&manager, "events"), (&manager, "twins/label/events"), (&admin, "events?site=store")] {
+        // The ring has everything after the first id, and only the rows serve the second.
+        for id in [before.as_str(), "nonsense"] {
+            let mut events = client.observe_after(path, id);
+            let (kind, reset) = events.next();
+            assert!(kind == "reset" && reset["eventsFollow"] == false, "{path} after {id}: {kind} {reset}");
+            assert_eq!(events.next().1["payload"], 2, "{path} after {id}");
+        }
+    }
+    let mut events = admin.observe_after("events", "nonsense");
+    assert_eq!(events.next().0, "reset");
+    assert_eq!(events.next().1["payload"], 1, "an observer of all sites loses nothing");
+    gateway.shutdown().await;
     world.node.shutdown().await;
 }
 
