@@ -41,10 +41,6 @@ impl SealedSites {
         self.is_any.store(!sites.is_empty(), Ordering::SeqCst);
     }
 
-    pub(crate) fn holds(&self, site: &SiteId) -> bool {
-        self.is_any.load(Ordering::SeqCst) && self.sites.read().contains_key(site)
-    }
-
     /// Refuses for a moment what concerns a sealed site.
     pub(crate) fn check(&self, site: &SiteId) -> Result<(), Refusal> {
         let sealed = self.is_any.load(Ordering::SeqCst).then(|| self.sites.read().get(site).copied());

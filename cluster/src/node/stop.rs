@@ -27,7 +27,7 @@ impl NodeHandle {
         match tokio::task::spawn_blocking(move || storage.shutdown()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::error!(%error, "failed to write the final checkpoint; no data is lost, since the log has every write")
+                tracing::error!(%error, "failed to write the final checkpoint; no data is lost, since the log has every write");
             }
             Err(error) => tracing::error!(%error, "failed to shut down storage"),
         }

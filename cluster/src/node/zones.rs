@@ -73,10 +73,10 @@ impl NodeHandle {
         }
         match node.membership.hand_over_to(&raft, SuccessorRequirement::Is(voter)).await {
             Ok(()) => {
-                tracing::info!(cell = row.name, zone = row.zone, "transferred cell leadership back to the cell's zone")
+                tracing::info!(cell = row.name, zone = row.zone, "transferred cell leadership back to the cell's zone");
             }
             Err(refusal) => {
-                tracing::info!(cell = row.name, %refusal, "failed to transfer cell leadership back to the cell's zone; retrying later")
+                tracing::info!(cell = row.name, %refusal, "failed to transfer cell leadership back to the cell's zone; retrying later");
             }
         }
     }

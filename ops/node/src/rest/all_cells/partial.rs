@@ -48,7 +48,7 @@ impl Omissions {
         (cell, is_stale): (CellId, bool),
         part: impl Future<Output = Result<T, HttpProblem>>,
     ) -> Result<Option<T>, HttpProblem> {
-        let is_skipped = self.are_allowed && !is_stale && rest.cluster.cell.node().is_cell_down(cell);
+        let is_skipped = self.are_allowed && !is_stale && rest.cluster.is_cell_down(cell);
         if !is_skipped {
             match part.await {
                 Err(problem) if self.are_allowed && problem.status() == StatusCode::SERVICE_UNAVAILABLE => {}
@@ -60,7 +60,7 @@ impl Omissions {
     }
 
     pub(super) fn into_missing(self, rest: &RestState) -> Result<Vec<MissingCell>, HttpProblem> {
-        let registry = rest.cluster.cell.registry();
+        let registry = rest.cluster.registry()?;
         let missing =
             |cell| Ok(MissingCell { name: registry.name_of_cell(cell)?, sites: registry.site_count_of(cell)? });
         self.cells.into_inner().into_iter().map(missing).collect()

@@ -149,8 +149,8 @@ async fn ask_cell_of_site(
         return Ok(None);
     };
     let Ok(site) = SiteId::new(&site) else { return Ok(None) };
-    let cell = rest.cluster.cell.registry().cell_of_site(&site)?;
-    let Some(cell) = cell.filter(|cell| asked.is_stale || !rest.cluster.cell.node().is_cell_down(*cell)) else {
+    let cell = rest.cluster.registry()?.cell_of_site(&site)?;
+    let Some(cell) = cell.filter(|cell| asked.is_stale || !rest.cluster.is_cell_down(*cell)) else {
         return Ok(None);
     };
     let mut asked = asked.clone();

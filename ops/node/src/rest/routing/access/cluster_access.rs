@@ -247,6 +247,10 @@ impl ClusterAccess {
         self.cell.registry().cell_ids()
     }
 
+    pub(crate) fn is_cell_down(&self, cell: CellId) -> bool {
+        self.cell.node().is_cell_down(cell)
+    }
+
     pub(crate) fn name_of_cell(&self, cell: CellId) -> Result<String, Refusal> {
         self.cell.registry().name_of_cell(cell)
     }
