@@ -12,6 +12,8 @@ use crate::world::World;
 
 /// Operations that are no GET and change nothing. A code for the console does nothing before it is used, and that is in the log.
 const READS: [&str; 6] = ["batchGetTwins", "previewChange", "previewList", "testRule", "query", "inviteToConsole"];
+/// Operations that only a console token may use; `console.rs` checks their audit lines.
+const SESSIONS: [&str; 2] = ["signInToConsole", "signOutOfConsole"];
 
 /// The body to send to an operation, for those that refuse an empty object and can easily be made to succeed.
 fn body_of(operation: &str, receiver: SocketAddr) -> Value {
@@ -41,7 +43,7 @@ async fn every_mutating_operation_of_the_description_is_in_the_audit_log_whateve
         for (path, item) in description["paths"].as_object().unwrap() {
             let Some(operation) = item.get(method) else { continue };
             let id = operation["operationId"].as_str().unwrap();
-            if READS.contains(&id) {
+            if READS.contains(&id) || SESSIONS.contains(&id) {
                 continue;
             }
             let real = path.replace("{id}", "x").replace("{name}", "x").replace("{pointer}", "n");

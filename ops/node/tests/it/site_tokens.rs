@@ -104,7 +104,10 @@ async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothin
                 client.send(&method.to_uppercase(), &real, &json, body.as_ref().map(String::as_bytes))
             };
             for client in [&manager, &page] {
-                if !LIMITED.contains(&id) && operation["tags"][0] != "sections" {
+                if ["signInToConsole", "signOutOfConsole"].contains(&id) {
+                    // Signing out would revoke `page`.
+                    assert_eq!(ask(&manager, "").problem(409), "not-a-console-token", "{id}");
+                } else if !LIMITED.contains(&id) && operation["tags"][0] != "sections" {
                     let own = if path.contains("/twins/{id}") { "ours" } else { "kassel" };
                     assert_eq!(ask(client, own).problem(403), "outside-site", "{id}");
                 } else if id == "putTwin" {

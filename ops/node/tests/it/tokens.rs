@@ -277,6 +277,8 @@ fn expected(operation: &str) -> &'static str {
         "query",
         "summarize",
         "inviteToConsole",
+        "signInToConsole",
+        "signOutOfConsole",
         "testRule",
         "previewChange",
     ]

@@ -29,6 +29,7 @@ use crate::rest::resources::cells;
 use crate::rest::resources::certificates;
 use crate::rest::resources::changes::{list as change_list, routes as changes};
 use crate::rest::resources::console_codes;
+use crate::rest::resources::console_sessions;
 use crate::rest::resources::delta;
 use crate::rest::resources::device_keys;
 use crate::rest::resources::devices;
@@ -68,6 +69,7 @@ use crate::rest::routing::routes;
         aws_things::revoke, cells::list, cells::post, cells::recover, cells::remove, nodes::drain, nodes::invite, nodes::list, nodes::prefer, nodes::remove, nodes::resume,
         crate::rest::resources::round_trips::list,
         tokens::delete, tokens::list, tokens::post, tokens::shown, console_codes::invite, audit::list, certificates::reload, backup::post,
+        console_sessions::sign_in, console_sessions::sign_out,
         changes::list, changes::post, changes::get, change_list::put, changes::pause, changes::resume, changes::cancel, changes::revert,
         crate::rest::resources::changes::preview::post,
         crate::rest::resources::changes::list_file::put,

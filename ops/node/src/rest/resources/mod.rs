@@ -11,6 +11,7 @@ pub(crate) mod certificates;
 pub(crate) mod changes;
 pub(crate) mod console;
 pub(crate) mod console_codes;
+pub(crate) mod console_sessions;
 pub(crate) mod delta;
 pub(crate) mod device_keys;
 pub(crate) mod device_lines;

@@ -17,6 +17,7 @@ use futures_util::future::LocalBoxFuture;
 use twin_cluster::tokens::TokenScope;
 
 use super::auth::admit;
+use super::console_session;
 use super::forward::{ActiveNode, forward, forward_to_named};
 use super::guard::{ScopedRoute, guard};
 use super::of_cell::{names_cell, of_cell};
@@ -183,7 +184,8 @@ impl Service<ServiceRequest> for Router {
 
     always_ready!();
 
-    fn call(&self, request: ServiceRequest) -> Self::Future {
+    fn call(&self, mut request: ServiceRequest) -> Self::Future {
+        let has_proxy_credentials = console_session::authorize(request.headers_mut());
         // Decoded where that changes nothing about where segments begin, see `segments`.
         let path = request.match_info().unprocessed();
         let below = path.strip_prefix(API).filter(|below| below.is_empty() || below.starts_with('/'));
@@ -199,7 +201,13 @@ impl Service<ServiceRequest> for Router {
         // The only box of a request beside its handler's.
         Box::pin(async move {
             let metrics = found.as_ref().map_or(&*nowhere, |place| &place.metrics);
-            observe(&rest, metrics, request, |request| answer(&rest, found.as_deref(), needs_token, request)).await
+            let mut response =
+                observe(&rest, metrics, request, |request| answer(&rest, found.as_deref(), needs_token, request))
+                    .await?;
+            if has_proxy_credentials {
+                console_session::keep_proxy_credentials(&mut response);
+            }
+            Ok(response)
         })
     }
 }

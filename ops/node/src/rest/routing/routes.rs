@@ -18,6 +18,7 @@ use crate::rest::resources::certificates;
 use crate::rest::resources::changes::{list as change_list, list_file, preview as change_preview, routes as changes};
 use crate::rest::resources::console;
 use crate::rest::resources::console_codes;
+use crate::rest::resources::console_sessions;
 use crate::rest::resources::delta;
 use crate::rest::resources::device_keys;
 use crate::rest::resources::devices;
@@ -239,6 +240,12 @@ pub(crate) fn api() -> Vec<ApiEndpoint> {
         ApiEndpoint::at("/token").on(Method::GET, web::to(tokens::shown)),
         ApiEndpoint::at("/console:invite")
             .on(Method::POST, web::to(console_codes::invite))
+            .changed_by(TokenScope::Read),
+        ApiEndpoint::at("/console:signIn")
+            .on(Method::POST, web::to(console_sessions::sign_in))
+            .changed_by(TokenScope::Read),
+        ApiEndpoint::at("/console:signOut")
+            .on(Method::POST, web::to(console_sessions::sign_out))
             .changed_by(TokenScope::Read),
         ApiEndpoint::at("/tokens")
             .on(Method::GET, web::to(tokens::list))

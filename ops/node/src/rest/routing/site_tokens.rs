@@ -39,7 +39,7 @@ enum SiteRestriction {
 /// The limit of a path in the table of routes; `None`: it refuses tokens of sites.
 fn limit(path: &str) -> Option<SiteRestriction> {
     Some(match path {
-        "/token" | "/console:invite" => SiteRestriction::OwnToken,
+        "/token" | "/console:invite" | "/console:signIn" | "/console:signOut" => SiteRestriction::OwnToken,
         "/query"
         | "/twins/{id}"
         | "/twins/{id}/tags"

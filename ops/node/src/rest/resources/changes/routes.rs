@@ -71,7 +71,7 @@ pub(crate) async fn post(
     keyless(&request, "a change (its id says that it is the same)")?;
     let (id, plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     audit_detail(&request, format!("change {id}"));
-    let by = admitted(&rest, &request)?.name.to_string();
+    let by = started_by(&rest, &request)?;
     let (change, is_new) = rest.cluster.changes()?.start(&id, plan, &by).await?;
     json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &ChangeBody::new(change))
 }
@@ -183,7 +183,13 @@ pub(crate) async fn revert(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
-    let by = admitted(&rest, &request)?.name.to_string();
+    let by = started_by(&rest, &request)?;
     let (change, is_new) = rest.cluster.changes()?.revert(&id, &by).await?;
     json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &ChangeBody::new(change))
+}
+
+/// The name of the caller's admin token. That of a console token would mean nothing after its session.
+fn started_by(rest: &RestState, request: &HttpRequest) -> Result<String, HttpProblem> {
+    let admin = admitted(rest, request)?;
+    Ok(rest.cluster.author(&admin).parent.as_deref().unwrap_or(admin.name.as_str()).to_owned())
 }

@@ -227,6 +227,10 @@ impl ClusterAccess {
         self.cell.registry().token(&admin.name).await
     }
 
+    pub(crate) async fn revoke_own_token(&self, admin: &AuthenticatedAdmin) -> Result<(), TokenError> {
+        self.cell.registry().revoke_token(&admin.name).await
+    }
+
     pub(crate) fn is_of_console(&self, admin: &AuthenticatedAdmin) -> Result<bool, Refusal> {
         self.cell.registry().is_of_console(admin)
     }

@@ -1,0 +1,55 @@
+//! Authenticates the console's requests, whose token is in a cookie or in the header `Twinmesh-Console`.
+//!
+//! The console leaves `Authorization` to a reverse proxy with basic authentication. The node that receives a request moves the token there, so
+//! other nodes, also of older releases, see an ordinary bearer token.
+//!
+//! **Invariant:** the cookie counts only beside that header. A page of another origin cannot add the header, because no node grants a CORS
+//! preflight. This is the CSRF check; `SameSite=Strict` alone would admit other ports and sibling hosts.
+
+use actix_web::dev::ServiceResponse;
+use actix_web::http::StatusCode;
+use actix_web::http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue, WWW_AUTHENTICATE};
+
+/// Holds `session` to use the cookie, or else `Bearer <token>`.
+const CONSOLE_HEADER: HeaderName = HeaderName::from_static("twinmesh-console");
+const COOKIE_NAME: &str = "twinmesh-session";
+
+/// Replaces `Authorization` by the token of a console's request. Returns whether that header held a proxy's credentials.
+pub(super) fn authorize(headers: &mut HeaderMap) -> bool {
+    let Some(given) = headers.remove(CONSOLE_HEADER).next() else { return false };
+    let has_proxy_credentials = headers.remove(AUTHORIZATION).next().is_some();
+    let bearer = if given == "session" { bearer_of_cookie(headers) } else { Some(given) };
+    if let Some(bearer) = bearer {
+        headers.insert(AUTHORIZATION, bearer);
+    }
+    has_proxy_credentials
+}
+
+/// Reads bytes, since other applications' cookies need not be ASCII.
+fn bearer_of_cookie(headers: &HeaderMap) -> Option<HeaderValue> {
+    let token = headers
+        .get_all(COOKIE)
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'))
+        .find_map(|cookie| cookie.trim_ascii().strip_prefix(COOKIE_NAME.as_bytes())?.strip_prefix(b"="))?;
+    HeaderValue::from_bytes(&["Bearer ".as_bytes(), token].concat()).ok()
+}
+
+/// Turns a 401 into a 403 with the same body. After any 401, a browser forgets the proxy's password and prompts for it again.
+pub(super) fn keep_proxy_credentials(response: &mut ServiceResponse) {
+    if response.status() == StatusCode::UNAUTHORIZED {
+        *response.response_mut().status_mut() = StatusCode::FORBIDDEN;
+        response.headers_mut().remove(WWW_AUTHENTICATE);
+    }
+}
+
+/// The `Set-Cookie` value that stores a token.
+///
+/// It has no `Path`, so the browser takes the request's directory: `/api/v1`, below whatever prefix a proxy adds.
+pub(crate) fn session_cookie(token: &str, is_secure: bool) -> String {
+    format!("{COOKIE_NAME}={token}; HttpOnly; SameSite=Strict{}", if is_secure { "; Secure" } else { "" })
+}
+
+/// The `Set-Cookie` value that deletes the cookie.
+pub(crate) fn expired_cookie() -> String {
+    format!("{}; Max-Age=0", session_cookie("", false))
+}
