@@ -12,6 +12,7 @@ pub mod limits;
 mod partial;
 mod record;
 mod scan;
+mod search_text;
 
 pub use answer::{QueryError, QueryPage, QueryRequest, QueryRow};
 pub use engine::QueryEngine;

@@ -9,6 +9,7 @@ use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::Version;
 use twin_core::numbers::WallTime;
+use twin_core::path::Path;
 use twin_core::recovery::short_version;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
@@ -16,6 +17,8 @@ use twin_core::value::Value;
 use twin_core::view::{Scalar, StoredTwin, ViewError};
 use twin_query::{FieldSource, SectionPart, TwinField};
 use twin_transports::auth::hex;
+
+use crate::search_text::search_text;
 
 /// 0001-01-01T00:00:00Z, Azure's time for a device that was never heard.
 const YEAR_ONE: WallTime = WallTime::new(-62_135_596_800_000);
@@ -72,12 +75,21 @@ pub(crate) struct TwinRecord<'a> {
     beside: TwinRecordContext<'a>,
     cell: OnceCell<String>,
     etag: OnceCell<String>,
+    search_text: OnceCell<String>,
     registration: OnceCell<DeviceRegistration>,
 }
 
 impl<'a> TwinRecord<'a> {
     pub(crate) fn new(id: &'a str, stored: StoredTwin<'a>, beside: TwinRecordContext<'a>) -> Self {
-        Self { id, stored, beside, cell: OnceCell::new(), etag: OnceCell::new(), registration: OnceCell::new() }
+        Self {
+            id,
+            stored,
+            beside,
+            cell: OnceCell::new(),
+            etag: OnceCell::new(),
+            search_text: OnceCell::new(),
+            registration: OnceCell::new(),
+        }
     }
 
     /// Says which twin it was that cannot be read.
@@ -129,6 +141,14 @@ impl<'a> TwinRecord<'a> {
         Ok([version(SectionKind::Tags)?, version(SectionKind::Desired)?, version(SectionKind::Reported)?])
     }
 
+    fn search_text(&self) -> Result<&str, Refusal> {
+        if let Some(text) = self.search_text.get() {
+            return Ok(text);
+        }
+        let tags = self.readable(self.stored.value(SectionKind::Tags, &Path::root()))?;
+        Ok(self.search_text.get_or_init(|| search_text(self.id, tags.as_ref())))
+    }
+
     fn etag(&self) -> Result<&str, Refusal> {
         if let Some(etag) = self.etag.get() {
             return Ok(etag);
@@ -165,6 +185,7 @@ impl FieldSource for TwinRecord<'_> {
                 )
             }
             TwinField::Etag => Some(Scalar::Text(self.etag()?)),
+            TwinField::SearchText => Some(Scalar::Text(self.search_text()?)),
             TwinField::Status => Some(Scalar::Text(self.registration()?.status)),
             TwinField::AuthenticationType => Some(Scalar::Text(self.registration()?.authentication_type)),
             TwinField::Thumbprint(at) => self.registration()?.thumbprints[*at].as_deref().map(Scalar::Text),

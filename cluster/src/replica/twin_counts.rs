@@ -7,12 +7,12 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 use twin_consensus::refusals::owner_changed;
 use twin_core::alarm::Severity;
-use twin_core::ids::{SiteId, TwinId};
+use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::view::{StoredTwin, UnappliedDesired};
+use twin_storage::SameKeyRows;
 use twin_storage::families::{Family, twin_alarms, twin_head};
-use twin_storage::{GroupReader, SameKeyRows};
 
 use super::handle::CellHandle;
 use crate::grains::load_many;
@@ -38,6 +38,10 @@ pub struct SiteCounts {
     pub alarms: u64,
     /// The newest of these alarms.
     pub latest_alarm: Option<SiteAlarm>,
+    /// Twins whose device last connected over MQTT.
+    pub mqtt: u64,
+    /// Those of them whose device is connected now.
+    pub mqtt_connected: u64,
 }
 
 /// An alarm of a site's device.
@@ -90,7 +94,7 @@ fn before(now: WallTime, span: Duration) -> WallTime {
 type CountsBySite = BTreeMap<SiteId, SiteCounts>;
 
 /// Adds a page of rows behind a key to the counts. Gives the key to go on behind, if there are more rows.
-type CountPage = fn(&GroupReader, &mut CountsBySite, Option<&[u8]>, WallTime) -> Result<Option<Bytes>, Refusal>;
+type CountPage = fn(&CellHandle, &mut CountsBySite, Option<&[u8]>, WallTime) -> Result<Option<Bytes>, Refusal>;
 
 impl CellHandle {
     /// Counts the twins of each site that has any, as they are applied here. Takes little of the node at a time, and so a while where there
@@ -106,10 +110,10 @@ impl CellHandle {
     async fn count_pages(&self, count: CountPage, mut counts: CountsBySite) -> Result<CountsBySite, Refusal> {
         let mut after: Option<Bytes> = None;
         loop {
-            let (reader, clock) = (self.store.reader().clone(), self.node.clock.clone());
+            let (cell, clock) = (self.clone(), self.node.clock.clone());
             let page = tokio::task::spawn_blocking(move || {
                 let begun = clock.monotonic();
-                let next = count(&reader, &mut counts, after.as_deref(), clock.wall())?;
+                let next = count(&cell, &mut counts, after.as_deref(), clock.wall())?;
                 Ok((counts, next, clock.monotonic().saturating_sub(begun)))
             });
             let took;
@@ -124,11 +128,12 @@ impl CellHandle {
 
 /// Counts a page of twins in file order, as a question does: no twin is loaded.
 fn count_twins(
-    reader: &GroupReader,
+    cell: &CellHandle,
     counts: &mut CountsBySite,
     after: Option<&[u8]>,
     now: WallTime,
 ) -> Result<Option<Bytes>, Refusal> {
+    let reader = cell.store.reader();
     let page = reader.join(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &[], after, QUESTION_PAGE_TWINS);
     let page = page.map_err(|error| unreadable("twins on the disk", error))?;
     for rows in &page.rows {
@@ -136,18 +141,28 @@ fn count_twins(
         let twin = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
         let site = SiteId::new(twin.site().map_err(|error| broken(&error))?).map_err(|error| broken(&error))?;
         let unapplied = twin.view().and_then(|view| view.unapplied()).map_err(|error| broken(&error))?;
-        counts.entry(site).or_default().add_twin(rows, unapplied, now)?;
+        let site_counts = counts.entry(site.clone()).or_default();
+        site_counts.add_twin(rows, unapplied, now)?;
+        if let Some((mqtt, _)) = &cell.node.options.mqtt_gateway
+            && twin.last_gateway().map_err(|error| broken(&error))?.is_some_and(|(_, name)| name == mqtt.as_str())
+        {
+            let id = twin_head::decode(&rows.key).map_err(|error| broken(&error))?;
+            let gateway = GatewayId { site, name: mqtt.clone() };
+            site_counts.mqtt += 1;
+            site_counts.mqtt_connected += u64::from(cell.is_connected_through(&gateway, &id));
+        }
     }
     Ok(page.next)
 }
 
 /// Counts the open alarms of a page of those twins that ever raised one.
 fn count_alarms(
-    reader: &GroupReader,
+    cell: &CellHandle,
     counts: &mut CountsBySite,
     after: Option<&[u8]>,
     now: WallTime,
 ) -> Result<Option<Bytes>, Refusal> {
+    let reader = cell.store.reader();
     let scan = reader.scan(Family::TwinAlarms, &[], after, LOAD_TWINS_MAX);
     let scan = scan.map_err(|error| unreadable("alarms on the disk", error))?;
     let ids = scan.rows.iter().map(|(key, _)| twin_alarms::decode(key)).collect::<Result<Vec<TwinId>, _>>();

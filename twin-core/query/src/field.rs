@@ -53,6 +53,8 @@ pub enum TwinField {
     ModelId,
     /// The back office's reason for enabling or disabling the device.
     StatusReason,
+    /// The id and all tag values in lower case, one per line.
+    SearchText,
     /// A field of [`QueriedCollection::Jobs`], apart from the device's id.
     Job(JobField),
     /// Azure has it, and no twin here does.
@@ -128,6 +130,7 @@ pub(crate) fn field(
         "id" => single(TwinField::DeviceId, "id"),
         "modelid" => single(TwinField::ModelId, "modelId"),
         "statusreason" => single(TwinField::StatusReason, "statusReason"),
+        "searchtext" => single(TwinField::SearchText, "searchText"),
         "site" => single(TwinField::Site, "site"),
         "gateway" => single(TwinField::Gateway, "gateway"),
         "cell" => single(TwinField::Cell, "cell"),

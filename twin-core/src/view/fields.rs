@@ -91,9 +91,18 @@ impl<'a> StoredTwin<'a> {
 
     /// Name of the gateway that serves the device, with its site; `None`: none does.
     pub fn gateway(&self) -> Result<Option<(&'a str, &'a str)>, ViewError> {
+        self.marked_gateway(true)
+    }
+
+    /// Site and name of the gateway that attached the device last, also if the device has left since.
+    pub fn last_gateway(&self) -> Result<Option<(&'a str, &'a str)>, ViewError> {
+        self.marked_gateway(false)
+    }
+
+    fn marked_gateway(&self, only_attached: bool) -> Result<Option<(&'a str, &'a str)>, ViewError> {
         let (mut reader, _) = row(self.hot, RowKind::Hot, 4)?;
         reader.raw()?;
-        if !reader.bool()? || reader.next_item()? == MsgpackToken::Null {
+        if (!reader.bool()? && only_attached) || reader.next_item()? == MsgpackToken::Null {
             return Ok(None);
         }
         reader.array()?;

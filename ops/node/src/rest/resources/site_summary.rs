@@ -101,6 +101,10 @@ pub(crate) struct TwinCountsBody {
     alarms: u64,
     /// The newest of these alarms.
     latest_alarm: Option<SiteAlarmBody>,
+    /// Twins whose device last connected over MQTT.
+    mqtt: u64,
+    /// Those of them whose device is connected now.
+    mqtt_connected: u64,
 }
 
 /// An alarm of a site's device.
@@ -136,6 +140,8 @@ impl From<&SiteCounts> for TwinCountsBody {
             rejected_device_id: counts.rejected_by.as_ref().map(ToString::to_string),
             alarms: counts.alarms,
             latest_alarm: counts.latest_alarm.as_ref().map(alarm),
+            mqtt: counts.mqtt,
+            mqtt_connected: counts.mqtt_connected,
         }
     }
 }
