@@ -24,7 +24,7 @@ pub(crate) enum Command {
     /// Runs a node until it is told to stop: by itself, or as one of a cluster
     #[command(visible_alias = "dev")]
     Serve(Box<ServeArgs>),
-    /// Runs a node with a simulated store on it, and shows what happens
+    /// Runs a cluster with a simulated chain of stores, and shows live statistics
     Demo(DemoArgs),
     /// Asks the node on this machine whether it is ready; for containers
     Health(HealthArgs),

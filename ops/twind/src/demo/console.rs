@@ -6,8 +6,9 @@ use twin_client::{ApiPath, Client, Method, Request};
 /// A new link to the node at this address, good once and for a minute.
 pub(crate) async fn link(rest: Client, http_url: &str) -> anyhow::Result<String> {
     let request = Request::new(Method::POST, ApiPath::new("console:invite")).repeatable();
-    let answer = tokio::task::spawn_blocking(move || rest.send(&request)).await?.context("the console")?;
+    let answer =
+        tokio::task::spawn_blocking(move || rest.send(&request)).await?.context("failed to create a console link")?;
     let invited: serde_json::Value = answer.json()?;
-    let code = invited["code"].as_str().context("the REST gave no code for the console")?;
+    let code = invited["code"].as_str().context("the response contains no console sign-in code")?;
     Ok(format!("{http_url}/#code={code}"))
 }

@@ -15,6 +15,8 @@ pub(crate) struct DemoIntro<'a> {
     pub(crate) quic: &'a str,
     pub(crate) data_dir: &'a Path,
     pub(crate) temporary: bool,
+    pub(crate) stores: u64,
+    /// Gateways and devices of the main store.
     pub(crate) gateways: usize,
     pub(crate) devices: usize,
     /// Number of nodes. With several, one is killed, also when `k` is pressed.
@@ -26,12 +28,21 @@ pub(crate) struct DemoIntro<'a> {
 }
 
 impl DemoIntro<'_> {
+    fn title(&self) -> String {
+        let size = format!("{} gateways and {} devices", self.gateways, grouped(self.devices as u64));
+        if self.stores > 1 {
+            format!("{} stores; the main one has {size}", self.stores)
+        } else {
+            format!("a store with {size}")
+        }
+    }
+
     /// Lines above the picture, which shall be seen at once: the commands come with a key.
     pub(crate) fn head(&self, paint: ColourPainter) -> String {
-        let title = format!("a store with {} gateways and {} devices", self.gateways, grouped(self.devices as u64));
+        let title = self.title();
         let kill = if self.nodes > 1 { "k kills the active node · " } else { "" };
         format!(
-            "\n  {} · {title}, each with a twin\n  {}\n  c commands · o new console link · {kill}Ctrl-C stops\n\n",
+            "\n  {} · {title}\n  {}\n  c commands · o new console link · {kill}Ctrl-C stops\n\n",
             paint.bold("Twinmesh"),
             paint.bold(self.console)
         )
@@ -41,40 +52,34 @@ impl DemoIntro<'_> {
     pub(crate) fn text(&self, paint: ColourPainter) -> String {
         let Self { http_url, quic, data_dir, .. } = self;
         let mut out = String::new();
-        let title = format!("a store with {} gateways and {} devices", self.gateways, grouped(self.devices as u64));
-        let _ = writeln!(out, "\n  {} · {title}, each device with a durable twin\n", paint.bold("Twinmesh"));
+        let title = self.title();
+        let _ = writeln!(out, "\n  {} · {title}\n", paint.bold("Twinmesh"));
         let port = if self.other_port { "  (8080 is taken)" } else { "" };
         let kept = if self.temporary { "removed at the end" } else { "kept" };
         let token = shell_word(&data_dir.join("admin.token").display().to_string());
         let _ = writeln!(out, "  console   {}", paint.bold(self.console));
-        let _ = writeln!(
-            out,
-            "            open it in a browser: it signs in once and within a minute; o prints a new link"
-        );
-        let _ = writeln!(out, "  REST      {http_url}{port}    try it in a browser: {http_url}/docs");
-        let _ = writeln!(out, "  QUIC      {quic}    where the gateways are connected");
+        let _ = writeln!(out, "            this sign-in link works once, within a minute; press o for a new link");
+        let _ = writeln!(out, "  REST      {http_url}{port}    API reference: {http_url}/docs");
+        let _ = writeln!(out, "  QUIC      {quic}    address for gateways");
         let _ = writeln!(out, "  data      {}    {kept}; the admin token is in admin.token", data_dir.display());
         let ca = shell_word(&data_dir.join("ca.pem").display().to_string());
         let ca = if self.tls { format!(" --cacert {ca}") } else { String::new() };
-        let _ = writeln!(out, "\n  Paste into another terminal. First the token and the address:\n");
+        let _ = writeln!(out, "\n  Try these in another terminal. First set the token and the address:\n");
         // Through a pipe: other users of the machine can read a process's arguments.
         let _ = writeln!(out, "    auth() {{ echo \"Authorization: Bearer $(cat {token})\"; }}; api={http_url}/api/v1");
         let json = "-H 'content-type: application/json'";
         for (what, command) in [
+            ("read a twin: reported and desired properties, and their state", "$api/twins/label-0001".to_owned()),
             (
-                "a twin: what the device reported, what is desired, and whether it is applied",
-                "$api/twins/label-0001".to_owned(),
-            ),
-            (
-                "a new price: it goes to the label and comes back as applied in a second",
+                "set a price; the label applies it within about a second",
                 format!("-X PATCH {json} -d '{{\"price\": 9.99}}' $api/twins/label-0001/desired"),
             ),
             (
-                "a price that the label rejects, with its reason",
+                "set a price that the label rejects",
                 format!("-X PATCH {json} -d '{{\"price\": -1}}' $api/twins/label-0002/desired"),
             ),
-            ("all that happens in the store", format!("-N \"$api/events?site={SITE}\"")),
-            ("a label that blinks", format!("-X POST {json} -d '{{}}' $api/twins/label-0001/methods/blink")),
+            ("stream the main store's events", format!("-N \"$api/events?site={SITE}\"")),
+            ("call a method: blink a label", format!("-X POST {json} -d '{{}}' $api/twins/label-0001/methods/blink")),
         ] {
             let _ = writeln!(out, "    {}", paint.dim(&format!("# {what}")));
             let _ = writeln!(out, "    auth | curl -s{ca} -H @- {command}");
@@ -82,11 +87,11 @@ impl DemoIntro<'_> {
         if self.nodes > 1 {
             let _ = writeln!(
                 out,
-                "\n  {} nodes run, each a process. The active one is killed in a while, and whenever you press k.",
+                "\n  {} nodes are running. To show a failover, the active node is killed shortly, and whenever you press k.",
                 self.nodes
             );
         }
-        let _ = writeln!(out, "\n  Ctrl-C stops it.\n");
+        let _ = writeln!(out, "\n  Press Ctrl-C to stop.\n");
         out
     }
 }
@@ -111,6 +116,7 @@ mod tests {
             quic: "127.0.0.1:7443",
             data_dir: Path::new("/tmp/a demo"),
             temporary: true,
+            stores: 50,
             gateways: 10,
             devices: 1000,
             nodes: 3,

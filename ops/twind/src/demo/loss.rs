@@ -109,7 +109,7 @@ impl NodeKiller {
             Some(KillStep::StartKilled) => {
                 tokio::task::spawn_blocking(move || {
                     if let Err(error) = trio.start_missing() {
-                        tracing::warn!(%error, "the node that was killed does not come back");
+                        tracing::warn!(%error, "failed to restart the killed node");
                     }
                 });
             }
@@ -125,9 +125,11 @@ impl NodeKiller {
     /// For the picture; empty: nothing was killed.
     pub(crate) fn text(&self) -> String {
         match (&self.course.under_way, self.course.waited.last()) {
-            (Some(NodeKill { went_on_at: None, .. }), _) => format!("{} was killed: the store waits", self.last),
+            (Some(NodeKill { went_on_at: None, .. }), _) => {
+                format!("killed active node {}; waiting for failover", self.last)
+            }
             (_, Some(waited)) => {
-                format!("{} was killed, and the store went on after {:.1} s", self.last, waited.as_secs_f64())
+                format!("killed active node {}; failover took {:.1} s", self.last, waited.as_secs_f64())
             }
             (_, None) => String::new(),
         }

@@ -1,12 +1,17 @@
-//! `twind demo`: a cluster with a simulated store on it, and what happens there, to be watched.
+//! `twind demo`: a cluster with a simulated chain of stores, and a live view of its busy main store.
 //!
-//! Nothing is staged: the store's gateways come over QUIC with credentials that the REST made, prices are set over the REST, and
-//! what became of them is read from its event stream. [`prices`] steers, [`convergence`] listens, [`fridge`] has a rule,
-//! [`nodes`] are three processes ([`trio`], [`process`]) or one node, and [`loss`] kills the active one.
-//! [`console`] opens a browser's page on it; [`intro`] and [`picture`] are what is shown, [`screen`] shows it.
-//! [`places`] is a demo of its own, of cells.
+//! The gateways are real: they connect over QUIC, with credentials created over REST.
+//!
+//! - [`nodes`] are three processes ([`trio`], [`process`]) or one node; [`loss`] kills the active one.
+//! - In the main store, [`prices`] sets prices, [`convergence`] tracks them on the event stream, and [`fridge`] has a rule.
+//! - [`chain`] sets up the other stores from [`catalog`], and each runs as a [`branch`].
+//! - [`screen`] prints [`intro`] and [`picture`], and [`console`] creates a sign-in link.
+//! - [`places`] is a separate demo, of cells.
 
 mod args;
+mod branch;
+mod catalog;
+mod chain;
 mod console;
 mod convergence;
 mod fridge;
@@ -25,7 +30,7 @@ mod stop;
 mod trio;
 mod workplace;
 
-/// The demo's store.
+/// The id of the main store.
 const SITE: &str = "demo";
 
 pub(crate) use args::DemoArgs;

@@ -43,7 +43,7 @@ impl DemoNodes {
             return Ok((Self::One(Box::new(node)), other_port));
         }
         if args.quic.is_some() {
-            bail!("--quic is for a demo with one node: add --nodes 1");
+            bail!("--quic needs --nodes 1");
         }
         let is_taken = args.http.is_none() && std::net::TcpListener::bind(HTTP_USUAL).is_err();
         let usual = if is_taken { ANY.to_owned() } else { HTTP_USUAL.to_string() };
@@ -100,7 +100,9 @@ impl DemoNodes {
                 loop {
                     looks.tick().await;
                     if let Some(name) = trio.ended() {
-                        return anyhow::anyhow!("node {name} has ended: its log is beside its directory");
+                        return anyhow::anyhow!(
+                            "node {name} exited unexpectedly; its log is next to its data directory"
+                        );
                     }
                 }
             }
@@ -114,7 +116,7 @@ impl DemoNodes {
             Self::Three(trio) => {
                 let stopped = tokio::task::spawn_blocking(move || trio.stop()).await;
                 if let Err(error) = stopped {
-                    tracing::warn!(%error, "the nodes did not stop as they should");
+                    tracing::warn!(%error, "failed to stop the nodes cleanly");
                 }
             }
         }

@@ -76,9 +76,9 @@ pub(crate) fn picture(moment: &FrameFigures, paint: ColourPainter) -> String {
     let rate = paint.figure(&format!("{:>7}/s", grouped(moment.rate.round() as u64)));
     row("reports", format!("{rate}  {}  {} acked", paint.good(&moment.rates.to_string()), grouped(store.acked)));
     let p50 = paint.figure(&format!("{:>9}", duration_text(latencies.p50)));
-    row("ack", format!("{p50} p50  {} p99   on disk before it is acked", duration_text(latencies.p99)));
+    row("ack", format!("{p50} p50  {} p99   durable before the ack", duration_text(latencies.p99)));
     let commits = format!("{:>7}/s", grouped(moment.entries_per_s.round() as u64));
-    row("commits", format!("{commits}  Raft entries, each one write for all that came meanwhile"));
+    row("commits", format!("{commits}  Raft entries, each a batch of reports"));
     let all_there = store.connected == store.gateways && store.attached == store.devices;
     let through = match &moment.proxy {
         Some((proxy, count)) if count + 1 == store.connected => format!(" · all through {proxy}"),
@@ -96,7 +96,7 @@ pub(crate) fn picture(moment: &FrameFigures, paint: ColourPainter) -> String {
     let refused = format!("{} refused", grouped(store.dead_letters));
     let refused = if store.dead_letters > 0 { paint.bad(&refused) } else { refused };
     let full = if store.refused_at_cap > 0 {
-        format!(" · {} at the cap", grouped(store.refused_at_cap))
+        format!(" · {} over the limit", grouped(store.refused_at_cap))
     } else {
         String::new()
     };
@@ -114,18 +114,18 @@ pub(crate) fn picture(moment: &FrameFigures, paint: ColourPainter) -> String {
         let _ = write!(prices, " · p50 {}", duration_text(p50));
     }
     row("prices", prices);
-    row("", format!("{} rejected · {} on their way", grouped(tally.rejected), grouped(tally.on_their_way)));
+    row("", format!("{} rejected · {} in progress", grouped(tally.rejected), grouped(tally.on_their_way)));
     if let Some(FridgeState { celsius, is_fan_on, has_alarm }) = moment.fridge {
         let alarm = if has_alarm { paint.bad("alarm open") } else { paint.good("no alarm") };
         row(
             "fridge",
             format!(
-                "{celsius:.1} °C · fan {} · {alarm}   a rule acts above 8 °C",
+                "{celsius:.1} °C · fan {} · {alarm}   a rule starts the fan above 8 °C",
                 if is_fan_on { "on" } else { "off" }
             ),
         );
     }
-    row("events", format!("{} of devices · {} method calls", grouped(tally.device_events), grouped(store.calls)));
+    row("events", format!("{} from devices · {} method calls", grouped(tally.device_events), grouped(store.calls)));
     let memory = moment.memory_bytes.map_or(String::new(), |bytes| format!(" · {} memory", bytes_text(bytes)));
     row(
         "node",
@@ -139,7 +139,7 @@ pub(crate) fn picture(moment: &FrameFigures, paint: ColourPainter) -> String {
     if !moment.cluster.is_empty() {
         let nodes = moment.cluster.iter().map(|(name, state)| match state.as_str() {
             "active" => paint.good(&format!("{name} active")),
-            "away" => paint.bad(&format!("{name} away")),
+            "away" => paint.bad(&format!("{name} offline")),
             state => format!("{name} {state}"),
         });
         row("cluster", nodes.collect::<Vec<_>>().join(" · "));
@@ -271,7 +271,7 @@ mod tests {
             state_bytes: 900_000,
             memory_bytes: None,
             cluster: vec![("n1".into(), "away".into()), ("n2".into(), "active".into())],
-            loss: "n1 was killed, and the store went on after 1.6 s".into(),
+            loss: "killed active node n1; failover took 1.6 s".into(),
         }
     }
 
@@ -308,8 +308,8 @@ mod tests {
             "7 set → 7 delivered → 5 applied",
             "1 rejected",
             "8.4 °C · fan on · alarm open",
-            "n1 away · n2 active",
-            "went on after 1.6 s",
+            "n1 offline · n2 active",
+            "failover took 1.6 s",
         ] {
             assert!(plain.contains(figure), "{figure} in\n{plain}");
         }

@@ -53,7 +53,7 @@ fn say(line: &str) {
 pub(super) async fn run(traces: &TracesArgs, stop: &mut DemoStopSignals) -> anyhow::Result<()> {
     let workplace = DemoDataDir::new(None)?;
     say(&format!(
-        "Starting n1 and n2 in Berlin, n3 and n4 in Tokyo, with a round trip of {} ms between the two.",
+        "Starting n1 and n2 in Berlin, n3 and n4 in Tokyo, with a round-trip time of {} ms between the cities.",
         ROUND_TRIP.as_millis()
     ));
     let (folder, traces) = (workplace.path().to_owned(), traces.clone());
@@ -110,7 +110,7 @@ async fn show(places: &MultiZoneCluster, workplace: &DemoDataDir) -> anyhow::Res
         "\nA store in Tokyo has its twins in Berlin.\n  $ twinctl site set {SITE} --enrolment open --cell berlin"
     ));
     let (asking, folder) = (rest.clone(), workplace.gateways());
-    let admit = move || prepare(&asking, &asking.site(SITE)?.context("the site is gone")?, &folder, 1);
+    let admit = move || prepare(&asking, &asking.site(SITE)?.context("the site no longer exists")?, &folder, 1);
     let credentials = spawn_blocking(move || insist(admit)).await??.pop().context("no credentials")?;
     let gateway = Gateway::open(Options::new(places.quic.as_str(), credentials, workplace.path().join("outbox")))?;
     let label = TwinId::new("label-1")?;
@@ -119,14 +119,14 @@ async fn show(places: &MultiZoneCluster, workplace: &DemoDataDir) -> anyhow::Res
     say(&format!("  A report is acknowledged after {before:.1} ms."));
 
     say(&format!(
-        "\nNow it is left to the rule, as every new store is. Its gateway measures the way to each cell.\n  $ twinctl site move {SITE} --auto"
+        "\nNow the store is placed automatically, the default for new stores. Its gateway measures the round-trip time to each cell.\n  $ twinctl site move {SITE} --auto"
     ));
     let said = leave_to_rule(rest, &path).await?;
     for cell in said["cells"].as_array().into_iter().flatten() {
         let ms = |member: &str| cell[member].as_f64().map_or_else(|| "?".to_owned(), |ms| format!("{ms:.1}"));
         let (name, to_leader, to_voter) =
             (cell["name"].as_str().unwrap_or_default(), ms("toLeaderMs"), ms("toVoterMs"));
-        say(&format!("  {name:8}{to_leader:>5} ms to its leader, {to_voter:>5} ms on to a second voter"));
+        say(&format!("  {name:8}{to_leader:>5} ms to its leader, {to_voter:>5} ms from there to a second voter"));
     }
     let (cell, after) = (said["place"]["cell"].as_str().unwrap_or_default(), median_ack_ms(&gateway, &label).await?);
     say(&format!("  The store is in cell {cell}. A report is acknowledged after {after:.1} ms."));
@@ -161,7 +161,9 @@ async fn median_ack_ms(gateway: &Gateway, device: &TwinId) -> anyhow::Result<f64
     for number in 0..REPORTS {
         let begun = clock.monotonic();
         let receipt = gateway.report(device, &json!({ "number": number })).await?;
-        tokio::time::timeout(PATIENCE, receipt.acked()).await.context("a report is not acknowledged")??;
+        tokio::time::timeout(PATIENCE, receipt.acked())
+            .await
+            .context("timed out waiting for the acknowledgement of a report")??;
         took.push(clock.monotonic().saturating_sub(begun));
     }
     took.sort();

@@ -46,7 +46,7 @@ pub(crate) async fn run(rest: Client, labels: Vec<TwinId>, seed: u64, stop: Canc
             tokio::task::spawn_blocking(move || prices.iter().try_for_each(|(label, price)| set(&rest, label, *price)));
         match set.await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) if !stop.is_cancelled() => tracing::warn!(%error, "a price could not be set"),
+            Ok(Err(error)) if !stop.is_cancelled() => tracing::warn!(%error, "failed to set a price"),
             _ => return,
         }
     }

@@ -55,7 +55,7 @@ impl NodeStart {
     pub(crate) fn run_with(&self, options: &[&str]) -> anyhow::Result<(NodeProcess, String, String)> {
         let log = self.log_path();
         let log_file = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
-        let program = std::env::current_exe().context("cannot find this program")?;
+        let program = std::env::current_exe().context("cannot find the twind executable")?;
         let peer = if self.at.peer.is_empty() { ANY } else { &self.at.peer };
         let mut command = Command::new(program);
         command
@@ -79,13 +79,13 @@ impl NodeStart {
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log_file);
         let mut child = command.spawn().context("cannot start a node")?;
         let (Some(alive), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-            bail!("a node without pipes")
+            bail!("cannot connect to the node's standard streams")
         };
         let mut line = String::new();
         BufReader::new(stdout).read_line(&mut line)?;
         let ready: Value = serde_json::from_str(&line).map_err(|_| {
             let said = std::fs::read_to_string(&log).unwrap_or_default();
-            anyhow::anyhow!("node {} does not start: {}", self.name, said.lines().last().unwrap_or("it says nothing"))
+            anyhow::anyhow!("node {} failed to start: {}", self.name, said.lines().last().unwrap_or("no output"))
         })?;
         let text = |key: &str| ready[key].as_str().unwrap_or_default().to_owned();
         Ok((NodeProcess { child, _alive: alive }, text("http"), text("quic")))

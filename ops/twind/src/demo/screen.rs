@@ -13,6 +13,7 @@ pub(crate) struct DemoTerminal {
     live: Option<ProgressBar>,
     colours: bool,
     told_at: Duration,
+    announced: String,
 }
 
 impl DemoTerminal {
@@ -24,7 +25,7 @@ impl DemoTerminal {
             bar
         });
         let colours = terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        Self { live, colours, told_at: Duration::ZERO }
+        Self { live, colours, told_at: Duration::ZERO, announced: String::new() }
     }
 
     /// Is the picture redrawn in place?
@@ -55,6 +56,14 @@ impl DemoTerminal {
         } else if up.saturating_sub(self.told_at) >= LINE_EVERY {
             self.told_at = up;
             self.write(&format!("{}\n", line()));
+        }
+    }
+
+    /// Prints a status once, when it changes. On a terminal the picture shows it instead.
+    pub(crate) fn announce(&mut self, status: String) {
+        if !self.is_live() && status != self.announced {
+            self.write(&format!("{status}\n"));
+            self.announced = status;
         }
     }
 

@@ -21,6 +21,8 @@ use twin_sim::traces::trace_batch;
 
 use super::SITE;
 use super::args::DemoArgs;
+use super::catalog::store_title;
+use super::chain::Chain;
 use super::console;
 use super::convergence::{self, PriceTracker};
 use super::fridge::{self, FridgeState};
@@ -65,7 +67,7 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
             started = &mut starting => started?,
             () = stop.wanted() => {
                 // Half of a cluster cannot be ended well.
-                let _ = writeln!(std::io::stderr(), "twind: stopping: once the nodes have started they end");
+                let _ = writeln!(std::io::stderr(), "twind: stopping: waiting for the nodes to finish starting");
                 let (nodes, _) = starting.await?;
                 nodes.shutdown().await;
                 telemetry.shutdown().await;
@@ -95,10 +97,10 @@ async fn show(
     let quic = nodes.quic();
     let (asking, folder, gateways) = (rest.clone(), workplace.gateways(), args.gateways);
     let credentials = tokio::task::spawn_blocking(move || {
-        let site = json!({"enrolment": "open", "uplink": {"mode": "one"}});
+        let site = json!({"title": store_title(0), "enrolment": "open", "uplink": {"mode": "one"}});
         let request = Request::new(Method::PUT, ApiPath::new("sites").segment(SITE)?).json(site).repeatable();
-        let site = asking.send(&request).context("making the site")?.json()?;
-        fridge::define(&asking).context("putting the rule for the fridge")?;
+        let site = asking.send(&request).context("failed to create the main store")?.json()?;
+        fridge::define(&asking).context("failed to create the fridge rule")?;
         prepare(&asking, &site, &folder, gateways)
     })
     .await??;
@@ -115,6 +117,7 @@ async fn show(
         quic: &quic,
         data_dir: workplace.path(),
         temporary: workplace.is_temporary(),
+        stores: args.stores,
         gateways: credentials.len(),
         devices: args.devices as usize,
         nodes: usize::from(if matches!(nodes, DemoNodes::One(_)) { 1 } else { args.nodes }),
@@ -141,6 +144,15 @@ async fn show(
     let labels: Vec<TwinId> = store.devices(Kind::Label).cloned().collect();
     let steering = CancellationToken::new();
     let fridge = fridge::follow(rest.clone());
+    let chain = Chain {
+        rest: rest.clone(),
+        quic: quic.clone(),
+        folder: workplace.path().join("stores"),
+        stores: args.stores as usize,
+        main_store_devices: args.devices as usize,
+        seed: args.seed,
+    };
+    let chain = tokio::spawn(chain.run(steering.clone()));
     let steered = tokio::spawn(prices::run(rest, labels, args.seed, steering.clone()));
     let begun = clock.monotonic();
     let mut show = Dashboard {
@@ -170,7 +182,10 @@ async fn show(
                 let moment = show.moment(&store);
                 screen.show(moment.up, || picture::picture(&moment, paint), || picture::line(&moment));
             }
-            _ = looks.tick() => show.losses.look(show.clock.monotonic().saturating_sub(begun), store.view().acked),
+            _ = looks.tick() => {
+                show.losses.look(show.clock.monotonic().saturating_sub(begun), store.view().acked);
+                screen.announce(show.losses.text());
+            }
             key = keys.pressed() => match key {
                 'k' => show.losses.ask(show.clock.monotonic().saturating_sub(begun)),
                 'c' => screen.write(&intro.text(paint)),
@@ -183,7 +198,7 @@ async fn show(
             },
             Some(link) = new_links.recv() => screen.write(&match link {
                 Ok(link) => format!("  console   {link}\n"),
-                Err(error) => format!("  console   no link at the moment: {error:#}\n"),
+                Err(error) => format!("  console   {error:#}\n"),
             }),
             () = stop.wanted() => break,
         }
@@ -191,13 +206,14 @@ async fn show(
     drop(keys);
     screen.finish();
     // On standard error, as the last line of the output is the summary; a terminal that was closed takes none of it.
-    let _ = writeln!(std::io::stderr(), "twind: stopping: the gateways send what they have, then the nodes end");
+    let _ = writeln!(std::io::stderr(), "twind: stopping: draining the gateways, then stopping the nodes");
     steering.cancel();
     let lasted = clock.monotonic().saturating_sub(begun);
     // Only what was acked within the time counts for the rate.
     let (view, latencies) = (store.view(), store.latencies());
-    steered.await.context("the price changes died")?;
+    steered.await.context("the task that sets prices panicked")?;
     store.shutdown().await;
+    chain.await.context("the task that runs the other stores panicked")?;
     let summary = picture::summary(lasted, &view, latencies, &convergence.lock().tally(), show.losses.course());
     screen.write(&format!("{summary}\n"));
     Ok(())

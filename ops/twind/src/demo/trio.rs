@@ -76,7 +76,7 @@ impl ThreeNodeCluster {
             // The first one has the token and the CA, which are the cluster's.
             rest = Some(client(&urls, &folder.join("n1"))?);
         }
-        let rest = rest.ok_or_else(|| anyhow!("there is no node"))?;
+        let rest = rest.ok_or_else(|| anyhow!("no node was started"))?;
         let nodes = until_together(&rest)?;
         for (member, node) in members.iter_mut().zip(nodes["nodes"].as_array().into_iter().flatten()) {
             node["peer"].as_str().unwrap_or_default().clone_into(&mut member.start.at.peer);
@@ -173,7 +173,7 @@ pub(super) fn client(urls: &[String], first: &Path) -> anyhow::Result<Client> {
 /// Invites a node: returns the address to join and the file of a new token.
 pub(super) fn invitation(rest: &Client, folder: &Path, name: &str) -> anyhow::Result<(String, PathBuf)> {
     let invite = Request::new(Method::POST, ApiPath::new("nodes:invite")).json(json!({})).repeatable();
-    let made: Value = rest.send(&invite).context("inviting a node")?.json()?;
+    let made: Value = rest.send(&invite).context("failed to invite a node")?.json()?;
     let nodes = read_nodes(rest)?;
     let file = folder.join(format!("{name}.token"));
     std::fs::write(&file, made["token"].as_str().unwrap_or_default())?;
@@ -181,7 +181,7 @@ pub(super) fn invitation(rest: &Client, folder: &Path, name: &str) -> anyhow::Re
 }
 
 fn read_nodes(rest: &Client) -> anyhow::Result<Value> {
-    Ok(rest.send(&Request::get(ApiPath::new("nodes"))).context("asking for the nodes")?.json()?)
+    Ok(rest.send(&Request::get(ApiPath::new("nodes"))).context("failed to list the nodes")?.json()?)
 }
 
 fn until_together(rest: &Client) -> anyhow::Result<Value> {
@@ -191,7 +191,7 @@ fn until_together(rest: &Client) -> anyhow::Result<Value> {
         match read_nodes(rest) {
             Ok(nodes) if nodes["lossesSurvived"] == 1 => return Ok(nodes),
             _ if clock.monotonic().saturating_sub(begun) < TOGETHER_WITHIN => std::thread::sleep(LOOK_EVERY / 5),
-            Ok(nodes) => return Err(anyhow!("the nodes do not become a cluster: {nodes}")),
+            Ok(nodes) => return Err(anyhow!("the nodes did not form a cluster in time: {nodes}")),
             Err(error) => return Err(error),
         }
     }
@@ -208,7 +208,7 @@ fn look(rest: Client, seen: std::sync::Weak<Mutex<ClusterStatus>>) {
         }
     });
     if let Err(error) = looking {
-        tracing::warn!(%error, "how the cluster is will not be shown");
+        tracing::warn!(%error, "failed to start polling the cluster status");
     }
 }
 

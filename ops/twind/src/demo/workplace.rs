@@ -21,7 +21,7 @@ impl DemoDataDir {
             let mut builder = std::fs::DirBuilder::new();
             // Tokens and secrets are to be in it.
             builder.recursive(true).mode(0o700);
-            builder.create(&path).with_context(|| format!("cannot make {}", path.display()))?;
+            builder.create(&path).with_context(|| format!("cannot create {}", path.display()))?;
             let path = path.canonicalize().with_context(|| format!("cannot use {}", path.display()))?;
             return Ok(Self { path, temporary: None });
         }
@@ -29,7 +29,7 @@ impl DemoDataDir {
             .prefix("twinmesh-")
             .permissions(Permissions::from_mode(0o700))
             .tempdir()
-            .context("cannot make a temporary directory")?;
+            .context("cannot create a temporary directory")?;
         Ok(Self { path: temporary.path().to_owned(), temporary: Some(temporary) })
     }
 

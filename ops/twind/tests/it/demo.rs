@@ -4,7 +4,11 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use serde_json::{Value, json};
+use twin_client::{ApiPath, Request};
+use twin_sim::store::rest_client;
 use twin_testkit::blocking::wait_for;
+use twin_testkit::ports::free_local;
 
 use crate::collector::Collector;
 use crate::process::twind;
@@ -14,7 +18,7 @@ use crate::spans::spans;
 fn demo(more: &[&str]) -> String {
     twin_testkit::acquire_cluster_slot();
     let seconds = if more.contains(&"--seconds") { &[][..] } else { &["--seconds", "6"] };
-    let arguments = ["demo", "--gateways", "2", "--devices", "40", "--http", "127.0.0.1:0"];
+    let arguments = ["demo", "--stores", "2", "--gateways", "2", "--devices", "40", "--http", "127.0.0.1:0"];
     let output = twind(&[&arguments[..], seconds, more].concat()).stdin(Stdio::null()).output().unwrap();
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
@@ -51,6 +55,7 @@ fn the_store_goes_on_without_the_node_that_is_killed_and_with_all_of_them_the_ne
         let went_on = |stdout: &String| stdout.contains(" kills=1 ") && !stdout.contains(" back_after_ms=none ");
         let stdout = runs.find(went_on).expect("the store goes on within 40 s");
         assert!((figure(&stdout, "kills"), figure(&stdout, "refused")) == (1.0, 0.0), "{stdout}");
+        assert!(stdout.contains("; waiting for failover\n") && stdout.contains("; failover took "), "{stdout}");
         assert!(figure(&stdout, "back_after_ms") > 100.0, "a killed node acknowledges nothing: {stdout}");
         assert!(figure(&stdout, "acked") > 0.0, "{stdout}");
     }
@@ -72,7 +77,7 @@ fn a_demo_with_a_directory_goes_on_from_it() {
 #[test]
 fn the_store_of_the_demo_goes_through_one_gateway_and_a_rule_cools_its_fridge() {
     // It ends by itself where that never happens.
-    let arguments = "demo --nodes 1 --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
+    let arguments = "demo --nodes 1 --stores 1 --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
     let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
     let mut running = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(running.stdout.take().unwrap()).lines().map_while(Result::ok);
@@ -87,8 +92,39 @@ fn the_store_of_the_demo_goes_through_one_gateway_and_a_rule_cools_its_fridge() 
 }
 
 #[test]
+fn the_chain_has_an_offline_store_an_alarm_and_a_late_rollout() {
+    let (dir, http) = (tempfile::tempdir().unwrap(), free_local().to_string());
+    let arguments = "demo --nodes 1 --stores 4 --gateways 1 --devices 5 --seconds 300";
+    let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
+    command.args(["--http", &http, "--data-dir"]).arg(dir.path());
+    let mut running = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(running.stdout.take().unwrap()).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.contains("4 stores")));
+    let token = std::fs::read_to_string(dir.path().join("admin.token")).unwrap();
+    let rest = rest_client(&[format!("http://{http}")], token.trim(), None).unwrap();
+    let get = |path: &str| -> Value {
+        rest.send(&Request::get(ApiPath::new(path))).and_then(|response| response.json()).unwrap_or_default()
+    };
+    let rollout = wait_for(
+        "both online branches apply the price",
+        || get("changes/coffee-promotion"),
+        |change| change["counts"]["applied"] == 2,
+    );
+    assert_eq!(json!([rollout["state"], rollout["late"][0]["site"]]), json!(["running", "store-04"]), "{rollout}");
+    assert_eq!(get("sites/store-04")["title"], "Genoa Market");
+    assert_eq!(get("twins/label-0001")["tags"]["kind"], "label");
+    wait_for(
+        "a fridge raises its alarm",
+        || get("alarms"),
+        |alarms| alarms["items"][0]["deviceId"] == "store-03-fridge-1",
+    );
+    assert!(Command::new("kill").args(["-TERM", &running.id().to_string()]).status().unwrap().success());
+    assert!(running.wait().unwrap().success());
+}
+
+#[test]
 fn nothing_is_left_of_the_demo_when_its_terminal_closes() {
-    let arguments = "demo --nodes 1 --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
+    let arguments = "demo --nodes 1 --stores 1 --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
     let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
     let mut running = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(running.stdout.take().unwrap()).lines().map_while(Result::ok);
@@ -103,7 +139,7 @@ fn nothing_is_left_of_the_demo_when_its_terminal_closes() {
 #[test]
 fn ctrl_c_is_answered_while_the_nodes_start() {
     twin_testkit::acquire_cluster_slot();
-    let arguments = "demo --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
+    let arguments = "demo --stores 1 --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
     let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
     let mut running = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let id = running.id().to_string();

@@ -1,0 +1,65 @@
+//! The titles, tags and prices of the demo's stores and devices.
+
+use serde_json::{Value, json};
+use twin_sim::store::{Kind, layout};
+
+use super::SITE;
+
+const CITIES: [&str; 10] = ["Porto", "Kassel", "Lyon", "Genoa", "Ghent", "Graz", "Leeds", "Malmö", "Brno", "Utrecht"];
+const DISTRICTS: [&str; 5] = ["Riverside", "Harbour", "Station", "Market", "North"];
+/// Most stores: each has a title of its own.
+pub(crate) const STORES_MAX: usize = CITIES.len() * DISTRICTS.len();
+
+/// Title, aisle and price of each product.
+const PRODUCTS: [(&str, &str, f64); 10] = [
+    ("Ground coffee 500 g", "Beverages", 6.49),
+    ("Whole milk 1 l", "Dairy", 1.19),
+    ("Butter 250 g", "Dairy", 2.29),
+    ("Sourdough bread", "Bakery", 3.49),
+    ("Spaghetti 500 g", "Pantry", 0.99),
+    ("Olive oil 750 ml", "Pantry", 8.99),
+    ("Orange juice 1 l", "Beverages", 2.49),
+    ("Bananas 1 kg", "Produce", 1.79),
+    ("Tomatoes 500 g", "Produce", 1.99),
+    ("Dark chocolate 100 g", "Sweets", 1.49),
+];
+const FRIDGES: [&str; 2] = ["Dairy fridge", "Meat fridge"];
+/// The SKU of the first product. The others follow.
+pub(crate) const COFFEE_SKU: usize = 4711;
+/// The main store's prices change all the time, so its SKUs stay clear of the rollout's.
+const MAIN_STORE_FIRST_SKU: usize = 100_000;
+
+/// The title of a store. The main store has index 0.
+pub(crate) fn store_title(index: usize) -> String {
+    format!("{} {}", CITIES[index % CITIES.len()], DISTRICTS[(index + index / CITIES.len()) % DISTRICTS.len()])
+}
+
+fn label_tags(product: usize, first_sku: usize) -> Value {
+    let (title, aisle, _) = PRODUCTS[product % PRODUCTS.len()];
+    json!({"kind": "label", "title": title, "aisle": aisle, "sku": (first_sku + product).to_string()})
+}
+
+/// The import lines of a branch: its labels, then its fridges.
+pub(crate) fn branch_twins(site: &str) -> Vec<Value> {
+    let labels = PRODUCTS.iter().enumerate().map(|(index, (.., price))| {
+        let id = format!("{site}-label-{:02}", index + 1);
+        json!({"id": id, "site": site, "tags": label_tags(index, COFFEE_SKU), "desired": {"price": price}})
+    });
+    let fridges = FRIDGES.iter().enumerate().map(|(index, title)| {
+        json!({"id": format!("{site}-fridge-{}", index + 1), "site": site, "tags": {"kind": "fridge", "title": title}})
+    });
+    labels.chain(fridges).collect()
+}
+
+/// The import lines that tag the main store's devices.
+pub(crate) fn main_store_twins(devices: usize) -> Vec<Value> {
+    let twins = layout(devices, 1).into_iter().enumerate().map(|(index, device)| {
+        let tags = match device.kind {
+            Kind::Label => label_tags(index, MAIN_STORE_FIRST_SKU),
+            Kind::Fridge => json!({"kind": "fridge", "title": FRIDGES[0]}),
+            kind => json!({"kind": kind.name()}),
+        };
+        json!({"id": device.id.as_str(), "site": SITE, "tags": tags})
+    });
+    twins.collect()
+}

@@ -1,0 +1,133 @@
+//! Sets up the chain around the main store: its branches, and a rollout that the offline branch holds up.
+//!
+//! The setup runs beside the main store, so that the demo starts at once. Every step can be repeated, after a failover or in a later run.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio_util::sync::CancellationToken;
+use twin_client::{ApiPath, Client, Method, Request, SiteSettings};
+use twin_core::ids::TwinId;
+use twin_gateway::{Gateway, Options};
+use twin_sim::store::prepare;
+
+use super::branch::{Branch, Scene};
+use super::catalog::{COFFEE_SKU, branch_twins, main_store_twins, store_title};
+
+const ROLLOUT: &str = "coffee-promotion";
+/// Lines of one import: a node takes this many before its response is read.
+const IMPORT_LINES_MAX: usize = 1_000;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// What the chain is set up from.
+#[derive(Clone)]
+pub(crate) struct Chain {
+    pub(crate) rest: Client,
+    /// The addresses that gateways connect to.
+    pub(crate) quic: String,
+    /// Holds a folder for each branch, with its credentials and outbox.
+    pub(crate) folder: PathBuf,
+    /// Number of stores, including the main one.
+    pub(crate) stores: usize,
+    pub(crate) main_store_devices: usize,
+    pub(crate) seed: u64,
+}
+
+impl Chain {
+    /// Sets the chain up, and runs its branches until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let mut branches = JoinSet::new();
+        self.retry(&stop, |chain| chain.import(&main_store_twins(chain.main_store_devices))).await;
+        for index in 1..self.stores {
+            let Some(branch) = self.retry(&stop, move |chain| chain.open_branch(index)).await else { break };
+            if branch.scene == Scene::Offline {
+                // The store must be offline before the rollout starts.
+                branch.run(stop.clone()).await;
+            } else {
+                branches.spawn(branch.run(stop.clone()));
+            }
+        }
+        if self.stores > 1 {
+            self.retry(&stop, Self::start_rollout).await;
+        }
+        branches.join_all().await;
+    }
+
+    /// Repeats a blocking step until it succeeds. `None`: the demo has stopped.
+    async fn retry<T: Send + 'static>(
+        &self,
+        stop: &CancellationToken,
+        step: impl Fn(&Self) -> anyhow::Result<T> + Copy + Send + 'static,
+    ) -> Option<T> {
+        while !stop.is_cancelled() {
+            let chain = self.clone();
+            match spawn_blocking(move || step(&chain)).await.ok()? {
+                Ok(done) => return Some(done),
+                Err(error) => tracing::warn!("failed to set up the demo's chain; retrying: {error:#}"),
+            }
+            stop.run_until_cancelled(tokio::time::sleep_until(tokio::time::Instant::now() + RETRY_AFTER)).await;
+        }
+        None
+    }
+
+    fn open_branch(&self, index: usize) -> anyhow::Result<Branch> {
+        let id = branch_id(index);
+        let settings = SiteSettings { title: Some(store_title(index)), enrolment: None };
+        let (site, twins) = (self.rest.put_site(&id, &settings)?, branch_twins(&id));
+        // The gateway is created last. If it exists, the twins keep the prices of an earlier run.
+        if site.gateways.is_empty() {
+            self.import(&twins)?;
+        }
+        let folder = self.folder.join(&id);
+        let credentials = prepare(&self.rest, &site, &folder, 1)?.pop().context("no credentials")?;
+        let gateway = Gateway::open(Options::new(self.quic.as_str(), credentials, folder.join("outbox")))?;
+        let mut fridges = Vec::new();
+        for twin in &twins {
+            let device = TwinId::new(twin["id"].as_str().unwrap_or_default())?;
+            gateway.attach(&device)?;
+            if twin["tags"]["kind"] == "fridge" {
+                fridges.push(device);
+            }
+        }
+        let scene = match index {
+            _ if index + 1 == self.stores => Scene::Offline,
+            2 => Scene::DoorOpen,
+            _ => Scene::Healthy,
+        };
+        Ok(Branch { gateway, fridges, scene, seed: self.seed.wrapping_add(index as u64) })
+    }
+
+    fn import(&self, twins: &[Value]) -> anyhow::Result<()> {
+        for chunk in twins.chunks(IMPORT_LINES_MAX) {
+            let lines: Vec<String> = chunk.iter().map(Value::to_string).collect();
+            let request = Request::new(Method::POST, ApiPath::new("imports"))
+                .body("application/x-ndjson", lines.join("\n") + "\n");
+            let response = self.rest.send(&request.repeatable())?;
+            let results =
+                serde_json::Deserializer::from_slice(&response.body).into_iter::<Value>().map_while(Result::ok);
+            let imported = results.filter(|result| result["status"] == 200 || result["status"] == 201).count();
+            ensure!(imported == chunk.len(), "only {imported} of {} twins were imported", chunk.len());
+        }
+        Ok(())
+    }
+
+    /// Lowers the price of coffee in a pilot store, then in all. The last wave waits for the offline store.
+    fn start_rollout(&self) -> anyhow::Result<()> {
+        if self.rest.change(ROLLOUT)?.is_none() {
+            let plan = json!({
+                "id": ROLLOUT, "where": format!("tags.sku = '{COFFEE_SKU}'"), "desired": {"price": 4.99},
+                "waves": [{"sites": [branch_id(1)]}, {"percent": 100}], "settle": "P1D",
+            });
+            self.rest.send(&Request::new(Method::POST, ApiPath::new("changes")).json(plan).repeatable())?;
+        }
+        Ok(())
+    }
+}
+
+/// The main store counts as the first.
+fn branch_id(index: usize) -> String {
+    format!("store-{:02}", index + 1)
+}
