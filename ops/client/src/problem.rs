@@ -15,6 +15,8 @@ pub(crate) const KEYS_USED_UP: &str = "idempotency-keys-used-up";
 /// The codes of status 503 that promise that nothing was changed.
 const NOTHING_CHANGED: [&str; 5] =
     [NO_ACTIVE_NODE, "node-unreachable", "audit-unavailable", "staleness-unknown", "not-ready"];
+/// Explains a 413 without a problem body, which no node sends.
+const PROXY_BODY_LIMIT: &str = "the request exceeds the body size limit of a proxy in front of the node; raise that limit (nginx: client_max_body_size)";
 
 /// A refusal as the server words it.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -49,6 +51,9 @@ impl Problem {
     /// Reads an answer's body. One that isn't a problem body (a proxy's HTML page, say) is shown as an excerpt.
     pub fn read(status: u16, retry_after_s: Option<u64>, body: &[u8]) -> Self {
         let mut problem: Self = serde_json::from_slice(body).unwrap_or_else(|_| {
+            if status == 413 {
+                return Self { detail: Some(PROXY_BODY_LIMIT.to_owned()), ..Self::default() };
+            }
             let text = String::from_utf8_lossy(body);
             let excerpt: String = text.trim().chars().take(EXCERPT_CHARS_MAX).collect();
             Self { detail: (!excerpt.is_empty()).then_some(excerpt), ..Self::default() }
@@ -139,6 +144,11 @@ mod tests {
         let problem = Problem::read(502, None, b"<h1>Bad\x1b[31m Gateway</h1>\n");
         assert_eq!(problem.to_string(), "refused: 502\n  <h1>Bad\u{fffd}[31m Gateway</h1>");
         assert_eq!(Problem::read(500, None, b"").to_string(), "refused: 500");
+    }
+
+    #[test]
+    fn a_proxys_413_points_at_its_body_limit() {
+        assert!(Problem::read(413, None, b"<html>\r\n").to_string().contains("client_max_body_size"));
     }
 
     #[test]

@@ -1,12 +1,12 @@
 // Open and recently cleared alarms, with acknowledgement.
 import { Refusal, ask, get, may, path } from './node.js';
 import { enable, h, link, many, mark, notice, say, scrolling, section, table, to, when } from './parts.js';
+import { bySeverity } from './open-alarms.js';
 import { loadTitles, storeLink } from './trouble.js';
 
 /** @typedef {import('./types.d.ts').AlarmOccurrence} Alarm */
 /** @typedef {{ items: Alarm[], next: string | null }} AlarmPage */
 
-const SEVERITIES = ['critical', 'major', 'warning'];
 const PAGE = '500';
 
 /** @type {import('./types.d.ts').Screen<AlarmPage>} */
@@ -25,9 +25,9 @@ export const alarms = {
       h('h1', items.length ? `${many(items.length, kind)}${next || query.get('cursor') ? ' on this page' : ''}` : `No ${kind}s`),
       h('p', { class: 'lead' }, !isCleared && items.length > 0 && `${unacknowledged} not acknowledged. `,
         isCleared ? link(address({ state: '' }), 'Show open alarms') : link(address({ state: 'cleared' }), 'Show cleared alarms'), ' or ',
-        query.get('severity') ? link(address({ severity: '' }), 'all severities') : link(address({ severity: 'critical' }), 'only critical ones'), '.'),
+        query.get('severity') ? link(address({ severity: '' }), 'all severities') : link(address({ severity: 'critical' }), 'only critical alarms'), '.'),
       items.length ? section(isCleared ? 'Latest first' : 'Most urgent first', alarmTable(items, again, true))
-        : !next && notice('Where alarms come from', 'Devices raise them, and rules open them when a value is out of range or a device is silent.'),
+        : !next && notice('Where alarms come from', 'Devices raise alarms, and rules open them when a value is out of range or a device is silent.'),
       next && h('p', link(address({ cursor: next }), 'Next page')),
     ];
   },
@@ -35,11 +35,11 @@ export const alarms = {
 
 /** @param {Alarm} a @param {Alarm} b */
 const byUrgency = (a, b) => a.cleared && b.cleared ? b.cleared.at.localeCompare(a.cleared.at)
-  : Number(Boolean(a.acknowledged)) - Number(Boolean(b.acknowledged)) || SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity) || b.openedAt.localeCompare(a.openedAt);
+  : Number(Boolean(a.acknowledged)) - Number(Boolean(b.acknowledged)) || bySeverity(a, b);
 
 /** A table of alarms with their actions. @param {Alarm[]} list @param {() => void} reload @param {boolean} showsOwner */
 export function alarmTable(list, reload, showsOwner) {
-  const owner = (/** @type {Alarm} */ { deviceId, site }) => [deviceId ? link(to('device', deviceId), deviceId) : 'Whole store', h('div', { class: 'soft' }, storeLink(site))];
+  const owner = (/** @type {Alarm} */ { deviceId, site }) => [deviceId ? link(to('device', deviceId), deviceId) : 'Store-wide', h('div', { class: 'soft' }, storeLink(site))];
   return scrolling(table('Alarms', [['Alarm'], ...showsOwner ? [/** @type {[string]} */ (['Device'])] : [], ['Opened'], ['Details', 'wide'], ['State']], list.toSorted(byUrgency).map(alarm => [
     h('span', { class: 'state' }, mark(alarm.cleared ? 'safe' : 'alarm'), h('span', alarm.name, h('small', alarm.severity))),
     ...showsOwner ? [owner(alarm)] : [],
@@ -57,7 +57,7 @@ function action({ deviceId, site, name, source, number }, verb, reload) {
     button.disabled = true;
     try {
       await ask('POST', path`/${deviceId ? 'twins' : 'sites'}/${deviceId ?? site}/alarms/${name}/${verb.toLowerCase()}?source=${source}&number=${String(number)}`);
-      say(`Alarm ${name} of ${deviceId ?? site} ${verb === 'Clear' ? 'cleared' : 'acknowledged'}.`);
+      say('Alarm ', name, ` on ${deviceId ?? site} ${verb === 'Clear' ? 'cleared' : 'acknowledged'}.`);
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
       say(refusal.message);
@@ -66,5 +66,5 @@ function action({ deviceId, site, name, source, number }, verb, reload) {
       reload();
     }
   };
-  return h('button', { onclick: act, 'aria-label': `${verb} ${name} of ${deviceId ?? site}` }, verb);
+  return h('button', { onclick: act, 'aria-label': `${verb} ${name} on ${deviceId ?? site}` }, verb);
 }

@@ -1,19 +1,26 @@
-// An answer: the devices behind a number, or behind any question.
+// Query results: the devices that match a search or a condition, or the rows of a full query.
+import { deviceList } from './device-list.js';
+import { loadPage } from './device-pages.js';
 import { Refusal, ask, may, ownStore } from './node.js';
 import { asked, count, h, link, many, notice, scrolling, section, table, to } from './parts.js';
 import { loadTitles, storeLink } from './trouble.js';
 
-const ROWS_SHOWN = 50;
+const ROWS_SHOWN = 50, STORES_SHOWN = 12;
 /** Pages in which few devices fit are empty; after so many the command line goes on. */
 const PAGES_MAX = 20;
 /** A question may go through all twins: nobody wants that every few seconds. */
 const EVERY_MS = 10 * 60_000;
 const EXAMPLE = "tags.kind = 'label' AND properties.reported.battery < 20";
+const SEARCH_WORDS_MAX = 8, SEARCH_CHARS_MAX = 200;
 
-/** @typedef {{ question: string, columns: string[], rows: Record<string, unknown>[], more: boolean, next: string | null, sites: { site: string, devices: number }[] | null, wrong: string }} Answer */
+/** @typedef {{ question: string, page?: import('./types.d.ts').TwinPage, columns: string[], rows: Record<string, unknown>[], more: boolean, next: string | null, sites: { site: string, devices: number }[] | null, wrong: string }} Answer */
 
 /** Is it a whole question, and not only a condition? @param {string} text */
 const isWhole = text => /^\s*select\b/i.test(text);
+
+/** The condition for devices whose id or tag values contain every word. @param {string} text */
+const searchCondition = text => text.slice(0, SEARCH_CHARS_MAX).toLowerCase().split(/\s+/).filter(Boolean).slice(0, SEARCH_WORDS_MAX)
+  .map(word => `CONTAINS(searchText, '${word.replace(/['\\]/g, '\\$&')}')`).join(' AND ');
 
 /** Stores with how many of the devices each has for which a condition holds. @param {string} condition @returns {Promise<{ site: string, devices: number }[]>} */
 export const bySite = async condition =>
@@ -39,48 +46,67 @@ async function rowsOf(query, cursor) {
 export const answer = {
   every: () => EVERY_MS,
   async load({ query }) {
-    const question = query.get('q') ?? '', nothing = { question, columns: [], rows: [], more: false, next: null, sites: null, wrong: '' };
+    const question = query.get('q') ?? searchCondition(query.get('search') ?? ''), nothing = { question, columns: [], rows: [], more: false, next: null, sites: null, wrong: '' };
     if (!question.trim()) return nothing;
     try {
-      const [sites] = await Promise.all([isWhole(question) ? null : bySite(question), loadTitles()]);
-      return { ...nothing, sites, ...await rowsOf(isWhole(question) ? question : `SELECT deviceId, site, gateway, connectionState FROM devices WHERE ${question}`, query.get('after')) };
+      if (isWhole(question)) return { ...nothing, ...await rowsOf(question, query.get('after')) };
+      const [sites] = await Promise.all([bySite(question), loadTitles()]);
+      return { ...nothing, sites, page: sites.length ? await loadPage({ condition: question }, query) : undefined };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 400) return { ...nothing, wrong: refusal.message };
       throw refusal;
     }
   },
-  draw({ data: { question, columns, rows, more, next, sites, wrong }, query }) {
-    const form = h('form', { class: 'question', 'data-own': '', onsubmit: (/** @type {any} */ event) => {
+  draw(visit) {
+    const { data, query } = visit, { question, wrong } = data;
+    const form = !query.has('search') && h('form', { class: 'question', 'data-own': '', onsubmit: (/** @type {any} */ event) => {
       event.preventDefault();
       location.hash = asked(event.target.question.value).slice(1);
-    } }, h('label', { for: 'question' }, 'Which devices, or a whole question'), h('textarea', { id: 'question', name: 'question', rows: 2, spellcheck: 'false', placeholder: EXAMPLE }, question), h('button', 'Ask'));
-    if (!question.trim()) return [h('h1', 'What would you like to know?'), form, h('p', 'Such as ', link(asked(EXAMPLE), EXAMPLE))];
-    if (wrong) return [h('h1', 'This question has a mistake'), form, notice('Where', wrong)];
-    const devices = sites?.reduce((all, one) => all + one.devices, 0) ?? 0;
-    const heading = h('h1', sites ? devices ? `${many(devices, 'device')} in ${many(sites.length, 'store')}` : 'No device fits' : many(rows.length, 'row'), !sites && more && ', and more');
-    const change = query.get('change');
-    const origin = change && h('p', { class: 'lead' }, 'These fit now. ', link(to('change', change), change), ' counts the devices that it found when it began, so its number may differ.');
-    /** This answer's address with a parameter set. @param {string} name @param {string} value */
-    const further = (name, value) => `#/ask?${new URLSearchParams({ ...Object.fromEntries(query), [name]: value })}`;
-    if (!rows.length && !next && !query.has('after')) {
-      return [heading, origin, form, notice('If you expected some', 'A comparison with something that a device never reported is neither true nor false. Such devices are found by ', h('code', 'NOT IS_DEFINED(properties.reported.…)'))];
-    }
-    const cell = (/** @type {Record<string, unknown>} */ row, /** @type {string} */ column) => {
-      const value = row[column];
-      if (value === undefined) return h('span', { class: 'soft' }, 'none');
-      if (typeof value === 'string' && column === 'deviceId') return link(to('device', value), value);
-      if (typeof value === 'string' && column === 'site') return sites ? storeLink(value) : link(to('store', value), value);
-      return typeof value === 'string' ? value : typeof value === 'number' ? count(value) : JSON.stringify(value);
-    };
-    const stores = query.has('all') ? sites : sites?.slice(0, ROWS_SHOWN);
-    const whole = isWhole(question) ? question : `SELECT * FROM devices WHERE ${question}`;
-    return [heading, origin, form,
-      sites && may('steer') && !ownStore() && h('p', link(`#/changes?where=${encodeURIComponent(question)}`, `Change ${devices === 1 ? 'this device' : `these ${count(devices)} devices`}`)),
-      stores && stores.length > 1 && !query.has('after') && section('By store', table('Devices by store', [['Store'], ['Devices', 'n']], stores.map(({ site, devices }) =>
-        [storeLink(site), link(asked(`site = '${site}' AND (${question})`), count(devices))])),
-      sites && sites.length > stores.length && h('p', link(further('all', ''), `And ${count(sites.length - stores.length)} more`))),
-      section(sites ? 'Devices' : 'Answer', scrolling(table('Answer', columns.map((column, at) => [column, sites && at > 1 ? 'wide' : '']), rows.map(row => columns.map(column => cell(row, column)))))),
-      more && h('p', { class: 'lead' }, next ? [link(further('after', next), 'The next ones'), '. '] : `The first ${rows.length}. `,
-        'For all of them: ', h('code', `twinctl query "${whole.replace(/["$`\\]/g, '\\$&')}" --csv`))];
+    } }, h('label', { for: 'question' }, 'Condition or full query'), h('textarea', { id: 'question', name: 'question', rows: 2, spellcheck: 'false', placeholder: EXAMPLE }, question), h('button', 'Run query'));
+    if (!question.trim()) return [h('h1', 'Query devices'), form, h('p', 'Example: ', link(asked(EXAMPLE), EXAMPLE))];
+    if (wrong) return [h('h1', 'Invalid query'), form, notice('Error', wrong)];
+    return data.sites ? matches(visit, data.sites, form) : resultRows(visit, form);
   },
 };
+
+/** @typedef {import('./types.d.ts').Visit<Answer>} Visit @typedef {import('./types.d.ts').Child} Child */
+
+/** This screen's address with a parameter set. @param {URLSearchParams} query @param {string} name @param {string} value */
+const addressWith = (query, name, value) => `#/ask?${new URLSearchParams({ ...Object.fromEntries(query), [name]: value })}`;
+
+const missingValues = () => notice('Expected a match?', 'A comparison with a value that a device never reported is neither true nor false. To find such devices, use:',
+  h('code', 'NOT IS_DEFINED(properties.reported.…)'));
+
+/** The devices that match a search or a condition. @param {Visit} visit @param {NonNullable<Answer['sites']>} sites @param {Child} form */
+function matches(visit, sites, form) {
+  const { data: { question, page }, query } = visit, search = query.get('search'), change = query.get('change');
+  const devices = sites.reduce((all, one) => all + one.devices, 0), stores = query.has('all') ? sites : sites.slice(0, STORES_SHOWN);
+  return [
+    h('h1', devices ? `${many(devices, 'device')} in ${many(sites.length, 'store')}` : 'No matching devices'),
+    search && h('p', { class: 'lead' }, 'Searched ids, titles and tag values for “', search, '”.'),
+    change && h('p', { class: 'lead' }, 'These devices match now. Change ', link(to('change', change), change), ' counts the devices that matched when it started, so its number may differ.'),
+    form,
+    page ? [
+      may('steer') && !ownStore() && h('p', link(`#/changes?where=${encodeURIComponent(question)}`, `Change ${devices === 1 ? 'this device' : `these ${count(devices)} devices`}`)),
+      section('Devices', deviceList(visit, { condition: question }, page, !ownStore(), 'No matching devices.')),
+    ] : !search && missingValues(),
+    stores.length > 1 && section('By store', table('Devices by store', [['Store'], ['Devices', 'n']], stores.map(({ site, devices }) =>
+      [storeLink(site), link(asked(`site = '${site}' AND (${question})`), count(devices))])),
+    sites.length > stores.length && h('p', link(addressWith(query, 'all', ''), `Show ${count(sites.length - stores.length)} more`))),
+  ];
+}
+
+/** The rows of a full query. @param {Visit} visit @param {Child} form */
+function resultRows({ data: { question, columns, rows, more, next }, query }, form) {
+  const heading = h('h1', many(rows.length, 'row'), more && ' on this page');
+  if (!rows.length && !next && !query.has('after')) return [heading, form, missingValues()];
+  const cell = (/** @type {unknown} */ value, /** @type {string} */ column) => {
+    if (value === undefined) return h('span', { class: 'soft' }, 'none');
+    if (typeof value !== 'string') return typeof value === 'number' ? count(value) : JSON.stringify(value);
+    return column === 'deviceId' ? link(to('device', value), value) : column === 'site' ? link(to('store', value), value) : value;
+  };
+  return [heading, form,
+    section('Results', scrolling(table('Results', columns.map(column => [column]), rows.map(row => columns.map(column => cell(row[column], column)))))),
+    more && h('p', { class: 'lead' }, next && [link(addressWith(query, 'after', next), 'Next page'), '. '],
+      'To export all rows: ', h('code', `twinctl query "${question.replace(/["$`\\]/g, '\\$&')}" --csv`))];
+}

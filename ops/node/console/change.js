@@ -14,23 +14,23 @@ const QUESTION_CHARS_MAX = 2_000;
 
 /** The states of a change's devices, in words. @type {Record<string, string>} */
 const PATCH_WORDS = {
-  applied: 'Have it', rejected: 'Refuse it', delivered: 'Have not answered yet', pending: 'Not at their gateways yet', waiting: 'Their turn comes later',
-  superseded: 'Changed by somebody since', gone: 'Gone',
+  applied: 'Applied', rejected: 'Rejected', delivered: 'Delivered to gateway', pending: 'Pending delivery', waiting: 'Waiting for wave',
+  superseded: 'Superseded', gone: 'Deleted or moved',
 };
 /** The states where the change calls a method. @type {Record<string, string>} */
 const CALL_WORDS = {
-  applied: 'Carried it out', rejected: 'Refuse it', failed: 'Could not be called', unknown: 'Outcome unknown', pending: 'Being called', waiting: 'Not called yet', gone: 'Gone',
+  applied: 'Succeeded', rejected: 'Rejected', failed: 'Call failed', unknown: 'Outcome unknown', pending: 'Call in progress', waiting: 'Not called yet', gone: 'Deleted or moved',
 };
 /** Lists of several states. Any other list is of the one state that names it. */
 const groups = new Map([
   ['all', { says: 'All', of: Object.keys({ ...PATCH_WORDS, ...CALL_WORDS }) }],
-  ['left', { says: 'Not done', of: ['waiting', 'pending', 'delivered', 'rejected', 'failed', 'unknown'] }],
-  ['open', { says: 'No answer yet', of: ['pending', 'delivered'] }],
+  ['left', { says: 'Remaining', of: ['waiting', 'pending', 'delivered', 'rejected', 'failed', 'unknown'] }],
+  ['open', { says: 'In progress', of: ['pending', 'delivered'] }],
 ]);
 
 /** What each state means for who waits. @type {Record<string, string>} */
 export const states = {
-  listing: 'Waits for its list', scheduled: 'Begins later', preparing: 'Looks for its devices', running: 'Running', paused: 'Paused', completed: 'Completed', cancelled: 'Cancelled',
+  listing: 'Waiting for list', scheduled: 'Scheduled', preparing: 'Selecting devices', running: 'Running', paused: 'Paused', completed: 'Completed', cancelled: 'Cancelled',
 };
 const isOver = (/** @type {import('./types.d.ts').Change} */ change) => change.state === 'completed' || change.state === 'cancelled';
 
@@ -50,32 +50,31 @@ export const change = {
     }
   },
   draw({ id, data, query, again }) {
-    if (!data) return [h('h1', `No change is called ${id}`), notice('What to do', link(to('changes'), 'Look through all changes'))];
+    if (!data) return [h('h1', `Change ${id} not found`), notice('What you can do', link(to('changes'), 'Browse all changes'))];
     const only = query.get('only') ?? '', says = groups.get(only)?.says ?? Object.entries(wordsOf(data)).find(([state]) => state === only)?.[1];
     if (says) return list(data, only, says, query.get('site') ?? undefined);
     const { counts, sites = [], late = [], waves, method } = data, { done, all } = reached(counts);
     const open = sites.map(one => ({ ...one, ...reached(one.counts) })).filter(one => one.done < one.all).sort((a, b) => b.all - b.done - a.all + a.done);
     const shown = query.has('all') ? open : open.slice(0, STORES_SHOWN);
     const lateShown = query.has('all') ? late : late.slice(0, LATE_SHOWN);
-    const lateTitle = method ? 'Devices that have not carried it out' : 'Devices that wait';
-    const heading = !data.begunAt ? data.state === 'scheduled' && data.startAt ? `${id} begins ${when(data.startAt)}` : `${id}: ${states[data.state].toLowerCase()}`
-      : all ? `${percent(done, all)} of ${many(all, 'device')} ${all === 1 ? 'has' : 'have'} ${method ? `carried out ${method.name}` : 'it'}` : 'No device is left of it';
+    const heading = !data.begunAt ? data.state === 'scheduled' && data.startAt ? `${id} is scheduled for ${when(data.startAt)}` : `${id}: ${states[data.state].toLowerCase()}`
+      : all ? [method ? [method.name, ' succeeded'] : 'Applied', ` on ${percent(done, all)} of ${many(all, 'device')}`] : 'This change has no devices';
     return [
-      h('h1', heading, data.begunAt && open.length > 0 && `; ${many(open.length, 'store')} not done`),
+      h('h1', heading, data.begunAt && open.length > 0 && `; ${many(open.length, 'store')} remaining`),
       h('div', { class: 'row' }, h('p', { class: 'lead' }, h('strong', states[data.state]), ` · ${id} by ${data.by}`, waves.length > 1 && ` · wave ${Math.min(data.wave, waves.length)} of ${waves.length}`,
-        data.reverts && [' · sets back ', link(to('change', data.reverts), data.reverts)]), h('div', buttons(data, again))),
+        data.reverts && [' · reverts ', link(to('change', data.reverts), data.reverts)]), h('div', buttons(data, again))),
       data.why && h('div', { class: 'reason' }, mark('refused'), h('p', data.why)),
       data.begunAt && meter([['applied', counts.applied + counts.superseded], ['rejected', counts.rejected], ['failed', counts.failed ?? 0], ['unknown', counts.unknown ?? 0], ['delivered', counts.delivered], ['pending', counts.pending], ['waiting', counts.waiting]]),
       h('div', { class: 'split' },
         h('div',
           timelineSection(data, all),
-          section('Stores that are not done', open.length ? table('Stores that are not done, most devices first', [['Store'], ['Why'], ['Left', 'n']], shown.map(one =>
+          section('Remaining stores', open.length ? table('Remaining stores, most devices first', [['Store'], ['Status'], ['Devices', 'n']], shown.map(one =>
             [[storeLink(one.site), waves.length > 1 && h('small', `wave ${one.wave}`)], reason(data, one), number(data, 'left', one)])) : h('p', { class: 'soft' }, 'None.'),
-          open.length > shown.length && h('p', link(`${to('change', id)}?all`, `And ${count(open.length - shown.length)} more`))),
-          late.length > 0 && section(lateTitle, lateTable(lateTitle, lateShown, method),
-            late.length > lateShown.length && h('p', link(listAddress(id, 'left'), 'All that are not done'))),
+          open.length > shown.length && h('p', link(`${to('change', id)}?all`, `Show ${count(open.length - shown.length)} more`))),
+          late.length > 0 && section('Remaining devices', lateTable('Remaining devices', lateShown, method),
+            late.length > lateShown.length && h('p', link(listAddress(id, 'left'), 'Show all remaining devices'))),
         ),
-        h('div', section('Devices', facts(Object.entries(wordsOf(data)).map(([state, says]) => [says, number(data, state)]))), section('What they get', facts(given(data))))),
+        h('div', section('Devices', facts(Object.entries(wordsOf(data)).map(([state, says]) => [says, number(data, state)]))), section('Details', facts(given(data))))),
     ];
   },
 };
@@ -95,13 +94,13 @@ const listAddress = (id, only, site) => `${to('change', id)}?only=${only}${site 
 function reason(change, share) {
   const { waiting, pending, delivered, rejected, away, failed, unknown } = share.counts;
   const some = (/** @type {string} */ only, /** @type {string} */ says) => [number(change, only, share), ` ${says}`];
-  if (rejected) return some('rejected', rejected === 1 ? 'refuses it' : 'refuse it');
-  if (failed) return some('failed', 'could not be called');
+  if (rejected) return some('rejected', 'rejected');
+  if (failed) return some('failed', 'failed');
   if (unknown) return some('unknown', 'with an unknown outcome');
-  if (pending && change.method) return some('pending', 'being called');
-  if (away) return some('open', away === pending + delivered ? 'behind gateways that are away' : `without an answer, ${count(away)} of them behind gateways that are away`);
-  if (waiting) return 'its turn comes later';
-  return pending ? some('pending', 'not at their gateways yet') : some('delivered', 'without an answer');
+  if (pending && change.method) return some('pending', 'in progress');
+  if (away) return some('open', away === pending + delivered ? 'offline' : `in progress, ${count(away)} of them offline`);
+  if (waiting) return 'waiting for wave';
+  return pending ? some('pending', 'pending delivery') : some('delivered', 'delivered, not yet applied');
 }
 
 /**
@@ -158,11 +157,11 @@ function list(change, only, says, site) {
   const isLate = !method && ['left', 'open', 'pending', 'delivered', 'rejected'].includes(only);
   return [
     h('h1', `${says}: ${many(n, 'device')}`),
-    h('p', { class: 'lead' }, 'Of the change ', link(to('change', id), id), site && [' in ', storeLink(site)]),
-    late.length < n && notice(late.length ? `${count(late.length)} of them are named here` : 'They are counted, and not named',
-      'A change names its first 100 late devices.',
-      question ? link(question, 'Ask for all of them') : site && isLate && ['The store lists its devices that ',
-        only === 'rejected' ? link(devicesOf(site, 'rejected'), 'refuse a value') : link(devicesOf(site, 'unapplied'), 'lack something'), ', of this change or any other.']),
+    h('p', { class: 'lead' }, 'Change ', link(to('change', id), id), site && [' in ', storeLink(site)]),
+    late.length < n && notice(late.length ? `Showing ${count(late.length)} of ${count(n)}` : 'Only counts are available',
+      'A change lists only its first 100 remaining devices.',
+      question ? link(question, 'Find all with a query') : site && isLate && ['See the store’s devices that ',
+        only === 'rejected' ? link(devicesOf(site, 'rejected'), 'rejected a value') : link(devicesOf(site, 'unapplied'), 'are out of sync'), ', because of this or any other change.']),
     h('div', { class: 'even' },
       stores.length > (late.length < n ? 0 : 1) && section('By store', table('Devices by store', [['Store'], ['Devices', 'n']], stores.map(one => [storeLink(one.site), number(change, only, one)]))),
       late.length > 0 && section('Devices', lateTable('Devices', late, method))),
@@ -171,11 +170,11 @@ function list(change, only, says, site) {
 
 /** @param {import('./types.d.ts').Change} change @returns {import('./types.d.ts').Child[][]} */
 const given = ({ desired = {}, tags = {}, where, method }) => [
-  ...(method ? [['Method', h('code', method.name)], ['Time to answer', `${method.timeoutSeconds} s`]] : []),
+  ...(method ? [['Method', h('code', method.name)], ['Timeout', `${method.timeoutSeconds} s`]] : []),
   ...(method?.payload === undefined ? [] : [['Payload', h('code', JSON.stringify(method.payload))]]),
   ...[...properties(desired)].map(([pointer, value]) => [pointer.slice(1), h('code', JSON.stringify(value))]),
   ...[...properties(tags)].map(([pointer, value]) => [`tag ${pointer.slice(1)}`, h('code', JSON.stringify(value))]),
-  ...(where ? [['To whom', h('code', where)]] : []),
+  ...(where ? [['Condition', h('code', where)]] : []),
 ];
 
 /** What can be done with it now. @param {import('./types.d.ts').Change} change @param {() => void} again */
@@ -194,12 +193,12 @@ function buttons(change, again) {
     again();
   };
   return [
-    !over && change.state !== 'paused' && h('button', { onclick: () => act('pause', 'Paused. What is out stays out, and no further device gets it.') }, 'Pause'),
-    change.state === 'paused' && h('button', { onclick: () => confirm(`Resume ${id}?`, [`It paused because ${change.why}.`,
-      next ? `Next: ${many(next.twins, 'device')} in ${many(next.sites, 'store')} (wave ${next.wave}).` : 'No device is waiting for it.'], 'Resume change', () => act('resume', 'Resumed.')) }, 'Resume'),
-    !over && h('button', { onclick: () => confirm(`Cancel ${id}?`, ['Devices that have it keep it, and no further one gets it. It cannot go on afterwards.'], 'Cancel it', () => act('cancel', 'Cancelled. What is out stays out.')) }, 'Cancel'),
+    !over && change.state !== 'paused' && h('button', { onclick: () => act('pause', 'Paused. Devices that already received the change keep it.') }, 'Pause'),
+    change.state === 'paused' && h('button', { onclick: () => confirm(`Resume ${id}?`, [`Reason for the pause: ${change.why}.`,
+      next ? `Next: ${many(next.twins, 'device')} in ${many(next.sites, 'store')} (wave ${next.wave}).` : 'No devices are waiting.'], 'Resume change', () => act('resume', 'Resumed.')) }, 'Resume'),
+    !over && h('button', { onclick: () => confirm(`Cancel ${id}?`, ['Devices that already received the change keep it, and no others receive it. A cancelled change cannot be resumed.'], 'Cancel change', () => act('cancel', 'Cancelled.')) }, 'Cancel'),
     change.begunAt && !change.reverts && !change.method && h('button', { class: change.state === 'paused' && 'main', onclick: () => confirm(`Revert ${id}?`, [
-      `Devices get back what they had before${counts.superseded ? `, but for ${many(counts.superseded, 'device')} that somebody changed since` : ''}.`,
-      'The way back is a change as well: it can be watched and paused.'], 'Revert it', () => act('revert', `${id} is being set back.`)) }, 'Revert'),
+      `This restores the previous values${counts.superseded ? `, except on ${many(counts.superseded, 'device')} with newer values` : ''}.`,
+      'The revert runs as a new change, which you can monitor and pause.'], 'Revert change', () => act('revert', `Reverting ${id}.`)) }, 'Revert'),
   ];
 }

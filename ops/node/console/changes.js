@@ -2,7 +2,7 @@
 import { Refusal, ask, get, may } from './node.js';
 import { bySite } from './ask.js';
 import { states } from './change.js';
-import { counted, enable, h, link, many, notice, percent, section, table, to, when } from './parts.js';
+import { counted, enable, h, link, many, notice, percent, section, setText, table, to, when } from './parts.js';
 import { previewParts } from './preview.js';
 import { priceListForm } from './price-list.js';
 import { fault } from './rules.js';
@@ -18,11 +18,11 @@ export const changes = {
   load: () => get('/changes'),
   draw({ data: { changes: all }, query }) {
     const open = all.filter(one => !one.endedAt);
-    return [h('h1', open.length ? `${many(open.length, 'change')} under way` : all.length ? 'No change is under way' : 'No change yet'), h('div', { class: 'split' },
-      section('Latest first', all.length ? table('Changes', [['Change'], ['State'], ['Devices', 'n'], ['Made', 'n wide']], all.map(one =>
+    return [h('h1', open.length ? `${many(open.length, 'change')} in progress` : all.length ? 'No changes in progress' : 'No changes yet'), h('div', { class: 'split' },
+      section('Latest first', all.length ? table('Changes', [['Change'], ['State'], ['Devices', 'n'], ['Created', 'n wide']], all.map(one =>
         [[link(to('change', one.id), one.id), h('small', `by ${one.by}`)], [states[one.state], one.counts && one.twins > 0 && h('small', `${percent(one.counts.applied, one.twins)} applied`)], counted(one.twins, `${to('change', one.id)}?only=all`), when(one.madeAt)]))
-        : notice('Begin with one store', 'A change brings a price, a template or a setting to many devices, store by store, and stops by itself when devices refuse it.')),
-      may('steer') && h('div', section('A new one, from a question', beginning(query.get('where') ?? '')), section('A new one, from a price list', priceListForm(RULE))))];
+        : notice('What is a change?', 'A change rolls out a price, template or setting to many devices, store by store. It pauses automatically if devices reject it.')),
+      may('steer') && h('div', section('New change from a query', beginning(query.get('where') ?? '')), section('New change from a price list', priceListForm(RULE))))];
   },
 };
 
@@ -32,8 +32,8 @@ function beginning(where) {
   const condition = h('textarea', { id: 'where', rows: 2, required: true, spellcheck: 'false', placeholder: "tags.sku = '4711'" }, where);
   const patch = h('input', { id: 'set', required: true, spellcheck: 'false', autocomplete: 'off', placeholder: '{"price": 2.49}' });
   const id = h('input', { id: 'change-id', required: true, spellcheck: 'false', autocomplete: 'off', maxlength: 64, pattern: '[A-Za-z0-9._\\-]+', placeholder: 'prices-1223', title: 'Letters, digits, dots, dashes and underscores' });
-  const pace = h('select', { id: 'pace' }, h('option', { value: 'waves' }, 'One store first, then a tenth, then all'), h('option', { value: 'all' }, 'All at once'));
-  const look = h('button', 'See whom it reaches'), begin = h('button', { class: 'main', hidden: true }, 'Begin');
+  const pace = h('select', { id: 'pace' }, h('option', { value: 'waves' }, 'In waves: one store, then 10 %, then all'), h('option', { value: 'all' }, 'All at once'));
+  const look = h('button', 'Preview'), begin = h('button', { class: 'main', hidden: true }, 'Start change');
   let plan = {};
   const back = () => {
     begin.hidden = true;
@@ -42,7 +42,7 @@ function beginning(where) {
   const submit = async (/** @type {any} */ event) => {
     event.preventDefault();
     const mistake = fault(patch.value);
-    wrong.textContent = mistake;
+    setText(wrong, mistake);
     if (mistake) return;
     look.disabled = begin.disabled = true;
     try {
@@ -62,13 +62,13 @@ function beginning(where) {
       location.hash = to('change', id.value);
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
-      wrong.textContent = refusal.message;
+      setText(wrong, refusal.message);
     } finally {
       [look, begin].forEach(enable);
     }
   };
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: back },
-    h('label', { for: 'where' }, 'Which devices'), condition, h('label', { for: 'set' }, 'What they get'), patch, h('label', { for: 'change-id' }, 'Its name'), id,
-    h('label', { for: 'pace' }, 'How'), pace, wrong, found, h('div', { class: 'buttons' }, look, begin),
-    h('p', { class: 'soft' }, `In waves it goes on once ${APPLIED_PERCENT} % of the connected devices have applied it, and pauses where more than ${REJECTED_PERCENT} % refuse it.`));
+    h('label', { for: 'where' }, 'Devices (query condition)'), condition, h('label', { for: 'set' }, 'Desired properties (JSON)'), patch, h('label', { for: 'change-id' }, 'Name'), id,
+    h('label', { for: 'pace' }, 'Rollout'), pace, wrong, found, h('div', { class: 'buttons' }, look, begin),
+    h('p', { class: 'soft' }, `The next wave starts once ${APPLIED_PERCENT} % of the online devices have applied the change. The rollout pauses if more than ${REJECTED_PERCENT} % reject it.`));
 }

@@ -4,8 +4,8 @@ import { asked, count, counted, h, many, mark, notice, say, scrolling, section, 
 
 /** What is wrong with a node's disk, and what to do. */
 const disks = {
-  full: 'is full, and the node takes no writes. Free some room: it goes on by itself.',
-  hangs: 'does not end a write. Look at the device and at the kernel’s log.',
+  full: 'is full, so the node refuses writes. Free up space, and the node recovers automatically.',
+  hangs: 'is not completing writes. Check the disk and the kernel log.',
 };
 
 /** @type {import('./types.d.ts').Screen<import('./types.d.ts').Nodes & { cells: import('./types.d.ts').Cell[], trips: import('./types.d.ts').RoundTrip[] | null, backup: Awaited<ReturnType<typeof latestBackup>> }>} */
@@ -17,22 +17,22 @@ export const cluster = {
   },
   draw({ data: { nodes, active, lossesSurvived, cells, trips, backup }, again }) {
     const away = nodes.filter(node => node.state === 'away').map(node => node.name), unsafe = nodes.filter(node => verdict(node, nodes, cells)[0] === 'cut').map(node => node.name);
-    const heading = nodes.length === 1 ? 'One node. While it restarts, everybody waits.'
-      : away.length ? `${listed(away)} ${away.length === 1 ? 'is' : 'are'} away. ${unsafe.length ? `Do not restart ${listed(unsafe, 'or')} now.` : 'Writes go on.'}`
-        : unsafe.length ? `All nodes answer. Do not restart ${listed(unsafe, 'or')} now.` : 'All nodes answer. Any one of them can be restarted.';
+    const heading = nodes.length === 1 ? 'Single node. The service is unavailable during a restart.'
+      : away.length ? `${listed(away)} ${away.length === 1 ? 'is' : 'are'} offline. ${unsafe.length ? `Do not restart ${listed(unsafe, 'or')} now.` : 'Writes continue.'}`
+        : unsafe.length ? `All nodes are online. Do not restart ${listed(unsafe, 'or')} now.` : 'All nodes are online. Any one node can be restarted safely.';
     return [
       h('h1', heading),
-      h('p', { class: 'lead' }, cells.length > 1 ? `${active} leads the first of ${cells.length} cells. There, writes ` : `${active} leads. Writes `, lossesSurvived === 0 ? 'stop with the loss of one voting node.' : `go on after the loss of any ${lossesSurvived === 1 ? 'one node' : `${lossesSurvived} nodes`}.`),
+      h('p', { class: 'lead' }, cells.length > 1 ? `${active} leads the first of ${cells.length} cells. That cell ` : `${active} is the leader. The cluster `, lossesSurvived === 0 ? 'cannot tolerate the failure of a voting node.' : `tolerates the failure of ${many(lossesSurvived ?? 0, 'node')}.`),
       nodes.map(({ name, disk }) => disk && disk !== 'ok' && h('div', { class: 'reason' }, mark('alarm'), h('p', `The disk of ${name} ${disks[disk]}`))),
-      section('If I restart this one', table('Nodes', [['Node'], ['What it would break'], ['State', 'wide'], ['Disk', 'wide'], ['Its copy lacks', 'n wide'], ['Gateways', 'n wide']], nodes.map(node => {
+      section('Nodes', table('Nodes', [['Node'], ['Restart impact'], ['State', 'wide'], ['Disk', 'wide'], ['Replication lag', 'n wide'], ['Gateways', 'n wide']], nodes.map(node => {
         const [kind, says] = verdict(node, nodes, cells);
-        return [[node.name, h('small', node.startedAt ? `since ${when(node.startedAt)}` : '')],
+        return [[node.name, h('small', node.startedAt ? `started ${when(node.startedAt)}` : '')],
           h('div', { class: 'verdict' }, mark(kind), h('span', says), action(node, nodes, again)),
-          h('span', { class: 'state' }, mark(node.state === 'active' ? 'active' : node.state === 'away' ? 'away' : 'standby'), node.state), node.disk ?? '–',
+          h('span', { class: 'state' }, mark(node.state === 'active' ? 'active' : node.state === 'away' ? 'away' : 'standby'), node.state === 'away' ? 'offline' : node.state), node.disk ?? '–',
           node.lagEntries == null ? '–' : many(node.lagEntries, 'entry', 'entries'), node.gateways ? count(node.gateways.connected) : '–'];
       }))),
       h('div', { class: 'even' }, cells.length > 1 && cellsSection(cells, nodes), nodes.length > 1 && trips && waysSection(nodes, trips), backupSection(backup)),
-      nodes.length === 1 && notice('Let stores go on while a node restarts', 'Three nodes do that: invite two more.', h('code', 'twinctl node invite --out n2.token')),
+      nodes.length === 1 && notice('Add nodes for high availability', 'A cluster of three nodes stays available while one restarts. Invite two more:', h('code', 'twinctl node invite --out n2.token')),
     ];
   },
 };
@@ -45,24 +45,24 @@ const listed = (names, word = 'and') => names.join(', ').replace(/, (?=[^,]*$)/,
  * @param {import('./types.d.ts').ClusterNode} node @param {import('./types.d.ts').ClusterNode[]} nodes @param {import('./types.d.ts').Cell[]} cells
  */
 function verdict(node, nodes, cells) {
-  if (node.state === 'away' && node.needed) return ['away', 'It is away, and a cell may rely on it: start it if it is down, and else leave it running.'];
-  if (node.state === 'away') return ['away', 'It is away: start it. Until then the cluster stands fewer losses.'];
-  if (nodes.length === 1) return ['cut', 'Everybody waits until it is back. Nothing is lost.'];
-  if (node.needed) return ['cut', 'Writes stop until it is back: without it the voting nodes are no majority.'];
+  if (node.state === 'away' && node.needed) return ['away', 'Offline, and a cell may depend on this node. Start it if it is down; do not stop it if it is running.'];
+  if (node.state === 'away') return ['away', 'Offline. Start this node to restore fault tolerance.'];
+  if (nodes.length === 1) return ['cut', 'The service is unavailable until the node is back. No data is lost.'];
+  if (node.needed) return ['cut', 'Writes stop until the node is back, because the other voters have no quorum.'];
   const stores = (/** @type {import('./types.d.ts').Cell[]} */ some) => listed(some.map(cell => `cell ${cell.name} (${many(cell.sites, 'store')})`));
   const stopped = cellsStopped(node, nodes, cells), led = cells.filter(cell => cell.leader === node.name);
-  if (stopped.length) return ['cut', `Writes stop in ${stores(stopped)} until it is back: too few of the other voters answer.`];
-  if (cells.length > 1 && led.length) return ['safe', `Writes wait for about two seconds in ${stores(led)}. Drain it first, and none do.`];
-  if (node.state === 'active') return ['safe', 'All wait for about two seconds, until another node leads. Drain it first, and nobody does.'];
-  if (node.draining) return ['safe', 'Nothing: it is drained.'];
-  return ['safe', 'Nothing.'];
+  if (stopped.length) return ['cut', `Writes stop in ${stores(stopped)} until the node is back, because the other voters have no quorum.`];
+  if (cells.length > 1 && led.length) return ['safe', `Writes pause for about two seconds in ${stores(led)}. Drain the node first to avoid this.`];
+  if (node.state === 'active') return ['safe', 'Requests pause for about two seconds during failover. Drain the node first to avoid this.'];
+  if (node.draining) return ['safe', 'None. The node is drained.'];
+  return ['safe', 'None.'];
 }
 
 /** What can be done about it. @param {import('./types.d.ts').ClusterNode} node @param {import('./types.d.ts').ClusterNode[]} nodes @param {() => void} again */
 function action(node, nodes, again) {
   if (nodes.length === 1 || node.state === 'away') return null;
   const act = async (/** @type {string} */ verb, /** @type {string} */ done) => {
-    say(`${node.name}: one moment…`);
+    say(`${node.name}: working…`);
     try {
       await ask('POST', path`/nodes/${node.name}/` + verb);
       say(done);
@@ -72,8 +72,8 @@ function action(node, nodes, again) {
     }
     again();
   };
-  return node.draining ? h('button', { 'aria-label': `End the drain of ${node.name}`, onclick: () => act('resume', `${node.name} may lead again.`) }, 'End the drain')
-    : h('button', { 'aria-label': `Drain ${node.name}`, onclick: () => act('drain', `${node.name} is drained: restart it within an hour.`) }, 'Drain');
+  return node.draining ? h('button', { 'aria-label': `Resume ${node.name}`, onclick: () => act('resume', `${node.name} can become the leader again.`) }, 'Resume')
+    : h('button', { 'aria-label': `Drain ${node.name}`, onclick: () => act('drain', `${node.name} is drained. Restart it within an hour.`) }, 'Drain');
 }
 
 /** @typedef {import('./types.d.ts').Cell} Cell @typedef {import('./types.d.ts').ClusterNode} ClusterNode */
@@ -87,11 +87,11 @@ function cellsStopped(node, nodes, cells) {
 /** @param {Cell[]} cells @param {ClusterNode[]} nodes */
 function cellsSection(cells, nodes) {
   const member = (/** @type {Cell} */ cell, /** @type {string} */ name) => {
-    const [kind, says] = nodes.find(node => node.name === name)?.state === 'away' ? ['away', ' is away'] : name === cell.leader ? ['active', ' leads'] : ['standby', ''];
+    const [kind, says] = nodes.find(node => node.name === name)?.state === 'away' ? ['away', ' (offline)'] : name === cell.leader ? ['active', ' (leader)'] : ['standby', ''];
     return h('li', mark(kind), name + says);
   };
-  return section('Cells: who leads, who votes', table('Cells', [['Cell'], ['Nodes'], ['Stores', 'n']], cells.map(cell =>
-    [[cell.name, !cell.leader && h('small', 'no node leads it')], h('ul', { class: 'legend' }, cell.nodes.map(name => member(cell, name))), counted(cell.sites, asked(`cell = '${cell.name}'`))])));
+  return section('Cells', table('Cells', [['Cell'], ['Nodes'], ['Stores', 'n']], cells.map(cell =>
+    [[cell.name, !cell.leader && h('small', 'no leader')], h('ul', { class: 'legend' }, cell.nodes.map(name => member(cell, name))), counted(cell.sites, asked(`cell = '${cell.name}'`))])));
 }
 
 /** @typedef {import('./types.d.ts').RoundTrip} RoundTrip */
@@ -114,9 +114,9 @@ function waysSection(nodes, trips) {
     if (ms === undefined) return h('span', { class: 'soft' }, from === to ? '–' : 'unknown');
     return `${ms < 10 ? ms.toFixed(1) : count(Math.round(ms))} ms`;
   };
-  return section('Ways between nodes, there and back',
-    scrolling(table('Round trips between nodes', [['From'], ...names.map(name => /** @type {[string, string]} */ ([`to ${name}`, 'n']))], names.map(from => [from, ...names.map(to => way(from, to))]))),
-    h('p', { class: 'soft' }, 'Each write waits for one of them: from the leader of its cell to the nearest other voter.'));
+  return section('Round-trip times',
+    scrolling(table('Round-trip times between nodes', [['From'], ...names.map(name => /** @type {[string, string]} */ ([`to ${name}`, 'n']))], names.map(from => [from, ...names.map(to => way(from, to))]))),
+    h('p', { class: 'soft' }, 'Each write takes one round trip, from the cell’s leader to the nearest other voter.'));
 }
 
 /** Reading the logs of all nodes is too much for every few seconds. */
@@ -137,6 +137,6 @@ async function latestBackup(known) {
 
 /** @param {Backup} backup */
 const backupSection = ({ latest, since, unreached }) => section('Backup', latest
-  ? h('p', `The latest was begun ${when(latest.at)} by ${latest.who}. Whether it arrived whole is known where it went.`)
-  : [h('p', since ? `The audit log has none since ${when(since)}.` : 'The audit log has none.'), h('p', 'Take one while the cluster works: ', h('code', 'twinctl backup DIR'))],
-  !!unreached?.length && h('p', { class: 'soft' }, `Not read: the log of ${unreached.join(', ')}.`));
+  ? h('p', `Latest backup: started ${when(latest.at)} by ${latest.who}. Check the backup’s destination to confirm that it completed.`)
+  : [h('p', since ? `No backup in the audit log since ${when(since)}.` : 'No backup in the audit log.'), h('p', 'Back up the running cluster with ', h('code', 'twinctl backup DIR'))],
+  !!unreached?.length && h('p', { class: 'soft' }, `Could not read the audit log of ${unreached.join(', ')}.`));

@@ -1,6 +1,6 @@
 // The screens for rules (with filters and series) and for sinks.
 import { Refusal, ask, get, may, path } from './node.js';
-import { confirm, count, enable, h, link, many, say, scrolling, section, table, to } from './parts.js';
+import { confirm, count, enable, h, link, many, say, scrolling, section, setText, table, to } from './parts.js';
 
 /** @typedef {import('./types.d.ts').Definition} Definition */
 /** @typedef {import('./types.d.ts').Child} Child */
@@ -47,9 +47,9 @@ const failure = sink => Object.values(sink.cells).find(cell => cell?.queue?.erro
 function stateOf(definition) {
   const cells = Object.entries(definition.cells), silent = cells.find(([, cell]) => !cell), error = failure(definition);
   const queued = cells.reduce((sum, [, cell]) => sum + (cell?.queue?.items ?? 0), 0);
-  const trouble = definition.paused ? `Paused: ${definition.paused}` : error ? `Failing: ${error}` : silent && `Cell ${silent[0]} does not answer`;
+  const trouble = definition.paused ? `Paused: ${definition.paused}` : error ? `Failing: ${error}` : silent && `Cell ${silent[0]} is not responding`;
   const isApplying = cells.some(([, cell]) => cell && (cell.revision < definition.revision || !cell.queue && cell.sitesToSweep > 0));
-  return [trouble ? h('mark', trouble) : isApplying ? 'Being applied' : 'Active', queued > 0 && h('div', { class: 'soft' }, `${count(queued)} queued`)];
+  return [trouble ? h('mark', trouble) : isApplying ? 'Applying' : 'Active', queued > 0 && h('div', { class: 'soft' }, `${count(queued)} queued`)];
 }
 
 /** @param {string} collection @param {Definition[]} all @param {string} address @param {() => void} reload */
@@ -67,7 +67,7 @@ function listing(collection, all, address, reload) {
       .then(({ error }) => error ? `The sample was not delivered: ${error}` : 'The receiver accepted the sample.');
     return h('div', { class: 'buttons' }, collection === 'sinks' && button('Test', run('Test', name, test)),
       paused && button('Resume', run('Resume', name, () => ask('POST', path`/sinks/${name}/resume`).then(() => `Resumed sink ${name}.`))),
-      button('Delete', () => confirm(`Delete ${noun} ${name}?`, ['Its alarms, points or queued items go with it.'], 'Delete', remove)));
+      button('Delete', () => confirm(`Delete ${noun} ${name}?`, ['This also deletes its alarms, data points or queued items.'], 'Delete', remove)));
   };
   const row = (/** @type {Definition} */ one) => [
     [may('operate') ? link(`${address}?kind=${collection}&name=${one.name}`, one.name) : one.name, one.endpoint && h('small', one.endpoint)],
@@ -79,9 +79,9 @@ function listing(collection, all, address, reload) {
 
 /** Says what a rule would do now. @param {any} test @returns {Child[]} */
 const testResult = ({ matches, holdsNow, unknown, examples, conflicts }) => [
-  `It selects ${many(matches, 'device')}, and its condition holds for ${count(holdsNow)} now`,
+  `The rule selects ${many(matches, 'device')}. Its condition is currently true for ${count(holdsNow)}`,
   examples.map((/** @type {string} */ id, /** @type {number} */ at) => [at ? ', ' : ': ', link(to('device', id), id)]), '. ',
-  unknown > 0 && `For ${count(unknown)}, a value is missing or has another type. `, conflicts.length > 0 && `These rules write the same properties: ${conflicts.join(', ')}.`];
+  unknown > 0 && `On ${many(unknown, 'device')}, a value is missing or has a different type. `, conflicts.length > 0 && `These rules write the same properties: ${conflicts.join(', ')}.`];
 
 /** @param {string} collection @param {Definition | undefined} edited @param {() => void} reload */
 function editor(collection, edited, reload) {
@@ -101,7 +101,7 @@ function editor(collection, edited, reload) {
     try {
       if (event.submitter === test) return result.append(h('span', testResult(await ask('POST', `${address}/test`, body, TEST_TIMEOUT_MS))));
       if (name.value !== own && (await get(`/${collection}`)).items.some((/** @type {Definition} */ one) => one.name === name.value)) {
-        wrong.textContent = `There is already a ${noun} ${name.value}. Select it in the list to edit it.`;
+        wrong.textContent = `A ${noun} named ${name.value} already exists. Select it in the list to edit it.`;
         return;
       }
       own = name.value;
@@ -110,12 +110,12 @@ function editor(collection, edited, reload) {
       reload();
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
-      wrong.textContent = refusal.message;
+      setText(wrong, refusal.message);
     } finally {
       [test, save].forEach(enable);
     }
   };
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'name' }, 'Name'), name,
-    h('label', { for: 'definition' }, 'Definition, as JSON'), text, wrong, result, h('div', { class: 'buttons' }, collection === 'rules' && test, save),
-    edited?.endpoint && h('p', { class: 'soft' }, 'Without a url, the sink keeps its present one.'));
+    h('label', { for: 'definition' }, 'Definition (JSON)'), text, wrong, result, h('div', { class: 'buttons' }, collection === 'rules' && test, save),
+    edited?.endpoint && h('p', { class: 'soft' }, 'Omit url to keep the current URL.'));
 }

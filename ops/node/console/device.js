@@ -1,12 +1,14 @@
-// A device: what it should have and what it has, side by side; its charts, alarms and reminders; who changed it; and what can be done with it.
+// A device: its desired and reported properties, charts, alarms, reminders and history, and method calls.
 import { alarmTable } from './alarms.js';
 import { chart } from './timeline.js';
 import { isLive } from './live.js';
 import { Refusal, ask, get, may, ownStore, path } from './node.js';
-import { enable, facts, h, link, many, notice, say, section, state, table, to, when } from './parts.js';
+import { criticalHeadline } from './open-alarms.js';
+import { enable, facts, h, link, notice, say, section, setText, state, table, to, when } from './parts.js';
 import { fault } from './rules.js';
-import { convergence, plain, properties } from './progress.js';
+import { convergence, keys, plain, properties } from './progress.js';
 import { loadTitles, storeLink } from './trouble.js';
+import { isEditable, valueField } from './value-field.js';
 
 const CALL_TIMEOUT_S = 30;
 
@@ -15,9 +17,9 @@ const shown = value => value == null ? h('span', { class: 'soft' }, 'none') : h(
 
 /** What the state of a property means for who waits. @type {Record<string, string>} */
 const reasons = {
-  pending: 'Its gateway has not received it yet.',
-  delivered: 'Its gateway has it, and the device has not answered yet.',
-  rejected: 'The device refuses it.',
+  pending: 'Waiting for delivery to the gateway.',
+  delivered: 'Delivered to the gateway; waiting for the device.',
+  rejected: 'The device rejected a value.',
 };
 
 /** The items of a list; none where the active node's release has no such list. @param {string} address */
@@ -45,8 +47,8 @@ export const device = {
   draw(visit) {
     const { id, data } = visit;
     if (!data) {
-      return [h('h1', `No device is called ${id}`), notice('What to do', 'Look at the id again: upper and lower case count.',
-        'If the device is new, its store may not admit it yet: see who may have a twin there.', may('operate') && h('code', 'twinctl site devices --help'))];
+      return [h('h1', 'Device ', id, ' not found'), notice('What you can do', ['Ids are case-sensitive. ', link(`#/ask?search=${encodeURIComponent(id)}`, 'Search for similar devices')],
+        'If the device is new, check that its store’s enrolment setting admits it.', may('operate') && h('code', 'twinctl site devices --help'))];
     }
     const { twin, alarms } = data, progress = new Map(convergence(twin).map(one => [one.pointer, one]));
     const desired = properties(plain(twin.properties.desired)), reported = properties(plain(twin.properties.reported));
@@ -54,23 +56,24 @@ export const device = {
     const pointers = [...new Set([...desired.keys(), ...reported.keys()])];
     const { tags } = twin;
     return [
-      h('h1', typeof tags.title === 'string' && tags.title ? [tags.title, ' ', h('small', id)] : id),
-      h('p', { class: 'lead' }, open.length ? `${many(open.length, 'property', 'properties')} of ${desired.size} not there yet. ${reasons[open[0].state] ?? ''} `
-        : desired.size ? 'It has all that it should have. ' : 'Nothing is desired of it. ',
-        'In ', storeLink(twin.site), twin.connectionState === 'Connected' ? '. Connected' : '. Not connected',
-        twin.lastActivityTime ? `, last heard ${when(twin.lastActivityTime)}.` : ', and never heard.'),
+      h('h1', typeof tags.title === 'string' && tags.title ? [tags.title, ' ', h('small', id)] : id, criticalHeadline(data.openAlarms, false)),
+      h('p', { class: 'lead' }, open.length ? `${open.length} of ${desired.size} desired ${desired.size === 1 ? 'property' : 'properties'} not applied. ${reasons[open[0].state] ?? ''} `
+        : desired.size ? 'In sync. ' : 'No desired properties. ',
+        'Store: ', storeLink(twin.site), twin.connectionState === 'Connected' ? '. Online' : '. Offline',
+        twin.lastActivityTime ? `, last active ${when(twin.lastActivityTime)}.` : ', no activity yet.'),
       data.openAlarms.length > 0 && section('Open alarms', alarmTable(data.openAlarms, visit.again, false)),
       data.series.length > 0 && h('div', { class: 'even' }, data.series.map(chart)),
-      section('Should have, and has', pointers.length ? table('Desired and reported', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
-        const one = progress.get(pointer);
-        return [h('code', pointer.slice(1)), shown(desired.get(pointer)), one && one.state !== 'applied' ? h('mark', shown(reported.get(pointer))) : shown(reported.get(pointer)),
+      section('Properties', pointers.length ? table('Properties', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
+        const one = progress.get(pointer), value = desired.get(pointer);
+        return [h('code', pointer.slice(1)), may('steer') && isEditable(value) ? valueField(id, keys(pointer), value, visit.again) : shown(value),
+          one && one.state !== 'applied' ? h('mark', shown(reported.get(pointer))) : shown(reported.get(pointer)),
           one ? state(one.state, one.reason && `: ${one.reason}`) : h('span', { class: 'soft' }, 'reported only')];
-      })) : h('p', { class: 'soft' }, 'Nothing yet.')),
+      })) : h('p', { class: 'soft' }, 'No properties yet.')),
       h('div', { class: 'even' },
-        section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), `${alarm.name}, ${alarm.severity}`, alarm.payload != null && h('p', shown(alarm.payload))])) : h('p', { class: 'soft' }, 'None.')),
+        section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), alarm.name, `, ${alarm.severity}`, alarm.payload != null && h('p', shown(alarm.payload))])) : h('p', { class: 'soft' }, 'None.')),
         data.reminders.length > 0 && section('Reminders', facts(data.reminders.map(({ name, dueAt, every }) => [name, `due ${when(dueAt)}`, every && `, every ${every.replace(/[PT]/g, '').toLowerCase()}`]))),
         section('Tags', Object.keys(tags).length ? facts([...properties(tags)].map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
-      may('steer') && h('div', { class: 'even' }, section('Change what it should have', editor(visit)), section('Call a method', caller(visit))),
+      may('steer') && h('div', { class: 'even' }, section('Edit desired properties as JSON', editor(visit)), section('Invoke a method', caller(visit))),
       data.history && historySection(data.history),
     ];
   },
@@ -78,10 +81,10 @@ export const device = {
 
 /** Sets properties by a merge patch, whose rules are explained in place. @param {import('./types.d.ts').Visit<any>} visit */
 function editor({ id, again }) {
-  const wrong = h('p', { id: 'patch-wrong', class: 'wrong', role: 'alert' }), save = h('button', { class: 'main' }, 'Set it');
+  const wrong = h('p', { id: 'patch-wrong', class: 'wrong', role: 'alert' }), save = h('button', { class: 'main' }, 'Apply patch');
   const field = h('textarea', { id: 'patch', rows: 3, spellcheck: 'false', placeholder: '{"price": 2.49}', 'aria-describedby': 'patch-wrong rules' });
   const tell = (/** @type {string} */ text) => {
-    wrong.textContent = text;
+    setText(wrong, text);
     field.setAttribute('aria-invalid', String(text !== ''));
   };
   const check = () => {
@@ -98,7 +101,7 @@ function editor({ id, again }) {
     try {
       const { version, properties: { desired } } = await ask('PATCH', path`/twins/${id}`, { desired: JSON.parse(sent) });
       if (field.value === sent) field.value = '';
-      say(`Set: desired has version ${desired.$version ?? version}. The device gets it when it is heard.`);
+      say(`Saved as desired version ${desired.$version ?? version}.`);
       again();
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
@@ -107,38 +110,38 @@ function editor({ id, again }) {
       enable(save);
     }
   };
-  return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: check }, h('label', { for: 'patch' }, 'Only what should change'), field, wrong, save,
-    h('p', { id: 'rules', class: 'soft' }, 'null removes a property. A list is replaced as a whole.'));
+  return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: check }, h('label', { for: 'patch' }, 'Merge patch (JSON)'), field, wrong, save,
+    h('p', { id: 'rules', class: 'soft' }, 'Include only the properties to change. null removes a property; an array is replaced as a whole.'));
 }
 
 /** Calls a method of the device and shows what it answers. @param {import('./types.d.ts').Visit<any>} visit */
 function caller({ id }) {
   const method = h('input', { id: 'method', required: true, spellcheck: 'false', autocomplete: 'off' });
   const payload = h('input', { id: 'payload', spellcheck: 'false', autocomplete: 'off', placeholder: '{"times": 3}' });
-  const answer = h('p', { id: 'answer', role: 'status' }), call = h('button', 'Call it');
+  const answer = h('p', { id: 'answer', role: 'status' }), call = h('button', 'Invoke');
   const submit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     let given = null;
     try {
       if (payload.value.trim()) given = JSON.parse(payload.value);
     } catch {
-      answer.textContent = 'What goes with the call is no JSON: a text needs quotes, as in "red".';
+      answer.textContent = 'The payload is not valid JSON. Put strings in double quotes, as in "red".';
       return;
     }
     call.disabled = true;
     answer.textContent = 'Waiting for the device…';
     try {
       const { status, payload: said } = await ask('POST', path`/twins/${id}/methods/${method.value.trim()}`, { payload: given, timeoutSeconds: CALL_TIMEOUT_S }, (CALL_TIMEOUT_S + 5) * 1000);
-      answer.textContent = `It answered with status ${status}${said == null ? '' : `: ${JSON.stringify(said)}`}`;
+      setText(answer, `The device responded with status ${status}`, said != null && [': ', JSON.stringify(said)]);
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
-      answer.textContent = refusal.message;
+      setText(answer, refusal.message);
     } finally {
       enable(call);
     }
   };
-  return h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'method' }, 'Method'), method,
-    h('label', { for: 'payload' }, 'What goes with it, as JSON'), payload, call, answer);
+  return h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'method' }, 'Method name'), method,
+    h('label', { for: 'payload' }, 'Payload (JSON)'), payload, call, answer);
 }
 
 /** @typedef {import('./types.d.ts').HistoryEntry} HistoryEntry */
@@ -163,18 +166,18 @@ const lines = (at, patch, before) => Object.entries(patch).map(([key, value]) =>
 
 /** @param {string} name @param {import('./types.d.ts').HistoryDiff} [diff] @returns {Child} */
 const changed = (name, diff) => diff && [lines(name, diff.patch, diff.before),
-  diff.shortened && h('div', { class: 'soft' }, `More of ${name}, too large to keep${diff.omitted?.length ? `: ${diff.omitted.join(', ')}` : ''}.`)];
+  diff.shortened && h('div', { class: 'soft' }, `Further changes to ${name} were too large to record${diff.omitted?.length ? `: ${diff.omitted.join(', ')}` : ''}.`)];
 
 /** @param {HistoryEntry['by']} by @returns {Child} */
 function author({ token, parent, policy, change, rule, client, certificate }) {
   if (rule) return `rule ${rule}`;
   if (certificate) return `client ${client} with certificate ${certificate.slice(0, 12)}`;
-  const who = policy ? `policy ${policy}` : parent ? `${parent}, in the console` : token ?? 'unknown';
-  return change ? [who, ', by the change ', ownStore() ? change : link(to('change', change), change)] : who;
+  const who = policy ? `policy ${policy}` : parent ? `${parent} (console)` : token ?? 'unknown';
+  return change ? [who, ', via change ', ownStore() ? change : link(to('change', change), change)] : who;
 }
 
 /** The section of a device's screen, the latest change first. @param {HistoryEntry[]} history */
-const historySection = history => section('Who changed it', history.length
-  ? table('History', [['When'], ['Who'], ['What']], history.toReversed().map(entry =>
+const historySection = history => section('History', history.length
+  ? table('History', [['Time'], ['Changed by'], ['Change']], history.toReversed().map(entry =>
     [when(entry.at), author(entry.by), [changed('desired', entry.desired), changed('tags', entry.tags)]]))
-  : h('p', { class: 'soft' }, 'No change is recorded.'));
+  : h('p', { class: 'soft' }, 'No changes recorded.'));

@@ -1,8 +1,9 @@
 // The frame: addresses, the top bar, and what is shown while a node does not answer.
-import { Refusal, may, ownStore, signOut, signedIn } from './node.js';
+import { Refusal, forget, may, ownStore, signedIn } from './node.js';
 import { h, link, nodes, notice, say, to, updateChildren, when } from './parts.js';
 import { follow, unfollow } from './live.js';
 import { search } from './search.js';
+import { resume, signOut } from './session.js';
 import { openLink, signInForm } from './sign-in.js';
 import { stores } from './stores.js';
 import { store } from './store.js';
@@ -72,13 +73,18 @@ function bar(name) {
   const entry = (/** @type {string} */ key, /** @type {string} */ text) => h('a', { href: `#/${key}`, 'aria-current': name.startsWith(key.replace(/s$/, '')) ? 'page' : null }, text);
   updateChildren(nav, nodes(!signed ? [] : [entry('stores', ownStore() ? 'My store' : 'Stores'), entry('alarms', 'Alarms'),
     !ownStore() && [entry('changes', 'Changes'), entry('rules', 'Rules')], may('operate') && [entry('sinks', 'Sinks'), entry('cluster', 'Cluster')],
-    h('button', { title: `Signed in as ${signed.name}, scope ${signed.scope}${signed.site ? `, for ${signed.site}` : ''}`, onclick: leave }, 'Sign out')]));
+    h('button', { title: `Signed in as ${signed.consoleOf ?? signed.name}, scope ${signed.scope}${signed.site ? `, store ${signed.site}` : ''}`, onclick: leave }, 'Sign out')]));
 }
 
-function leave() {
-  signOut();
+async function leave() {
+  try {
+    await signOut();
+  } catch (refusal) {
+    if (!(refusal instanceof Refusal)) throw refusal;
+    return say('Could not sign out. You are still signed in. ', refusal.message);
+  }
   open();
-  say('Signed out. This page has forgotten the token.');
+  say('Signed out.');
 }
 
 /** Shows what the address says. */
@@ -95,9 +101,9 @@ async function open() {
   screen = isOutside || !Object.hasOwn(screens, name || 'stores') ? undefined : screens[name || 'stores'];
   bar(name || 'stores');
   if (!signedIn()) return askForToken();
-  if (isOutside) return show([h('h1', `This sign-in is for ${own} alone`), h('p', link(to('store', own), 'Go to the store'))]);
-  if (!screen) return show([h('h1', `There is no page “${name}”`), h('p', link('#/stores', 'Go to the stores'))]);
-  page.replaceChildren(h('h1', { class: 'soft' }, 'Asking the node…'));
+  if (isOutside) return show([h('h1', `You only have access to store ${own}`), h('p', link(to('store', own), 'Go to your store'))]);
+  if (!screen) return show([h('h1', 'Page not found'), h('p', link('#/stores', 'Go to Stores'))]);
+  page.replaceChildren(h('h1', { class: 'soft' }, 'Loading…'));
   await refresh();
   if (visit !== opened) return;
   scrollTo(0, 0);
@@ -109,7 +115,8 @@ async function open() {
 async function start() {
   say('');
   const why = await openLink();
-  if (why && !signedIn()) return askForToken(why);
+  const unreachable = signedIn() ? '' : await resume();
+  if (!signedIn() && (why || unreachable)) return askForToken(why || unreachable);
   await open();
   if (why) say(why);
 }
@@ -144,16 +151,16 @@ async function refresh(because = null) {
   } catch (refusal) {
     if (asking !== number) return;
     if (!(refusal instanceof Refusal)) throw refusal;
-    if (refusal.status === 401) {
+    if (refusal.isSignedOut) {
       stop();
       unfollow();
-      signOut();
+      forget();
       bar('');
-      return askForToken('This sign-in has ended: the token was revoked, or its time is over.');
+      return askForToken('Your session has expired or was revoked. Sign in again.');
     }
     failingSince ||= Date.now();
     if (refusal.isPassing) next = RETRY_MS;
-    if (!refusal.isPassing) show([h('h1', 'This cannot be shown'), notice('Why', refusal.message)]);
+    if (!refusal.isPassing) show([h('h1', 'Could not load this page'), notice('Error', refusal.message)]);
     else if (Date.now() - failingSince >= SILENT_MS) updateChildren(silent, [silence(refusal)]);
   }
   isAsking = false;
@@ -176,10 +183,10 @@ function askSoon() {
 
 /** @param {Refusal} refusal */
 const silence = refusal => notice(
-  refusal.status === 0 ? `This node does not answer since ${when(answeredAt)}` : `The cluster does not answer since ${when(answeredAt)}`,
-  'What you see is from then. Stores go on by themselves, and nothing that they report is lost.',
-  refusal.status === 0 ? 'This page tries again every second. Any other node shows the same console at its own address.'
-    : `${refusal.message} This page tries again every second; twinctl doctor says what to do.`);
+  refusal.status === 0 ? `No response from this node since ${when(answeredAt)}` : `The cluster has been unavailable since ${when(answeredAt)}`,
+  'The data below is from that time. Stores keep working, and no reports are lost.',
+  refusal.status === 0 ? 'Retrying every second. You can also open the console on any other node.'
+    : `Retrying every second; run twinctl doctor to diagnose the problem. Last error: ${refusal.message}`);
 
 search(searching);
 // The address goes on naming the screen.

@@ -1,18 +1,19 @@
-// Asks the node that served this page. The token is in this module's memory and nowhere else.
+// Requests to the node that served this page. Addresses are relative, so that a reverse proxy may serve the console under any path.
 
 const SCOPES = ['read', 'steer', 'operate'];
-/** Longer than a node takes that waits for another one to take over. */
+/** Longer than a node waits for a failover. */
 const ANSWER_TIMEOUT_MS = 15_000;
-/** Nothing of a request stays in the browser, and its token goes to no other address. @type {RequestInit} */
-const PRIVATE = { cache: 'no-store', credentials: 'omit', redirect: 'error' };
+/** Responses are not cached, and the token follows no redirect. @type {RequestInit} */
+const PRIVATE = { cache: 'no-store', credentials: 'same-origin', redirect: 'manual' };
 
+/** A token that is in this module's memory only; '': the session cookie authenticates. */
 let secret = '';
 /** @type {import('./types.d.ts').Token | null} */
 let token = null;
 
-/** Why a node did not do what it was asked for. */
+/** Why a request failed. */
 export class Refusal extends Error {
-  /** @param {number} status 0: there was no answer. @param {string} code @param {string} detail @param {string} [pointer] */
+  /** @param {number} status 0: there was no response. @param {string} code @param {string} detail @param {string} [pointer] */
   constructor(status, code, detail, pointer) {
     super(detail);
     this.status = status;
@@ -20,18 +21,26 @@ export class Refusal extends Error {
     this.pointer = pointer;
   }
 
-  /** Nobody said no: the same may be answered later. */
+  /** A retry may succeed. */
   get isPassing() {
     return this.status === 0 || this.status === 429 || this.status >= 502;
   }
+
+  /** The node does not accept the token. The status cannot tell: a proxy sends 401 too, and behind basic authentication a node sends 403. */
+  get isSignedOut() {
+    return this.code === 'unauthorized' || this.code === 'token-expired';
+  }
 }
 
+/** `Authorization` is left to a proxy. The header also proves that the request is not forged by another site. @param {string} bearer */
+const authentication = bearer => ({ 'Twinmesh-Console': bearer ? `Bearer ${bearer}` : 'session' });
+
 /**
- * Sends a request below /api/v1 and reads its answer as JSON. The body is sent as JSON, a `Blob` as it is.
+ * Sends a request below api/v1 and reads its response as JSON. The body is sent as JSON, a `Blob` as it is.
  * @param {string} method @param {string} path @param {unknown} [body] @param {number} [timeoutMs]
  * @returns {Promise<any>}
  */
-export const ask = (method, path, body, timeoutMs) => send(method, `/api/v1${path}`, { Authorization: `Bearer ${secret}` }, body, timeoutMs);
+export const ask = (method, path, body, timeoutMs) => send(method, `api/v1${path}`, authentication(secret), body, timeoutMs);
 
 /**
  * @param {string} method @param {string} address @param {Record<string, string>} headers @param {unknown} [body] @param {number} [timeoutMs]
@@ -39,8 +48,8 @@ export const ask = (method, path, body, timeoutMs) => send(method, `/api/v1${pat
  */
 async function send(method, address, headers, body, timeoutMs = ANSWER_TIMEOUT_MS) {
   if (body !== undefined) headers['Content-Type'] = body instanceof Blob ? body.type : 'application/json';
-  // With a key the nodes themselves send a change again whose answer was lost, and it takes effect once.
-  if (method === 'PATCH') headers['Idempotency-Key'] = crypto.randomUUID();
+  // With a key, nodes retry a change whose response was lost. `crypto.randomUUID` is missing over plain HTTP.
+  if (method === 'PATCH') headers['Idempotency-Key'] = crypto.getRandomValues(new Uint32Array(4)).join('-');
   let answer, text;
   try {
     answer = await fetch(address, {
@@ -49,27 +58,32 @@ async function send(method, address, headers, body, timeoutMs = ANSWER_TIMEOUT_M
     });
     text = await answer.text();
   } catch {
-    throw new Refusal(0, 'unreachable', 'The node does not answer.');
+    throw new Refusal(0, 'unreachable', 'The node is not responding.');
   }
   if (answer.ok) return text ? JSON.parse(text) : null;
-  /** @type {{ code?: string, detail?: string, pointer?: string }} */
-  let problem = {};
+  /** @type {{ code?: string, detail?: string, pointer?: string } | null} */
+  let problem = null;
   try {
     problem = JSON.parse(text);
   } catch {
-    // A proxy in between says it in its own way.
+    // A proxy's error page.
   }
-  throw new Refusal(answer.status, problem.code ?? 'unknown', problem.detail ?? `The node answered with ${answer.status}.`, problem.pointer);
+  const status = answer.type === 'opaqueredirect' ? 302 : answer.status;
+  throw new Refusal(status, problem?.code ?? 'unknown', problem?.detail ?? proxyError(status), problem?.pointer);
 }
 
+/** Explains an error without a problem body, which only a proxy sends. @param {number} status */
+const proxyError = status => status === 413 ? 'The request exceeds the body size limit of the proxy in front of the node. Raise that limit (nginx: client_max_body_size).'
+  : `The proxy in front of the node responded with HTTP ${status}.${[302, 401, 403].includes(status) ? ' Reload the page to sign in to the proxy.' : ''}`;
+
 /**
- * Opens a stream of events below /api/v1, which goes on behind the one with `lastId` unless that is ''.
+ * Opens an event stream below api/v1, which resumes after `lastId` unless that is ''.
  * @param {string} path @param {string} lastId @param {AbortSignal} signal
  */
 export async function observe(path, lastId, signal) {
-  const headers = { Authorization: `Bearer ${secret}`, ...(lastId && { 'Last-Event-ID': lastId }) };
-  const answer = await fetch(`/api/v1${path}`, { headers, signal, ...PRIVATE });
-  if (!answer.ok || !answer.body) throw new Refusal(answer.status, 'unknown', `The node answered with ${answer.status}.`);
+  const headers = { ...authentication(secret), ...(lastId && { 'Last-Event-ID': lastId }) };
+  const answer = await fetch(`api/v1${path}`, { headers, signal, ...PRIVATE });
+  if (!answer.ok || !answer.body) throw new Refusal(answer.status, 'unknown', `The node responded with HTTP ${answer.status}.`);
   return answer.body;
 }
 
@@ -79,35 +93,26 @@ export const get = path => ask('GET', path);
 /** Puts ids and names into a path. @param {TemplateStringsArray} texts @param {...string} values */
 export const path = (texts, ...values) => String.raw({ raw: texts }, ...values.map(encodeURIComponent));
 
-/** Who is signed in; null: nobody. */
+/** The token that is signed in; null: none. */
 export const signedIn = () => token;
 
-/** May the token do what needs this scope? @param {import('./types.d.ts').Scope} scope */
+/** Does the token have at least this scope? @param {import('./types.d.ts').Scope} scope */
 export const may = scope => token !== null && SCOPES.indexOf(token.scope) >= SCOPES.indexOf(scope);
 
 /** The only store that the token reaches; undefined: it reaches all. */
 export const ownStore = () => token?.site;
 
-/** Signs in, if the node takes the token. @param {string} text */
-export async function signIn(text) {
-  secret = text;
-  try {
-    token = await get('/token');
-  } catch (refusal) {
-    signOut();
-    throw refusal;
-  }
+/** Signs in with a token, or for '' with the session cookie. @param {string} bearer */
+export async function authenticate(bearer) {
+  token = await send('GET', 'api/v1/token', authentication(bearer));
+  secret = bearer;
 }
 
-/** Signs in with the code of a link, which the node exchanges for a token. @param {string} code */
-export async function signInByCode(code) {
-  const made = await send('POST', '/console/token', {}, { code });
-  secret = made.token;
-  token = made;
-}
+/** Exchanges the code of a sign-in link for a console token. @param {string} code @returns {Promise<string>} */
+export const exchange = async code => (await send('POST', 'console/token', authentication(''), { code })).token;
 
 /** Forgets the token. */
-export function signOut() {
+export function forget() {
   secret = '';
   token = null;
 }

@@ -6,7 +6,19 @@ const HANDLERS = /** @type {const} */ (['onclick', 'oninput', 'onsubmit', 'onkey
 
 /** What can be put into an element: no nothing, and no lists. @param {Child[]} children @returns {Node[]} */
 export const nodes = children => /** @type {any[]} */ (children).flat(9).filter(child => child != null && child !== false)
-  .map(child => child instanceof Node ? child : document.createTextNode(String(child)));
+  .map(child => child instanceof Node ? child : isolated(String(child)));
+
+const BIDI_CONTROLS = /[\u202a-\u202e\u2066-\u2069]/g;
+const RIGHT_TO_LEFT = /[\u0590-\u08ff\u200f\ufb1d-\ufdff\ufe70-\ufefc\u{10800}-\u{10fff}\u{1e800}-\u{1efff}]/u;
+
+/** A text that cannot reorder its neighbours. Controls such as U+202E are dropped, because error messages embed users' text. @param {string} text */
+function isolated(text) {
+  const node = document.createTextNode(text.replace(BIDI_CONTROLS, ''));
+  return RIGHT_TO_LEFT.test(text) ? h('bdi', node) : node;
+}
+
+/** Replaces an element's content. Use it instead of `textContent`, which isolates nothing. @param {Element} element @param {...Child} text */
+export const setText = (element, ...text) => element.replaceChildren(...nodes(text).filter(node => node.textContent));
 
 /** @param {string} space */
 const builder = space =>
@@ -18,17 +30,19 @@ const builder = space =>
       if (value == null || value === false) continue;
       // As a property, so that `update` can hand it on.
       if (key.startsWith('on')) element[key] = value;
+      else if (key === 'title' || key === 'aria-label') element.setAttribute(key, String(value).replace(BIDI_CONTROLS, ''));
       else element.setAttribute(key, value === true ? '' : String(value));
     }
-    element.append(...nodes(rest));
+    // The content of a text area is a value, which must stay as it is.
+    element.append(...tag === 'textarea' ? rest : nodes(rest));
     return element;
   };
 export const h = builder('http://www.w3.org/1999/xhtml');
 export const s = builder('http://www.w3.org/2000/svg');
 
 /**
- * Makes what is shown like what is new and leaves alone what is the same: focus, selection and scrolling stay. A form with
- * `data-own` belongs to who fills it in, and stays as it is.
+ * Makes what is shown like what is new and leaves alone what is the same: focus, selection, scrolling and open details stay.
+ * A form with `data-own` belongs to who fills it in, and stays as it is.
  * @param {any} shown @param {any} next
  */
 export function update(shown, next) {
@@ -38,7 +52,7 @@ export function update(shown, next) {
     return;
   }
   if (shown.dataset.own !== undefined) return;
-  for (const { name } of [...shown.attributes]) if (!next.hasAttribute(name)) shown.removeAttribute(name);
+  for (const { name } of [...shown.attributes]) if (!next.hasAttribute(name) && name !== 'open') shown.removeAttribute(name);
   for (const { name, value } of next.attributes) if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
   for (const handler of HANDLERS) shown[handler] = next[handler];
   updateChildren(shown, [...next.childNodes]);
@@ -106,7 +120,7 @@ export const mark = kind => s('svg', { class: 'mark', viewBox: '0 0 16 16', 'ari
 /** @param {string} kind @param {...Child} more */
 export const state = (kind, ...more) => h('span', { class: 'state' }, mark(kind), h('span', kind, ...more));
 
-/** @param {string} title @param {...Child} content */
+/** @param {Child} title @param {...Child} content */
 export const section = (title, ...content) => h('section', h('h2', title), ...content);
 /**
  * A table. The first cell of a row names it.
@@ -123,11 +137,8 @@ export const facts = list => h('dl', list.map(([name, ...value]) => h('div', h('
 /** An empty or a broken state: what is so, and what to do. @param {string} title @param {...Child} what */
 export const notice = (title, ...what) => h('div', { class: 'notice' }, h('h2', title), what.map(one => one && h('p', one)));
 
-/** Says something that happened, in view and to screen readers. @param {string} text */
-export function say(text) {
-  const said = /** @type {HTMLElement} */ (document.getElementById('said'));
-  said.textContent = text;
-}
+/** Says something that happened, in view and to screen readers. @param {...Child} text */
+export const say = (...text) => setText(/** @type {HTMLElement} */ (document.getElementById('said')), ...text);
 
 /** Enables a button after its work, and gives it back the focus that it lost when it was disabled. @param {HTMLButtonElement} button */
 export function enable(button) {
@@ -138,7 +149,7 @@ export function enable(button) {
 /** Asks once, in words, what is about to happen. @param {string} title @param {string[]} what @param {string} yes @param {() => void} act */
 export function confirm(title, what, yes, act) {
   const box = h('dialog', { 'aria-label': title }, h('h2', title), what.map(one => h('p', one)),
-    h('form', { method: 'dialog' }, h('button', { class: 'main', onclick: act }, yes), ' ', h('button', { autofocus: true }, 'Leave it as it is')));
+    h('form', { method: 'dialog' }, h('button', { class: 'main', onclick: act }, yes), ' ', h('button', { autofocus: true }, 'Go back')));
   box.addEventListener('close', () => box.remove());
   document.body.append(box);
   box.showModal();

@@ -15,11 +15,11 @@ const valueTable = (title, examples) => examples.length > 0 && table(title, [[ti
 /** @param {ChangePreview} preview */
 export function previewParts(preview) {
   const { twins, waves, unchanged, refused, refusals, examples, largest, suggestion } = preview;
-  if (!twins) return [h('p', 'No device matches.', suggestion && [' Numbers and strings never match each other: ', h('code', suggestion.where), ` matches ${many(suggestion.twins, 'device')}.`])];
+  if (!twins) return [h('p', 'No matching devices.', suggestion && [' Numbers and strings never match each other: ', h('code', suggestion.where), ` matches ${many(suggestion.twins, 'device')}.`])];
   return [
-    h('p', `${size(preview)} would get it.`, unchanged > 0 && ` Already up to date: ${count(unchanged)}.`),
+    h('p', `This change affects ${size(preview)}.`, unchanged > 0 && ` Already up to date: ${count(unchanged)}.`),
     waves.length > 1 && h('ol', { 'aria-label': 'Waves' }, waves.map(wave => h('li', wave.twins ? size(wave) : 'Empty wave'))),
-    refused > 0 && h('p', { class: 'wrong' }, `${many(refused, 'device')} would be refused, such as ${refusals[0].deviceId}: ${refusals[0].reason}`),
+    refused > 0 && h('p', { class: 'wrong' }, `${many(refused, 'device')} would be skipped because the change is invalid for them. Example: ${refusals[0].deviceId}: ${refusals[0].reason}`),
     valueTable('Examples', examples), twins - unchanged - refused > examples.length && valueTable('Largest changes', largest),
   ];
 }

@@ -1,6 +1,6 @@
 // A new change from a price list. The node reads the file.
 import { Refusal, ask, path } from './node.js';
-import { h, many, table, to } from './parts.js';
+import { h, many, setText, table, to } from './parts.js';
 import { previewParts } from './preview.js';
 
 const FILE_MIB_MAX = 128;
@@ -15,9 +15,9 @@ export function priceListForm(rule) {
   const wrong = h('p', { id: 'list-wrong', class: 'wrong', role: 'alert' }), found = h('div', { id: 'list-found', role: 'status' });
   const file = h('input', { id: 'list', type: 'file', required: true, accept: '.csv,.tsv,.txt,.xlsx', 'aria-describedby': 'list-wrong columns' });
   const id = h('input', { id: 'list-id', required: true, spellcheck: 'false', autocomplete: 'off', maxlength: 64, pattern: '[A-Za-z0-9._\\-]+', placeholder: 'prices-1224', title: 'Letters, digits, dots, dashes and underscores' });
-  const pace = h('select', { id: 'list-pace' }, h('option', { value: 'waves' }, 'One store first, then a tenth, then all'), h('option', { value: 'all' }, 'All at once'));
+  const pace = h('select', { id: 'list-pace' }, h('option', { value: 'waves' }, 'In waves: one store, then 10 %, then all'), h('option', { value: 'all' }, 'All at once'));
   const options = h('textarea', { id: 'list-options', rows: 2, spellcheck: 'false', placeholder: 'column Notes=ignore\nremoveMarker DELETE' });
-  const look = h('button', 'Read the list'), begin = h('button', { class: 'main', hidden: true });
+  const look = h('button', 'Preview list'), begin = h('button', { class: 'main', hidden: true });
   /** The bytes that were previewed, and the number of their faulty lines. */
   let content = new Blob(), skipped = 0;
   const back = () => {
@@ -30,24 +30,24 @@ export function priceListForm(rule) {
     return [name, value.join(' ')];
   }), ...more])}`;
   const problem = (/** @type {ListReport['faults'][0]} */ { line, column, detail, options: choices }) => h('p',
-    h('span', { class: 'wrong' }, line && `Line ${line}${column ? `, column ${column}` : ''}: `, detail),
+    h('span', { class: 'wrong' }, line && [`Line ${line}`, column && [', column ', column], ': '], detail),
     choices.map(({ name, value }) => [' ', h('button', { type: 'button', onclick: () => {
       options.value = `${options.value.trim()}\n${name} ${value}`.trim();
       // A placeholder is for the user to replace.
       /HEADER=|\.NAME$/.test(value) ? options.focus() : look.click();
     } }, `${name} ${value}`)]));
   const faults = (/** @type {ListReport} */ { problems, refused, faults }) => problems.length ? [h('p', 'The list is ambiguous. Correct the file, or choose an option:'), problems.map(problem)]
-    : refused > 0 && [h('p', `${many(refused, 'line')} would change no device:`), faults.slice(0, FAULTS_SHOWN).map(problem)];
+    : refused > 0 && [h('p', `${many(refused, 'line')} cannot be applied:`), faults.slice(0, FAULTS_SHOWN).map(problem)];
   const read = async () => {
-    if (file.files[0].size > FILE_MIB_MAX << 20) throw new Refusal(413, 'too-large', `The file is larger than ${FILE_MIB_MAX} MiB. Split it.`);
+    if (file.files[0].size > FILE_MIB_MAX << 20) throw new Refusal(413, 'too-large', `The file is larger than ${FILE_MIB_MAX} MiB. Split it into smaller files.`);
     const bytes = await file.files[0].arrayBuffer().catch(() => { throw new Refusal(400, 'unreadable', 'The file was changed or moved. Choose it again.'); });
     content = new Blob([bytes], { type: 'application/octet-stream' });
     /** @type {ListReport & { preview: import('./types.d.ts').ChangePreview }} */
     const report = await ask('POST', `/lists:preview${pace.value === 'waves' ? query(['waves', JSON.stringify(WAVES)]) : query()}`, content, UPLOAD_TIMEOUT_MS);
-    const columns = report.columns.map(({ header, role, property, type }) => [header, role === 'key' ? `selects by ${property}` : property ?? role, type]);
-    found.replaceChildren(h('div', columns.length > 0 && [table('Columns', [['Column'], ['Read as'], ['Type']], columns), previewParts(report.preview)], faults(report)));
+    const columns = report.columns.map(({ header, role, property, type }) => [header, role === 'key' ? `selects devices by ${property}` : property ?? role, type]);
+    found.replaceChildren(h('div', columns.length > 0 && [table('Columns', [['Column'], ['Used as'], ['Type']], columns), previewParts(report.preview)], faults(report)));
     skipped = report.refused;
-    begin.textContent = skipped ? 'Start without these lines' : 'Send the list';
+    begin.textContent = skipped ? 'Start without these lines' : 'Start rollout';
     begin.hidden = !report.preview.twins;
   };
   const send = async () => {
@@ -68,7 +68,7 @@ export function priceListForm(rule) {
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
       back();
-      wrong.textContent = refusal.message;
+      setText(wrong, refusal.message);
     } finally {
       look.disabled = false;
     }
@@ -78,5 +78,5 @@ export function priceListForm(rule) {
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: back },
     h('label', { for: 'list' }, 'File (CSV or xlsx)'), file, h('label', { for: 'list-id' }, 'Name'), id, h('label', { for: 'list-pace' }, 'Rollout'), pace,
     h('label', { for: 'list-options' }, 'Options, one per line'), options, wrong, found, h('div', { class: 'buttons' }, look, begin),
-    h('p', { id: 'columns', class: 'soft' }, 'The column ', h('code', 'id'), ', or ', h('code', 'site'), ' and tags such as ', h('code', 'tags.sku'), ', select the devices. The others, such as ', h('code', 'price'), ', are desired properties.'));
+    h('p', { id: 'columns', class: 'soft' }, 'Select devices with an ', h('code', 'id'), ' column, or with ', h('code', 'site'), ' and tag columns such as ', h('code', 'tags.sku'), '. Other columns, such as ', h('code', 'price'), ', set desired properties.'));
 }

@@ -8,17 +8,17 @@ export function fault(text) {
   try {
     patch = JSON.parse(text);
   } catch {
-    return 'This is no JSON yet. It looks like {"price": 2.49}; texts and names stand in double quotes.';
+    return 'Invalid JSON. Put names and strings in double quotes, as in {"price": 2.49}.';
   }
-  if (patch === null || typeof patch !== 'object' || Array.isArray(patch)) return 'Write an object, such as {"price": 2.49}.';
-  return Object.keys(patch).length ? broken(patch) : 'Name what should change.';
+  if (patch === null || typeof patch !== 'object' || Array.isArray(patch)) return 'Enter a JSON object, such as {"price": 2.49}.';
+  return Object.keys(patch).length ? broken(patch) : 'Enter at least one property.';
 }
 
 /** @param {unknown} value @returns {string} */
 function broken(value) {
-  if (Number.isInteger(value) && Math.abs(/** @type {number} */ (value)) > INTEGER_MAX) return `${value} is too large: whole numbers go to 2^52. Write it as a text.`;
+  if (Number.isInteger(value) && Math.abs(/** @type {number} */ (value)) > INTEGER_MAX) return `${value} exceeds the integer limit of 2^52. Use a string instead.`;
   if (value === null || typeof value !== 'object') return '';
   const odd = !Array.isArray(value) && Object.keys(value).find(key => /[.$ \p{Cc}]/u.test(key));
-  if (odd) return `The name “${odd}” has a dot, a $ or a space. Try “${odd.replace(/[.$ \p{Cc}]+/gu, '_')}”.`;
+  if (odd) return `The name “${odd}” must not contain a dot, a $ or a space. Try “${odd.replace(/[.$ \p{Cc}]+/gu, '_')}”.`;
   return Object.values(value).map(broken).find(Boolean) ?? '';
 }

@@ -1,32 +1,36 @@
-// One field for a store's or a gateway's title, the id of a device or a change, or a question. It says what Enter will do before it is pressed.
+// One field that finds stores, gateways, devices and changes, or runs a query. It shows what Enter will do.
 import { Refusal, get, ownStore, path } from './node.js';
 import { asked, h, to } from './parts.js';
 
 const SHOWN_MAX = 7;
-/** Gateways are looked for by the node, once somebody has stopped typing for so long. */
+/** The node is asked for gateways and a device id once somebody has stopped typing for so long. */
 const TYPING_MS = 200;
 const RETRY_MS = 1_000;
 
+/** Kind, text and address. @typedef {[string, import('./types.d.ts').Child, string]} Entry */
+
 /** @param {HTMLFormElement} form */
 export function search(form) {
-  /** Kind, text and address. @type {[string, string, string][]} */
+  /** @type {Entry[]} */
   let list = [];
   /** @type {import('./types.d.ts').SiteSummary[]} */
   let sites = [];
-  /** Gateways whose title holds what was typed. @type {[string, string, string][]} */
+  /** Gateways whose title holds what was typed. @type {Entry[]} */
   let gateways = [];
   /** Ids of changes. @type {string[]} */
   let changes = [];
+  /** The latest text that was the id of a device. */
+  let deviceId = '';
   let at = 0, typing = 0;
-  const field = h('input', { type: 'search', id: 'field', placeholder: 'Store, gateway, device or question', 'aria-label': 'Search for a store, a gateway or a device, or ask a question',
+  const field = h('input', { type: 'search', id: 'field', placeholder: 'Search or enter a query', 'aria-label': 'Search stores, devices and tags, or enter a query',
     autocomplete: 'off', spellcheck: 'false', role: 'combobox', 'aria-expanded': 'false', 'aria-controls': 'found', 'aria-autocomplete': 'list' });
-  const found = h('ul', { id: 'found', role: 'listbox', 'aria-label': 'Found', hidden: true });
+  const found = h('ul', { id: 'found', role: 'listbox', 'aria-label': 'Suggestions', hidden: true });
   const close = () => {
     found.hidden = true;
     field.setAttribute('aria-expanded', 'false');
     field.removeAttribute('aria-activedescendant');
   };
-  const go = (/** @type {[string, string, string]} */ [, , href]) => {
+  const go = (/** @type {Entry} */ [, , href]) => {
     close();
     field.value = '';
     gateways = [];
@@ -48,14 +52,14 @@ export function search(form) {
     const text = field.value.trim(), word = text.toLowerCase();
     const rank = (/** @type {import('./types.d.ts').SiteSummary} */ site) => Number(site.id.toLowerCase() !== word && site.title?.toLowerCase() !== word);
     const stores = !word ? [] : sites.filter(site => `${site.title ?? ''} ${site.id}`.toLowerCase().includes(word)).sort((a, b) => rank(a) - rank(b));
-    list = stores.slice(0, SHOWN_MAX).map(site => ['Store', site.title ? `${site.title}, ${site.id}` : site.id, to('store', site.id)]);
+    list = stores.slice(0, SHOWN_MAX).map(site => ['Store', site.title ? [site.title, `, ${site.id}`] : site.id, to('store', site.id)]);
     list.push(...gateways.slice(0, SHOWN_MAX));
     const named = !word ? [] : changes.filter(id => id.toLowerCase().includes(word)).slice(0, SHOWN_MAX);
-    const isQuestion = /[=<>([]|^select\b/i.test(text), isId = text !== '' && !(isQuestion && /\s/.test(text));
-    if (isQuestion) list.unshift(['Ask', text, asked(text)]);
-    // Part of a change's id does not come before a device of just that id.
+    if (/[=<>([]|^select\b/i.test(text)) list.unshift(['Run query', text, asked(text)]);
+    if (text && text === deviceId) list.unshift(['Device', text, to('device', text)]);
     if (named.includes(text)) list.push(['Change', text, to('change', text)]);
-    if (isId) list.push(['Device', text, to('device', text)]);
+    // That scans all twins, so it waits for Enter.
+    if (text) list.push(['Search devices for', text, `#/ask?search=${encodeURIComponent(text)}`]);
     for (const id of named) if (id !== text) list.push(['Change', id, to('change', id)]);
     at = 0;
     open();
@@ -77,14 +81,20 @@ export function search(form) {
     const holders = text ? await summary(path`/sites:summary?gatewayTitle=${text}`, () => text === field.value.trim()) : null;
     if (!holders?.length || text !== field.value.trim() || document.activeElement !== field) return;
     gateways = holders.flatMap(site => (site.gatewaysFound ?? []).map(({ name, title }) =>
-      /** @type {[string, string, string]} */ (['Gateway', `${title}, ${name} in ${site.title ?? site.id}`, to('store', site.id)])));
+      /** @type {Entry} */ (['Gateway', [title, `, ${name} in `, site.title ?? site.id], to('store', site.id)])));
     look();
+  };
+  const lookForDevice = async () => {
+    const text = field.value.trim();
+    if (!/^\S+$/.test(text) || !await get(path`/twins/${text}/tags`).catch(() => null) || text !== field.value.trim()) return;
+    deviceId = text;
+    if (document.activeElement === field) look();
   };
   field.addEventListener('input', () => {
     gateways = [];
     look();
     clearTimeout(typing);
-    typing = setTimeout(lookForGateways, TYPING_MS);
+    typing = setTimeout(() => Promise.all([lookForGateways(), lookForDevice()]), TYPING_MS);
   });
   field.addEventListener('focus', async () => {
     sites = await summary('/sites:summary') ?? sites;

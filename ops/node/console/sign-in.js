@@ -1,6 +1,7 @@
 // Signing in: with an admin token, or with the code of a link.
-import { Refusal, signIn, signInByCode } from './node.js';
-import { enable, h, notice } from './parts.js';
+import { Refusal, exchange } from './node.js';
+import { enable, h, notice, say, setText } from './parts.js';
+import { signIn } from './session.js';
 
 /**
  * The form that takes a token.
@@ -13,14 +14,14 @@ export function signInForm(then, why) {
   const submit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     const token = field.value.trim();
-    if (!/^[\x21-\x7e]+$/.test(token)) return void (wrong.textContent = 'A token is one line without spaces.');
+    if (!/^[\x21-\x7e]+$/.test(token)) return setText(wrong, 'Enter the token as one line without spaces.');
     button.disabled = true;
     try {
-      await signIn(token);
+      say(await signIn(token));
       then();
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
-      wrong.textContent = refusal.status === 401 ? 'No token of this cluster, or not any more.' : refusal.message;
+      setText(wrong, refusal.isSignedOut ? 'This token is invalid, expired or revoked.' : refusal.message);
     } finally {
       enable(button);
     }
@@ -28,22 +29,22 @@ export function signInForm(then, why) {
   return [
     h('h1', 'Sign in'),
     h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'token' }, 'Admin token'), field, wrong, button),
-    notice('No token at hand?', h('span', { id: 'about' }, 'The first one is in admin.token in the data directory of the first node. ',
-      'Or run twinctl console, which prints a link that signs in by itself. ',
-      'The page keeps the token in memory alone: it is forgotten when the page is closed or loaded anew.')),
+    notice('Need a token?', h('span', { id: 'about' }, 'The initial token is in the file admin.token in the first node’s data directory. ',
+      'You can also run ', h('code', 'twinctl console'), ', which prints a sign-in link. ',
+      'You stay signed in for up to 12 hours. The browser does not store the admin token.')),
   ];
 }
 
 /**
- * Signs in with the code of a link, if the address has one. The address forgets it at once.
- * @returns {Promise<string> | undefined} Why nobody is signed in; '': somebody is.
+ * Signs in with the code of a link, if the address has one. The code is removed from the address at once.
+ * @returns {Promise<string> | undefined} An error or a warning, or ''.
  */
 export function openLink() {
   const code = location.hash.match(/^#code=(.*)$/)?.[1];
   if (code === undefined) return undefined;
   history.replaceState(null, '', '#/stores');
-  return signInByCode(code).then(() => '', refusal => {
+  return exchange(code).then(signIn).catch(refusal => {
     if (!(refusal instanceof Refusal)) throw refusal;
-    return refusal.status === 401 ? 'This link was used before, or is older than a minute. Ask for a new one: twinctl console.' : refusal.message;
+    return refusal.code === 'code-over' ? 'This sign-in link has expired or was already used. Run twinctl console for a new link.' : refusal.message;
   });
 }

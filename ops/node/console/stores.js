@@ -1,29 +1,33 @@
-// Stores: which one needs somebody, and why?
+// Stores: which ones need attention, and why?
 import { count, h, link, many, mark, notice, percent, section, table, to, when } from './parts.js';
+import { loadOpenAlarms } from './open-alarms.js';
 import { kinds, loadSummary, name, told, troubles, weight } from './trouble.js';
 
 const LISTED_MAX = 50;
 /** The row of a store without trouble. @type {import('./types.d.ts').Trouble} */
-const FINE = { kind: 'fine', size: 0, says: 'All is well.', todo: '' };
+const FINE = { kind: 'fine', size: 0, says: 'No problems.', todo: '' };
 /** With store-2 before store-10. */
 const byName = new Intl.Collator('en', { numeric: true });
 
 /** Of equal troubles the older is worse, and one whose beginning is not known comes last. @param {string | number | null | undefined} since */
 const began = since => since ? new Date(since).getTime() : Number.MAX_SAFE_INTEGER;
 
-/** @type {import('./types.d.ts').Screen<import('./types.d.ts').Summary>} */
+/** @type {import('./types.d.ts').Screen<import('./types.d.ts').Summary & { alarms: import('./types.d.ts').OpenAlarms }>} */
 export const stores = {
   // The node computes it anew every ten seconds, and shows the devices once they are counted.
   every: data => (data?.countedAt === null ? 1_000 : 10_000),
-  load: loadSummary,
-  draw({ data: { sites: all, at, countedAt }, query }) {
+  async load() {
+    const [summary, alarms] = await Promise.all([loadSummary(), loadOpenAlarms('')]);
+    return { ...summary, alarms };
+  },
+  draw({ data: { sites: all, at, countedAt, alarms }, query }) {
     // Every cluster has `default` from the beginning.
     const sites = all.filter(site => site.id !== 'default' || site.gateways || site.twins?.total).sort((a, b) => byName.compare(name(a), name(b)));
     if (!sites.length) {
-      return [h('h1', 'No store yet'), notice('Make the first one', h('code', 'twinctl site set store-1 --enrolment open'),
-        'Then give its gateways credentials, and they show up here by themselves. To look around first, run twind demo.')];
+      return [h('h1', 'No stores yet'), notice('Create the first store', h('code', 'twinctl site set store-1 --enrolment open'),
+        'Then add its gateways with twinctl gateway add. To explore with sample data, run twind demo.')];
     }
-    const found = new Map(sites.map(site => [site, troubles(site)])), troubled = sites.filter(site => found.get(site)?.length);
+    const found = new Map(sites.map(site => [site, troubles(site, alarms)])), troubled = sites.filter(site => found.get(site)?.length);
     // A store is listed under each of its troubles: one with an alarm may be late as well.
     const having = (/** @type {string | null} */ kind) => troubled.flatMap(site => {
       const all = found.get(site) ?? [], first = all.find(one => !kind || one.kind === kind);
@@ -42,18 +46,18 @@ export const stores = {
       first.since ? when(first.since) : '–',
     ]);
     return [
-      h('h1', sites.length === 1 ? `The store ${troubled.length ? 'needs somebody' : 'is well'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} somebody` : `All ${count(sites.length)} stores are well`),
-      h('p', { class: 'lead' }, countedAt === null ? 'Devices are being counted. ' : devices ? `${percent(complete, devices)} of ${many(devices, 'device')} have all that they should. ` : 'No device yet. ', `As of ${when(at)}.`),
+      h('h1', sites.length === 1 ? `The store ${troubled.length ? 'needs attention' : 'is healthy'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} attention` : `All ${count(sites.length)} stores are healthy`),
+      h('p', { class: 'lead' }, countedAt === null ? 'Counting devices… ' : devices ? `${percent(complete, devices)} of ${many(devices, 'device')} in sync. ` : 'No devices yet. ', `Updated ${when(at)}.`),
       h('ul', { class: 'legend' }, Object.entries(kinds).map(([kind, { name }]) => {
         const n = having(kind).length;
         return n > 0 && h('li', mark(kind), link(`#/stores?why=${kind}`, `${count(n)} ${name}`));
-      }), fine.length > 0 && h('li', mark('fine'), link('#/stores?why=fine', `${count(fine.length)} fine`))),
+      }), fine.length > 0 && h('li', mark('fine'), link('#/stores?why=fine', `${count(fine.length)} healthy`))),
       h('div', { class: 'split' },
-        section(why ? `Only: ${kinds[why]?.name ?? why}` : 'Worst first',
-          why && h('p', link(to('stores'), 'Show all that need somebody')),
-          rows.length ? table(why === 'fine' ? 'Stores that are well' : 'Stores that need somebody, worst first', [['Store and reason'], ['Since', 'n']], rows)
-            : h('p', why ? 'None at the moment.' : 'No store is cut off, late or has an alarm. A store shows up here once a device lacks for 15 minutes what it should have.'),
-          shown.length > listed.length && h('p', link(`#/stores?all${why ? `&why=${why}` : ''}`, `And ${count(shown.length - listed.length)} more`))),
+        section(why ? kinds[why] ? `Stores ${kinds[why].name}` : 'Healthy stores' : 'Needs attention',
+          why && h('p', link(to('stores'), 'Show all stores that need attention')),
+          rows.length ? table(why === 'fine' ? 'Healthy stores' : 'Stores that need attention, most severe first', [['Store and status'], ['Since', 'n']], rows)
+            : h('p', why ? 'None.' : 'No problems. A store is listed here if it is offline, has an alarm or a backlog, or has a device that rejects a value or is out of sync for 15 minutes.'),
+          shown.length > listed.length && h('p', link(`#/stores?all${why ? `&why=${why}` : ''}`, `Show ${count(shown.length - listed.length)} more`))),
         section('All stores', squares(sites, found))),
     ];
   },
@@ -73,8 +77,8 @@ function squares(sites, found) {
     event.preventDefault();
     next.focus();
   };
-  return h('div', { class: 'squares', role: 'group', 'aria-label': 'All stores; arrow keys go from one to the next', onkeydown: step }, sites.map((site, at) => {
-    const { kind, says } = found.get(site)?.[0] ?? {}, text = `${name(site)}: ${says ?? 'fine'}`;
+  return h('div', { class: 'squares', role: 'group', 'aria-label': 'All stores; use the arrow keys to move between them', onkeydown: step }, sites.map((site, at) => {
+    const { kind, says } = found.get(site)?.[0] ?? {}, text = `${name(site)}: ${says ?? 'healthy'}`;
     return h('a', { href: to('store', site.id), title: text, 'aria-label': text, tabindex: at ? -1 : 0 }, kind && mark(kind));
   }));
 }

@@ -17,7 +17,7 @@ export function timelineSection({ timeline: samples, begunAt, endedAt, method },
   const last = /** @type {ChangeSample} */ (samples.at(-1));
   // The active node has the counts in memory, so one that took over later has none of the time before.
   if (endedAt && samples.length === 1 && at(last) - Date.parse(endedAt) > SHORT_MS) {
-    return section('Over time', h('p', { class: 'soft' }, 'Not known: the active node took over after this change ended.'));
+    return section('Progress', h('p', { class: 'soft' }, 'No chart is available, because a failover or restart happened after this change ended.'));
   }
   const until = Math.max(from + 1_000, at(last) + (at(last) - from) * TAIL, endedAt ? 0 : Date.now());
   const time = (/** @type {number} */ ms) => until - from < SHORT_MS ? seconds.format(ms) : when(ms);
@@ -26,9 +26,9 @@ export function timelineSection({ timeline: samples, begunAt, endedAt, method },
     class: look, d: `M0 ${HEIGHT}${samples.map(sample => `H${x(at(sample))}V${(HEIGHT * (1 - Math.min(1, top(sample) / all))).toFixed(1)}`).join('')}H${WIDTH}V${HEIGHT}z`,
   });
   const firsts = samples.filter((sample, i) => i === 0 || sample.wave !== samples[i - 1].wave);
-  const names = method ? ['Carried it out', 'Failed', 'Being called'] : ['Have it', 'Refuse it', 'No answer yet'];
+  const names = method ? ['Succeeded', 'Failed', 'In progress'] : ['Applied', 'Rejected', 'In progress'];
   const key = (/** @type {string} */ look, /** @type {string} */ text) => h('li', h('span', { class: `key ${look}` }), text);
-  return section('Over time',
+  return section('Progress',
     h('div', { class: 'timeline' },
       h('div', { class: 'shares', 'aria-hidden': 'true' }, h('span', '100 %'), h('span', '50 %'), h('span', '0')),
       s('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img',
@@ -36,9 +36,9 @@ export function timelineSection({ timeline: samples, begunAt, endedAt, method },
       area('open', sample => sample.done + sample.failed + sample.open), area('failed', sample => sample.done + sample.failed), area('done', sample => sample.done),
       s('path', { class: 'rule', d: `M0 ${HEIGHT / 2}H${WIDTH}` }), firsts.slice(1).map(sample => s('path', { class: 'wave', d: `M${x(at(sample))} 0V${HEIGHT}` }))),
       h('div', { class: 'times', 'aria-hidden': 'true' }, [from, (from + until) / 2, until].map(ms => h('span', time(ms))))),
-    h('ul', { class: 'legend' }, key('done', names[0]), samples.some(sample => sample.failed) && key('failed', names[1]), key('open', names[2]), firsts.length > 1 && key('wave', 'A wave begins')),
-    at(samples[0]) - from > (until - from) * TAIL && h('p', { class: 'soft' }, `The active node has no count from before ${time(at(samples[0]))}.`),
-    h('div', { class: 'hear' }, table('The change over time', [['When'], ['Wave'], ...names.map(name => /** @type {[string]} */ ([name]))],
+    h('ul', { class: 'legend' }, key('done', names[0]), samples.some(sample => sample.failed) && key('failed', names[1]), key('open', names[2]), firsts.length > 1 && key('wave', 'Start of a wave')),
+    at(samples[0]) - from > (until - from) * TAIL && h('p', { class: 'soft' }, `No data before ${time(at(samples[0]))}.`),
+    h('div', { class: 'hear' }, table('Progress over time', [['Time'], ['Wave'], ...names.map(name => /** @type {[string]} */ ([name]))],
       [...new Set([...firsts, last])].map(sample => [time(at(sample)), sample.wave, count(sample.done), count(sample.failed), count(sample.open)]))));
 }
 

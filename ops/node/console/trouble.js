@@ -4,16 +4,18 @@ import { link, many, to, when } from './parts.js';
 
 /** Kinds of trouble, the worst first. @type {Record<string, { name: string }>} */
 export const kinds = {
-  cut: { name: 'cut off' },
+  cut: { name: 'offline' },
   alarm: { name: 'with alarms' },
-  refused: { name: 'with refused values' },
-  late: { name: 'late' },
-  silent: { name: 'partly silent' },
-  backlog: { name: 'backlog' },
+  refused: { name: 'with rejected values' },
+  late: { name: 'with late devices' },
+  silent: { name: 'partly offline' },
+  backlog: { name: 'with a backlog' },
 };
 const order = Object.keys(kinds);
 /** Reports that wait longer than this in a gateway are told. */
 const BACKLOG_AGE_MS = 60_000;
+/** Puts a store with a critical alarm before those with many minor ones. */
+const CRITICAL_WEIGHT = 1e6;
 /** Titles seldom change, and the summary that has them is large. */
 const TITLES_EVERY_MS = 10 * 60_000;
 /** A screen waits no longer for titles: ids do as well. */
@@ -61,45 +63,54 @@ export const told = ({ says, href }) => {
 /** Orders troubles: the heavier one is worse. @param {Trouble} trouble */
 export const weight = ({ kind, size }) => (order.length - order.indexOf(kind)) * 1e9 + size;
 
-/** All troubles of a store, the worst first; none: it is well. @param {SiteSummary} site */
-export function troubles(site) {
-  const { late = 0, lateSince, lateDeviceId, rejected = 0, rejectedDeviceId, alarms = 0, latestAlarm } = site.twins ?? {};
-  const away = site.gateways - site.connected, isCut = away > 0 && !site.connected;
+/** @param {SiteSummary} site @param {import('./types.d.ts').OpenAlarms} open @returns {Trouble | undefined} */
+function alarmTrouble({ id, twins }, { items, isComplete }) {
+  const own = items.filter(alarm => alarm.site === id), latest = isComplete ? null : twins?.latestAlarm;
+  const worst = own[0] ?? (latest && { ...latest, openedAt: latest.at }), size = own.length || (twins?.alarms ?? 0);
+  if (!worst) return undefined;
+  const { name, deviceId, severity, openedAt } = worst;
+  return { kind: 'alarm', since: openedAt, size: size + (severity === 'critical' ? CRITICAL_WEIGHT : 0), device: deviceId,
+    says: `${size > 1 ? `${many(size, 'open alarm')}. ` : ''}${severity[0].toUpperCase()}${severity.slice(1)} alarm${deviceId ? ` on ${deviceId}` : ''}: ${name}`,
+    todo: 'An alarm stays open until its device or rule clears it, or you do.' };
+}
+
+/** All troubles of a store, the worst first; none: it is healthy. @param {SiteSummary} site @param {import('./types.d.ts').OpenAlarms} alarms */
+export function troubles(site, alarms) {
+  const { late = 0, lateSince, lateDeviceId, rejected = 0, rejectedDeviceId, mqtt = 0, mqttConnected } = site.twins ?? {};
+  const offline = site.gateways - site.connected, isCut = offline > 0 && !site.connected, alarm = alarmTrouble(site, alarms);
+  const checkLine = 'Call the store: its router, internet connection or power is probably down.';
+  // The node itself is the gateway of MQTT devices, and stays connected without them.
+  const mqttOutage = mqtt > 0 && !mqttConnected && { size: mqtt, says: mqtt === 1 ? 'The only MQTT device is offline.' : `All ${many(mqtt, 'MQTT device')} are offline.`, todo: checkLine };
   /** @type {Trouble[]} */
   const found = [];
-  if (isCut) {
-    const says = `${away === 1 ? 'Its only gateway is' : away === 2 ? 'Both gateways are' : `All ${away} gateways are`} away.`;
+  if (mqttOutage && site.gateways <= 1) found.push({ kind: 'cut', ...mqttOutage });
+  else if (isCut) {
+    const says = `${offline === 1 ? 'The only gateway is' : offline === 2 ? 'Both gateways are' : `All ${offline} gateways are`} offline.`;
     found.push(site.awaySince
-      ? { kind: 'cut', since: site.awaySince, size: site.gateways, says,
-        todo: 'Call the store: most likely the router, the line or the power is off. Nothing is lost: reports wait in the gateways, and changes here.' }
-      : { kind: 'cut', size: 0, says,
-        todo: 'Since when is not known: this node has led for a shorter time, or they never came. If the store is new, start its gateways with their credentials. If not, call it: most likely the router, the line or the power is off.' });
+      ? { kind: 'cut', since: site.awaySince, size: site.gateways, says, todo: `${checkLine} No data is lost: reports are queued in the gateways, and changes in the cluster.` }
+      : { kind: 'cut', size: 0, says, todo: `No gateway has connected since the last failover or restart. ${checkLine} If the store is new, start its gateways.` });
   }
-  if (latestAlarm) {
-    const { name, deviceId, at } = latestAlarm;
-    found.push({ kind: 'alarm', since: at, size: alarms, says: `${many(alarms, 'device')} with an alarm, the latest ${name} of ${deviceId}.`, device: deviceId,
-      href: alarms === 1 ? to('device', deviceId) : undefined,
-      todo: 'Open the device for what it says. An alarm goes once the device says that it is over, and after 24 hours.' });
-  }
+  if (alarm) found.push(alarm);
   if (rejected) {
-    found.push({ kind: 'refused', size: rejected, says: `${many(rejected, 'device refuses', 'devices refuse')} a value${rejected === 1 ? '' : `, among them ${rejectedDeviceId}`}.`,
-      device: rejectedDeviceId, href: devicesOf(site.id, 'rejected'), todo: 'Its page says why, as far as the device told. Set a value that it takes.' });
+    found.push({ kind: 'refused', size: rejected, says: `${many(rejected, 'device')} rejected a value${rejected === 1 ? '' : `, including ${rejectedDeviceId}`}.`,
+      device: rejectedDeviceId, href: devicesOf(site.id, 'rejected'), todo: 'The device’s page shows the reason. Set a value that the device accepts.' });
   }
   if (late) {
-    found.push({ kind: 'late', since: lateSince, size: late, says: `${many(late, 'device lacks', 'devices lack')} what ${late === 1 ? 'it' : 'they'} should have for more than 15 minutes.`,
+    found.push({ kind: 'late', since: lateSince, size: late, says: `${many(late, 'device has', 'devices have')} been out of sync for more than 15 minutes.`,
       device: lateDeviceId, href: devicesOf(site.id, 'late'),
-      todo: !site.gateways ? 'The store has no gateway that could bring it.' : away ? 'Bring back the gateways that are away: what waits then goes out by itself.'
-        : 'Their gateways are connected: look at the devices’ batteries and range.' });
+      todo: !site.gateways ? 'The store has no gateway to deliver the values.' : offline ? 'Reconnect the offline gateways. Pending values are then delivered automatically.'
+        : 'All gateways are online. Check the devices’ batteries and radio range.' });
   }
-  if (away && !isCut) {
-    found.push({ kind: 'silent', since: site.awaySince, size: away, says: `${away} of ${site.gateways} gateways ${away === 1 ? 'is' : 'are'} away.`,
-      todo: 'Look at power and cable there. Its devices go on through others in reach.' });
+  if (mqttOutage && site.gateways > 1 && !isCut) found.push({ kind: 'silent', ...mqttOutage, todo: 'Check their power and network connection.' });
+  if (offline && !isCut) {
+    found.push({ kind: 'silent', since: site.awaySince, size: offline, says: `${offline} of ${site.gateways} gateways ${offline === 1 ? 'is' : 'are'} offline.`,
+      todo: 'Check power and cables. Devices in range of another gateway keep working.' });
   }
-  // Gateways that are away tell nothing new of their backlog.
+  // The backlog of offline gateways is out of date.
   if (!isCut && site.oldestMessageMs > BACKLOG_AGE_MS) {
     const since = Date.now() - site.oldestMessageMs;
-    found.push({ kind: 'backlog', since, size: site.backlogMessages, says: `${many(site.backlogMessages, 'report waits', 'reports wait')} in the gateways, the oldest since ${when(since)}.`,
-      todo: 'The line is slow, or something else uses it. Alarms go first, reports as there is room.' });
+    found.push({ kind: 'backlog', since, size: site.backlogMessages, says: `${many(site.backlogMessages, 'report is', 'reports are')} queued in the gateways, the oldest since ${when(since)}.`,
+      todo: 'The store’s connection is slow or congested. Alarms are sent before reports.' });
   }
   return found;
 }

@@ -1,12 +1,12 @@
 // What the screens read of the REST's answers, and how a screen is made. For `tsc`, which CI runs; browsers never see this file.
 
 export type Scope = 'read' | 'steer' | 'operate';
-export type Token = { name: string; scope: Scope; site?: string; expiresAt: string | null };
+export type Token = { name: string; scope: Scope; site?: string; consoleOf?: string; expiresAt: string | null };
 
 export type Alarm = { deviceId: string; name: string; severity: string; at: string; payload?: unknown };
 export type TwinCounts = {
   total: number; unapplied: number; late: number; lateSince: string | null; lateDeviceId: string | null;
-  rejected: number; rejectedDeviceId: string | null; alarms: number; latestAlarm: Alarm | null;
+  rejected: number; rejectedDeviceId: string | null; alarms: number; latestAlarm: Alarm | null; mqtt?: number; mqttConnected?: number;
 };
 export type SiteSummary = {
   id: string; title?: string | null; gateways: number; connected: number; awaySince: string | null;
@@ -34,7 +34,9 @@ export type Twin = {
   properties: { desired: Section; reported: Section }; convergence: Record<string, Progress>;
 };
 
-/** Twins of a store. A filtered page says when it was read, and how many requests that took. */
+/** The devices of a list: those for which `condition` and `keep` hold. With `site`, the condition selects just that store. */
+export type Selection = { condition: string; site?: string; keep?: (twin: Twin) => boolean };
+/** A page of a device list, with when it was read and how many requests that took. */
 export type TwinPage = { twins: Twin[]; next: string | null; readAt?: number; requests?: number };
 
 export type HistoryDiff = { version: number; patch: Section; before: Section; shortened?: boolean; omitted?: string[] };
@@ -48,6 +50,8 @@ export type AlarmOccurrence = {
   site: string; deviceId: string | null; name: string; source: string; number: number; severity: string; openedAt: string; details: unknown;
   acknowledged: Stamp | null; cleared: Stamp | null;
 };
+/** The most severe first. */
+export type OpenAlarms = { items: AlarmOccurrence[]; isComplete: boolean };
 export type Series = { name: string; step: string; points: [string, number, number][] };
 export type Reminder = { name: string; dueAt: string; every: string | null };
 export type Device = {

@@ -9,7 +9,7 @@ use crate::http::{Client, Response};
 use crate::world::World;
 
 /// Bound of all files together, each compressed by itself.
-const BYTES_MAX: usize = 60_000;
+const BYTES_MAX: usize = 72_000;
 
 fn compressed_bytes(text: &str) -> usize {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -42,7 +42,10 @@ async fn every_file_that_the_page_needs_is_served_under_a_strict_policy() {
         assert!(!text.contains("innerHTML"), "{path}: texts become markup");
         let quoted = text.split(['"', '\'']);
         wanted.extend(
-            quoted.clone().filter(|text| text.starts_with("/console/") && text.contains('.')).map(str::to_owned),
+            quoted
+                .clone()
+                .filter(|text| text.starts_with("console/") && text.contains('.'))
+                .map(|path| format!("/{path}")),
         );
         wanted.extend(
             quoted
@@ -98,6 +101,49 @@ async fn a_code_is_good_once_for_a_token_of_the_same_scope_that_ends_with_the_on
     // And a later token of that name is another one.
     admin.post("tokens", json!({ "name": "desk", "scope": "operate" })).expect(201);
     assert_eq!(page.get("token").problem(401), "unauthorized");
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_cookie_needs_the_console_header_and_ends_at_sign_out() {
+    let world = World::start().await;
+    let admin = world.client();
+    assert_eq!(admin.send("POST", "console:signIn", &[], None).problem(409), "not-a-console-token");
+    let code = admin.send("POST", "console:invite", &[], None).expect(201).json()["code"].take();
+    let page = with_token(&admin, &exchange(&admin, &code).expect(201).json()["token"]);
+    let set_cookie = |path| page.send("POST", path, &[], None).expect(204).header("set-cookie").unwrap().to_owned();
+    let cookie = format!("twinmesh-session={}", page.token);
+    assert_eq!(set_cookie("console:signIn"), format!("{cookie}; HttpOnly; SameSite=Strict; Secure"));
+    assert_eq!(set_cookie("console:signIn?plainHttp=true"), format!("{cookie}; HttpOnly; SameSite=Strict"));
+
+    let cookies = format!("sso=café; {cookie}");
+    let session = [("Cookie", cookies.as_str()), ("Twinmesh-Console", "session")];
+    let beside_basic_auth = [session[0], session[1], ("Authorization", "Basic dTpw")];
+    let own_token = |headers: &[(&str, &str)]| admin.send_bare("GET", "token", headers, None);
+    assert_eq!(own_token(&beside_basic_auth).expect(200).json()["consoleOf"], "admin");
+    let forged = admin.send_bare("POST", "console:signOut", &session[..1], None);
+    assert_eq!(forged.problem(401), "unauthorized", "a form on another site can send no header");
+
+    let signed_out = admin.send_bare("POST", "console:signOut", &session, None).expect(204);
+    assert!(signed_out.header("set-cookie").unwrap().ends_with("; Max-Age=0"), "{signed_out:?}");
+    assert_eq!(own_token(&session).problem(401), "unauthorized");
+    assert_eq!(own_token(&beside_basic_auth).expect(403).json()["code"], "unauthorized");
+    let logged = admin.get("audit?kind=changes").expect(200).json();
+    assert!(logged["entries"].to_string().contains("POST /console:signOut"), "{logged}");
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn search_text_has_the_id_and_all_tag_values_in_lower_case() {
+    let world = World::start().await;
+    let client = world.client();
+    let tags = json!({ "title": "KÜHLUNG", "sku": 4711, "place": { "aisles": ["Dairy"] } });
+    client.put("twins/Fridge-1", json!({ "tags": tags, "desired": { "note": "secret" } })).expect(201);
+    for (part, matches) in [("fridge", 1), ("kühl", 1), ("471", 1), ("dairy", 1), ("title", 0), ("secret", 0)] {
+        let query = format!("SELECT deviceId FROM devices WHERE CONTAINS(searchText, '{part}')");
+        let found = client.post("query", json!({ "query": query })).expect(200).json();
+        assert_eq!(found["items"].as_array().unwrap().len(), matches, "{part}");
+    }
     world.node.shutdown().await;
 }
 

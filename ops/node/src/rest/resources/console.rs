@@ -36,23 +36,30 @@ const FILES: &[ConsoleAsset] = &files! {
     "change.js": SCRIPT;
     "changes.js": SCRIPT;
     "cluster.js": SCRIPT;
+    "columns.js": SCRIPT;
+    "csv.js": SCRIPT;
     "definitions.js": SCRIPT;
+    "device-list.js": SCRIPT;
+    "device-pages.js": SCRIPT;
     "device.js": SCRIPT;
     "frame.js": SCRIPT;
     "live.js": SCRIPT;
     "node.js": SCRIPT;
+    "open-alarms.js": SCRIPT;
     "parts.js": SCRIPT;
     "preview.js": SCRIPT;
     "price-list.js": SCRIPT;
     "progress.js": SCRIPT;
     "rules.js": SCRIPT;
     "search.js": SCRIPT;
+    "session.js": SCRIPT;
     "sign-in.js": SCRIPT;
     "store-picture.js": SCRIPT;
     "store.js": SCRIPT;
     "stores.js": SCRIPT;
     "timeline.js": SCRIPT;
     "trouble.js": SCRIPT;
+    "value-field.js": SCRIPT;
 };
 
 /// The ETag of all files together: scripts of two releases never meet in a page.

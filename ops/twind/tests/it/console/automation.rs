@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use twin_client::DefinitionKind;
+use twin_testkit::blocking::wait_for;
 
 use super::MARKUP;
 use super::browser::Browser;
@@ -14,10 +15,10 @@ fn an_operator_saves_a_rule_acknowledges_its_alarm_and_sees_the_chart() {
     browser.open(&format!("{}/#/rules", fridge.node.ready["http"].as_str().unwrap()));
     browser.sign_in(&fridge.node.token);
     browser.shows("No rules yet");
-    let rule = json!({"when": format!("properties.reported.temperature > 8 OR tags.a = '{MARKUP}'"), "alarm": {}});
+    let rule = json!({"when": format!("properties.reported.temperature > 8 OR tags.a = '{MARKUP}'"), "alarm": {"severity": "critical"}});
     browser.run(&format!("document.getElementById('definition').value = {}", json!(rule.to_string())));
     browser.write("name", "warm");
-    browser.press_until("Test", "its condition holds for 1 now: fridge-3");
+    browser.press_until("Test", "Its condition is currently true for 1: fridge-3");
     browser.press_until("Save", "Saved rule warm");
     browser.shows(MARKUP);
     browser.is_accessible();
@@ -28,9 +29,16 @@ fn an_operator_saves_a_rule_acknowledges_its_alarm_and_sees_the_chart() {
     browser.press_until("Acknowledge", "Acknowledged by admin");
     browser.follow("fridge-3");
     browser.shows("Open alarms");
+    let headline = || browser.run("return document.querySelector('h1').textContent");
+    assert_eq!(headline(), "fridge-3 Critical alarm: warm");
     let chart = browser.run("return document.querySelector('.band').parentElement.getAttribute('aria-label')");
     assert!(chart.as_str().unwrap().starts_with("temperature was between 4 and 9 from "), "{chart}");
     browser.is_accessible();
+
+    browser.follow("kassel");
+    wait_for("the store's headline has the alarm", headline, |text| *text == "kassel Critical alarm: warm on fridge-3");
+    browser.follow("Stores");
+    browser.shows("1 with alarms");
 
     let sink = json!({"format": "chat", "url": format!("http://{}/", fridge.receiver.addr)});
     fridge.node.client().put_definition(DefinitionKind::Sink, "team", &sink).unwrap();

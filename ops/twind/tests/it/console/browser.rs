@@ -17,7 +17,11 @@ const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 /// Longer than Chromium takes to start on a machine that does much else.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// WebDriver's character for the key Enter.
-const ENTER: &str = "\u{e007}";
+pub const ENTER: &str = "\u{e007}";
+/// WebDriver's characters for Ctrl-A.
+const SELECT_ALL: &str = "\u{e009}a\u{e000}";
+/// A name for loopback that the browser does not treat as a secure context.
+pub const PLAIN_HOST: &str = "twins.test";
 
 /// A browser with one window.
 pub struct Browser {
@@ -52,6 +56,7 @@ impl Browser {
         let mut browser = Self { driver, agent: config.into(), session, _profile: profile };
         let quietly = "headless disable-gpu disable-quic no-first-run disable-background-networking disable-component-update disable-sync";
         arguments.extend(quietly.split(' ').map(|flag| format!("--{flag}")));
+        arguments.extend(["--no-proxy-server".to_owned(), format!("--host-resolver-rules=MAP {PLAIN_HOST} 127.0.0.1")]);
         if geteuid().is_root() {
             arguments.push("--no-sandbox".to_owned());
         }
@@ -77,6 +82,10 @@ impl Browser {
 
     pub fn open(&self, address: &str) {
         self.ask("/url", Some(json!({ "url": address }))).unwrap();
+    }
+
+    pub fn reload(&self) {
+        self.ask("/refresh", Some(json!({}))).unwrap();
     }
 
     /// Runs a script and gives what it returns.
@@ -132,6 +141,17 @@ impl Browser {
     /// Types into the field with this id.
     pub fn write(&self, id: &str, text: &str) {
         self.keys(("css selector", &format!("#{id}")), text);
+    }
+
+    /// Replaces the text in the field of a desired property, such as `price of label-1`, and presses Enter.
+    pub fn enter_value(&self, name: &str, text: &str) {
+        self.keys(("css selector", &format!("[aria-label='Desired {name}']")), &format!("{SELECT_ALL}{text}{ENTER}"));
+    }
+
+    /// Waits until the page's event stream is open.
+    pub fn is_live(&self) {
+        let script = "return import(new URL('console/live.js', location)).then(live => live.isLive())";
+        wait_for("the stream has begun", || self.run(script), |is_live| *is_live == true);
     }
 
     /// Signs in on the form that the page shows.

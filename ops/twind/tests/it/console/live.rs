@@ -35,10 +35,10 @@ pub fn screens_follow_their_events(browser: &Browser, node: &Twind) {
     let set = |name: &str| {
         assert_eq!(node.request("PATCH", "twins/label-kassel", Some(json!({ "desired": { name: 1 } }))).0, 200);
     };
-    let device = "/api/v1/twins/label-kassel/events";
+    let device = "api/v1/twins/label-kassel/events";
     browser.run(WATCH_STREAMS);
     browser.run("location.hash = '#/store/kassel'");
-    follows(browser, &["/api/v1/events?site=kassel&reports=false"]);
+    follows(browser, &["api/v1/events?site=kassel&reports=false"]);
     // The page asks once more when its stream is open, which may show the first change; the second one needs an event.
     for (name, shown) in [("first", "and 1 more"), ("second", "and 2 more")] {
         set(name);
@@ -53,8 +53,7 @@ pub fn screens_follow_their_events(browser: &Browser, node: &Twind) {
 
     // A stream that was closed for long begins anew, and a busy machine may take that long.
     let show_again = || {
-        let is_live = || browser.run("return import('/console/live.js').then(live => live.isLive())");
-        wait_for("the stream has begun", is_live, |is_live| *is_live == true);
+        browser.is_live();
         hide(browser, true);
         follows(browser, &[]);
         hide(browser, false);

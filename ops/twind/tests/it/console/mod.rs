@@ -5,6 +5,8 @@ mod automation;
 mod browser;
 mod live;
 mod price_list;
+mod proxy;
+mod store_manager;
 
 use std::process::Command;
 
@@ -83,60 +85,63 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
 
     browser.open(&address);
     browser.write("token", "not-a-token-of-this-cluster");
-    browser.press_until("Sign in", "No token of this cluster");
+    browser.press_until("Sign in", "This token is invalid");
     browser.is_accessible();
     browser.run("document.getElementById('token').value = ''");
     browser.sign_in(&three.token);
 
-    browser.shows("1 of 2 stores needs somebody");
+    browser.shows("1 of 2 stores needs attention");
     browser.is_accessible();
     browser.keys(("css selector", ".squares a"), ARROW_RIGHT);
-    assert_eq!(browser.run("return document.activeElement.ariaLabel"), "lyon: fine");
+    assert_eq!(browser.run("return document.activeElement.ariaLabel"), "lyon: healthy");
     browser.follow("kassel");
-    browser.shows("the router, the line or the power is off");
+    browser.shows("its router, internet connection or power is probably down");
     browser.run(LYON_IS_LATE);
     browser.follow("Stores");
-    browser.follow("1 late");
-    browser.shows("Only: late");
-    browser.shows("3 devices lack what they should have for more than 15 minutes");
+    browser.follow("1 with late devices");
+    browser.shows("Stores with late devices");
+    browser.shows("3 devices have been out of sync for more than 15 minutes");
     browser.write("field", "Aisle 6");
     browser.shows("above aisle 6, gw-01 in kassel");
     browser.write("field", "\n");
-    browser.shows("What waits where");
+    browser.shows("Uplink");
     browser.shows("above aisle 6");
     browser.is_accessible();
     browser.follow("label-1");
-    browser.shows("2 properties of 2 not there yet");
+    browser.shows("2 of 2 desired properties not applied");
     browser.is_accessible();
     let text = browser.text();
     // A request that was sent twice may stand twice in the history.
     assert!(
-        text.matches(MARKUP).count() >= 4 + 3,
-        "title, tags and value are shown as they are, and in the history: {text}"
+        text.matches(MARKUP).count() >= 3 + 3,
+        "title and tags are shown as they are, and with the value in the history: {text}"
     );
     assert_eq!(browser.run("return [document.images.length, window.hit ?? null]"), json!([0, null]));
 
     browser.write("patch", r#"{"a.b": 1}"#);
-    browser.shows("has a dot, a $ or a space");
+    browser.shows("must not contain a dot, a $ or a space");
     browser.run("document.getElementById('patch').value = ''");
     browser.write("patch", r#"{"price": 2.49}"#);
-    browser.press_until("Set it", "Set: desired has version");
+    browser.press_until("Apply patch", "Saved as desired version");
     let price = || answer(three.any(), "GET", "twins/label-1/desired/price", None).1;
     assert_eq!(price(), 2.49);
 
     three.members[active].kill();
     browser.run("document.getElementById('patch').value = ''");
     browser.write("patch", r#"{"price": 3.49}"#);
-    browser.press_until("Set it", "to 3.49");
+    browser.press_until("Apply patch", "to 3.49");
     assert_eq!(answer(three.members[standby].process(), "GET", "twins/label-1/desired/price", None).1, 3.49);
 
     let kept = browser.run("return [localStorage.length, sessionStorage.length, document.cookie, location.href]");
-    assert_eq!(kept, json!([0, 0, "", format!("{address}#/device/label-1")]), "the token is in memory alone");
+    assert_eq!(kept, json!([0, 0, "", format!("{address}#/device/label-1")]), "scripts can read no token");
 
-    browser.run("document.getElementById('patch').value = ''");
+    // Cookies ignore the port, so the session also goes to the third node.
+    browser.open(&format!("http://{}/#/device/label-1", three.members[(active + 2) % 3].http));
+    browser.shows("to 3.49");
+    browser.open(&format!("{address}#/device/label-1"));
     browser.write("patch", r#"{"half": "#);
     three.members[standby].kill();
-    browser.shows("This node does not answer since");
+    browser.shows("No response from this node since");
     let typed = browser.run("return document.getElementById('patch').value");
     assert_eq!(typed, r#"{"half": "#, "what somebody types stays");
 }
@@ -152,18 +157,24 @@ fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
     let placed = || ask("PUT", "sites/kassel", json!({ "place": { "cell": "berlin" } }));
     wait_for("a store is in it", placed, |status| matches!(status, 200 | 201));
 
+    let manager = json!({ "name": "manager", "scope": "read", "site": "kassel" });
+    let manager = answer(three.any(), "POST", "tokens", Some(manager)).1;
     browser.open(&format!("http://{}/#/store/kassel", three.members[0].http));
+    browser.sign_in(manager["token"].as_str().unwrap());
+    browser.shows("Uplink");
+    assert!(!browser.text().contains("berlin"), "a store's token sees no cells");
+    browser.press_until("Sign out", "Signed out");
     browser.sign_in(&three.token);
     browser.shows("berlin, led by");
     browser.follow("berlin");
-    browser.shows("cell berlin (1 store). Drain it first");
-    browser.shows("The audit log has none");
+    browser.shows("cell berlin (1 store). Drain the node first");
+    browser.shows("No backup in the audit log");
     let ways =
         || browser.run("return document.querySelector('[aria-label^=Round]')?.innerText.match(/\\d ms/g)?.length");
     wait_for("each node has a way to each other one", ways, |ways| *ways == 6);
     browser.is_accessible();
     three.members[2].kill();
-    browser.shows("is away. Do not restart");
+    browser.shows("is offline. Do not restart");
     wait_for("the ways to the lost node are gone", ways, |ways| *ways == 2);
 }
 
@@ -176,19 +187,19 @@ fn a_link_signs_in_once_and_who_may_only_look_is_offered_no_change() {
     let (_, desk) = node.request("POST", "tokens", Some(json!({ "name": "desk", "scope": "read" })));
 
     let link = sign_in_by_link(&browser, &node, desk["token"].as_str().unwrap());
-    browser.shows("The store is well");
+    browser.shows("The store is healthy");
     assert_eq!(browser.run("return location.hash"), "#/stores", "the address forgets the code");
     assert!(!browser.text().contains("Cluster"), "{}", browser.text());
     browser.run("document.querySelector('.skip').focus(); document.activeElement.click()");
     assert_eq!(browser.run("return [document.activeElement.id, location.hash]"), json!(["page", "#/stores"]));
     browser.run("location.hash = '#/device/lamp'");
-    browser.shows("1 property of 1 not there yet");
+    browser.shows("1 of 1 desired property not applied");
     browser.shows("desired/price from none to 1");
     assert_eq!(browser.run("return document.querySelectorAll('main form').length"), 0);
 
     browser.open("about:blank");
     browser.open(&link);
-    browser.shows("This link was used before");
+    browser.shows("This sign-in link has expired or was already used");
 }
 
 #[test]
@@ -207,21 +218,21 @@ fn the_link_of_a_stores_token_opens_that_store_alone_and_follows_its_events() {
     sign_in_by_link(&browser, &node, token.as_str().unwrap());
     browser.follow("label-kassel");
     browser.write("patch", r#"{"price": 2.49}"#);
-    browser.press_until("Set it", "1 property of 1 not there yet");
+    browser.press_until("Apply patch", "1 of 1 desired property not applied");
     browser.write("field", "tags.kind = 'label'\n");
     browser.shows("1 device in 1 store");
     let text = browser.text();
     assert!(!text.contains("Change") && !text.contains("lyon"), "{text}");
     browser.run("location.hash = '#/store/lyon'");
-    browser.shows("This sign-in is for kassel alone");
+    browser.shows("You only have access to store kassel");
     browser.run("location.hash = '#/device/label-lyon'");
-    browser.shows("No device is called label-lyon");
+    browser.shows("Device label-lyon not found");
     browser.follow("My store");
-    browser.shows("Its devices");
+    browser.shows("Sync status");
     assert_eq!(browser.run("return location.hash"), "#/store/kassel");
 
     browser.run("location.hash = '#/ask'");
-    browser.shows("What would you like to know?");
+    browser.shows("Query devices");
     live::screens_follow_their_events(&browser, &node);
 }
 
@@ -241,17 +252,17 @@ fn a_change_of_many_devices_is_begun_watched_and_reverted() {
     browser.follow("Change this device");
     browser.write("set", r#"{"level": 7}"#);
     browser.write("change-id", "brighter");
-    browser.press_until("See whom it reaches", "1 device in 1 store would get it");
+    browser.press_until("Preview", "This change affects 1 device in 1 store");
     assert_eq!(level(), 1, "so far nothing was changed");
-    browser.press("Begin");
-    browser.shows("0.0 % of 1 device has it; 1 store not done");
+    browser.press("Start change");
+    browser.shows("Applied on 0.0 % of 1 device; 1 store remaining");
     wait_for("the lamp has its new level", level, |level| *level == 7);
-    browser.shows("No answer yet");
+    browser.shows("In progress");
     let picture = browser.run("return document.querySelector('.timeline svg').ariaLabel");
-    assert!(picture.as_str().unwrap().starts_with("Have it: from 0.0 %"), "{picture}");
+    assert!(picture.as_str().unwrap().starts_with("Applied: from 0.0 %"), "{picture}");
     browser.is_accessible();
     browser.press("Revert");
-    browser.press("Revert it");
-    browser.shows("sets back brighter");
+    browser.press("Revert change");
+    browser.shows("brighter-revert by admin · reverts brighter");
     wait_for("the lamp has its level back", level, |level| *level == 1);
 }

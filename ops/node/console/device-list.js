@@ -1,0 +1,78 @@
+// A list of devices, with columns that the user chooses, sorting, fields for desired values, and a CSV download.
+import { columnChooser, shownColumns, titleOf, valueOf } from './columns.js';
+import { downloadCsv } from './csv.js';
+import { loadRows, sortOf } from './device-pages.js';
+import { Refusal, may } from './node.js';
+import { enable, h, link, many, say, scrolling, state, table, to, when } from './parts.js';
+import { convergence } from './progress.js';
+import { storeLink } from './trouble.js';
+import { isEditable, valueField } from './value-field.js';
+
+/** @typedef {import('./types.d.ts').Twin} Twin @typedef {import('./types.d.ts').Child} Child */
+
+/** This screen's address with other parameters. @param {URLSearchParams} query */
+const addressWith = query => `${location.hash.split('?')[0]}?${query}`;
+
+/**
+ * @param {import('./types.d.ts').Visit<any>} visit @param {import('./types.d.ts').Selection} selection @param {import('./types.d.ts').TwinPage} page
+ * @param {boolean} showsStore @param {string} empty What to say if there is no device.
+ */
+export function deviceList({ query, again }, selection, page, showsStore, empty) {
+  const { twins, next } = page, chosen = shownColumns(twins), sort = sortOf(query);
+  const columns = ['deviceId', ...showsStore ? ['site'] : [], ...chosen];
+  const reload = () => {
+    page.readAt = 0;
+    again();
+  };
+  const heading = (/** @type {string} */ column) => {
+    const order = sort?.column !== column ? null : sort.isDescending ? 'descending' : 'ascending';
+    const onclick = () => {
+      query.set('sort', order === 'ascending' ? `-${column}` : column);
+      query.delete('after');
+      // Without a navigation, so that the page keeps its position and the focus.
+      history.replaceState(null, '', addressWith(query));
+      reload();
+    };
+    return h('button', { class: `sort ${order ?? ''}`, onclick, 'aria-label': `Sort by ${titleOf(column)}${order ? `, now ${order}` : ''}` }, titleOf(column));
+  };
+  const download = async (/** @type {any} */ { currentTarget: button }) => {
+    button.disabled = true;
+    say('Preparing the download…');
+    try {
+      const header = ['deviceId', 'site', ...chosen], rows = await loadRows(selection, query, header);
+      downloadCsv('devices.csv', [header, ...rows]);
+      say(`Downloaded ${many(rows.length, 'device')}.`);
+    } catch (refusal) {
+      if (!(refusal instanceof Refusal)) throw refusal;
+      say(refusal.message);
+    } finally {
+      enable(button);
+    }
+  };
+  const pageAddress = (/** @type {string} */ after) => addressWith(new URLSearchParams({ ...Object.fromEntries(query), after }));
+  return h('div', { class: 'devices' },
+    twins.length ? [
+      h('div', { class: 'tools' }, columnChooser(twins, reload), h('button', { onclick: download }, 'Download CSV')),
+      scrolling(table('Devices', [...columns.map(column => /** @type {[Child]} */ ([heading(column)])), ['Sync status']],
+        twins.map(twin => [...columns.map(column => cell(twin, column, reload)), syncStatus(twin)]))),
+    ] : h('p', { class: 'soft' }, next ? 'No match among the devices read so far.' : query.get('after') ? 'No more devices.' : empty),
+    h('p', { class: 'buttons' }, !!query.get('after') && link(pageAddress(''), 'First page'), next && link(pageAddress(next), 'Next page')));
+}
+
+/** @param {Twin} twin @param {string} column @param {() => void} reload @returns {Child} */
+function cell(twin, column, reload) {
+  const value = valueOf(twin, column), [section, ...keys] = column.split('.');
+  if (column === 'deviceId') return link(to('device', twin.deviceId), twin.deviceId);
+  if (column === 'site') return storeLink(twin.site);
+  if (column === 'connectionState') return twin.connectionState === 'Connected' ? 'online' : 'offline';
+  if (column === 'lastActivityTime') return twin.lastActivityTime ? when(twin.lastActivityTime) : 'never';
+  if (section === 'desired' && may('steer') && isEditable(value)) return valueField(twin.deviceId, keys, value, reload);
+  return value === undefined ? h('span', { class: 'soft' }, '–') : typeof value === 'string' ? value : JSON.stringify(value);
+}
+
+/** The first property that is not applied, a rejected one before others. @param {Twin} twin */
+function syncStatus(twin) {
+  const open = convergence(twin).filter(one => one.state !== 'applied'), first = open.find(one => one.state === 'rejected') ?? open[0];
+  return first ? state(first.state, ': ', first.pointer.slice(1), first.reason && [' (', first.reason, ')'], open.length > 1 && ` and ${open.length - 1} more`)
+    : h('span', { class: 'soft' }, 'in sync');
+}

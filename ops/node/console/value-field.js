@@ -1,0 +1,74 @@
+// A desired property as a field in a table. The value keeps its type, and an ambiguous number is refused.
+import { Refusal, ask, path } from './node.js';
+import { h, say, setText } from './parts.js';
+
+/** A double holds this many digits exactly. */
+const DIGITS_MAX = 15;
+
+/** Can a one-line field hold this value? @param {unknown} value @returns {value is string | number | boolean} */
+export const isEditable = value => typeof value === 'number' || typeof value === 'boolean' || typeof value === 'string' && !/[\r\n]/.test(value);
+
+/** Reads typed text as a value of the type of `old`. @param {string} typed @param {unknown} old @returns {{ value?: unknown, error?: string }} */
+export function parse(typed, old) {
+  if (typeof old === 'string') return { value: typed };
+  const text = typed.trim().toLowerCase();
+  if (typeof old === 'boolean') return text === 'true' || text === 'false' ? { value: text === 'true' } : { error: 'Enter true or false.' };
+  const [, sign, whole, fraction = ''] = text.match(/^(-?)(0|[1-9]\d*)(?:[.,](\d+))?$/) ?? [];
+  if (!whole) return { error: 'Enter a number such as 2.49, without a currency or thousands separators.' };
+  if (whole !== '0' && whole.length <= 3 && fraction.length === 3) {
+    return { error: `${text} is ambiguous. Enter ${sign}${whole}${fraction} for the whole number, or ${text}0 for the decimal number.` };
+  }
+  return whole.length + fraction.length > DIGITS_MAX ? { error: `Enter at most ${DIGITS_MAX} digits.` } : { value: Number(text.replace(',', '.')) };
+}
+
+/**
+ * The field follows the twin until the user types. Its handlers are handed on to the form that is shown, so they take it from the event.
+ * @param {string} deviceId @param {string[]} keys @param {string | number | boolean} old @param {() => void} reload
+ */
+export function valueField(deviceId, keys, old, reload) {
+  const name = `${keys.join('.')} of ${deviceId}`;
+  const oninput = (/** @type {any} */ { currentTarget: form }) => {
+    form.dataset.own = '';
+    showError(form, '');
+  };
+  const onkeydown = (/** @type {any} */ { currentTarget: form, key }) => {
+    if (key === 'Escape') release(form);
+  };
+  const onsubmit = async (/** @type {any} */ event) => {
+    event.preventDefault();
+    const form = event.currentTarget, input = form.querySelector('input');
+    if (input.readOnly || form.dataset.own === undefined) return;
+    const { value, error } = parse(input.value, old);
+    if (error) return showError(form, error);
+    input.readOnly = true;
+    try {
+      await ask('PATCH', path`/twins/${deviceId}`, { desired: keys.reduceRight((inner, key) => ({ [key]: inner }), value) });
+      input.defaultValue = String(value);
+      release(form);
+      say(`Saved ${name}: `, String(value));
+      reload();
+    } catch (refusal) {
+      if (!(refusal instanceof Refusal)) throw refusal;
+      showError(form, refusal.message);
+    } finally {
+      input.readOnly = false;
+    }
+  };
+  // With its own id, a field that is being edited never ends up in another device's row.
+  return h('form', { id: `value/${deviceId}/${keys.join('.')}`, class: 'value', oninput, onkeydown, onsubmit },
+    h('input', { value: String(old), 'aria-label': `Desired ${name}`, class: typeof old, autocomplete: 'off', spellcheck: 'false' }),
+    h('button', { class: 'main' }, 'Save'), h('p', { class: 'wrong', role: 'alert' }));
+}
+
+/** @param {any} form @param {string} text */
+function showError(form, text) {
+  setText(form.querySelector('p'), text);
+  form.querySelector('input').setAttribute('aria-invalid', String(text !== ''));
+}
+
+/** Lets the field follow the twin again. @param {HTMLFormElement} form */
+function release(form) {
+  showError(form, '');
+  delete form.dataset.own;
+  form.reset();
+}

@@ -1,0 +1,91 @@
+//! What a store manager does and sees: prices, device lists, search, and the store's status.
+
+use serde_json::json;
+use twin_testkit::blocking::wait_for;
+
+use super::browser::{Browser, ENTER};
+use crate::mqtt::Node;
+use crate::mqtt::client::Client;
+use crate::process::Twind;
+
+/// A script that keeps a download in `window.file` instead of saving it.
+const CATCH_DOWNLOAD: &str =
+    "URL.createObjectURL = blob => (window.file = blob, ''); HTMLAnchorElement.prototype.click = () => {}";
+
+#[test]
+fn a_manager_finds_labels_changes_a_price_and_downloads_the_list() {
+    let Some(browser) = Browser::start() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let node = Twind::start(&dir.path().join("data"));
+    for site in ["kassel", "lyon"] {
+        assert_eq!(node.request("PUT", &format!("sites/{site}"), Some(json!({}))).0, 201);
+    }
+    for (id, site, title, price) in [
+        ("a", "kassel", "Milk; whole", 2),
+        ("b", "kassel", "=Oat milk", 10),
+        ("c", "kassel", "Tea", 3),
+        ("d", "lyon", "Milk", 1),
+    ] {
+        let twin = json!({ "site": site, "tags": { "title": title }, "desired": { "price": price, "code": "007" } });
+        assert_eq!(node.request("PUT", &format!("twins/{id}"), Some(twin)).0, 201);
+    }
+    let token =
+        node.request("POST", "tokens", Some(json!({ "name": "manager", "scope": "steer", "site": "kassel" }))).1;
+    let desired = |name: &str| node.request("GET", &format!("twins/a/desired/{name}"), None).1;
+    browser.open(node.ready["http"].as_str().unwrap());
+    browser.sign_in(token["token"].as_str().unwrap());
+
+    browser.write("field", "MILK\n");
+    browser.shows("2 devices in 1 store");
+    browser.enter_value("price of a", "1,299");
+    browser.shows("1,299 is ambiguous");
+    assert_eq!(desired("price"), 2);
+    browser.enter_value("price of a", "2,49");
+    wait_for("the price is a number", || desired("price"), |price| *price == 2.49);
+    browser.keys(("css selector", "summary"), ENTER);
+    browser.keys(("css selector", "[id='column/desired.code']"), " ");
+    browser.enter_value("code of a", "8");
+    wait_for("the code is still a string", || desired("code"), |code| *code == "8");
+
+    for order in ["ascending", "descending"] {
+        browser.press("price (desired)");
+        wait_for(
+            order,
+            || browser.run(&format!("return document.querySelector('.{order}') !== null")),
+            |is_sorted| *is_sorted == true,
+        );
+    }
+    assert_eq!(browser.run("return document.querySelector('.devices tbody th').innerText"), "b");
+    browser.is_accessible();
+    browser.run(CATCH_DOWNLOAD);
+    browser.press_until("Download CSV", "Downloaded 2 devices");
+    let expected = "deviceId,site,tags.title,desired.price,connectionState,lastActivityTime,desired.code\n\
+                    b,kassel,'=Oat milk,10,Disconnected,,007\n\
+                    a,kassel,\"Milk; whole\",2.49,Disconnected,,8\n";
+    assert_eq!(browser.run("return file.text()"), expected);
+
+    browser.reload();
+    browser.shows("code (desired)");
+    let stored = browser.run("return [Object.keys(localStorage), sessionStorage.length, document.cookie]");
+    assert_eq!(stored, json!([["twinmesh-columns"], 0, ""]), "scripts can read no token");
+    browser.press_until("Sign out", "Signed out");
+    browser.reload();
+    browser.shows("Need a token?");
+}
+
+#[test]
+fn a_store_whose_mqtt_devices_are_all_offline_is_not_healthy() {
+    let Some(browser) = Browser::start() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    let title = json!({ "title": "Kassel\u{202e} \u{5d0}" });
+    assert_eq!(node.twind.request("PUT", "sites/default", Some(title)).0, 200);
+    let lamp = Client::signed_in(&node, "lamp", &node.register("lamp"), true);
+    browser.open(&format!("{}/#/store/default", node.twind.ready["http"].as_str().unwrap()));
+    browser.sign_in(&node.twind.token);
+    browser.shows("No problems");
+    let isolated = browser.run("return document.querySelector('h1 bdi').textContent");
+    assert_eq!(isolated, "Kassel \u{5d0}", "a title cannot reverse the text after it");
+    drop(lamp);
+    browser.shows("The only MQTT device is offline");
+}
