@@ -24,7 +24,7 @@ pub(crate) enum Command {
     /// Run a node, standalone or as a member of a cluster
     #[command(visible_alias = "dev")]
     Serve(Box<ServeArgs>),
-    /// Run a live demo with a simulated store
+    /// Run a live demo with a simulated chain of stores
     Demo(DemoArgs),
     /// Check whether the local node is ready, for container health checks
     Health(HealthArgs),
