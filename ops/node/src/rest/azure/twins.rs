@@ -58,11 +58,12 @@ async fn read(request: &HttpRequest, payload: Payload, accepts: AcceptedContentT
 }
 
 /// A hub passes over members that it does not know, and takes those that are null for unset: some SDKs send all that their classes have.
+/// The exception is `properties.desired`, where null removes all properties.
 fn as_read_by_a_hub(mut value: Value) -> Value {
     if let Value::Object(members) = &mut value {
         members.retain(|name, member| KNOWN.contains(&&**name) && *member != Value::Null);
         if let Some(Value::Object(properties)) = members.get_mut("properties") {
-            properties.retain(|name, section| name.as_ref() == "desired" && *section != Value::Null);
+            properties.retain(|name, _| name.as_ref() == "desired");
         }
     }
     value
@@ -94,6 +95,7 @@ mod tests {
                 r#"{"deviceId":"a","properties":{"desired":{"x":null}}}"#,
             ),
             (r#"{"tags":{"a":null},"properties":null}"#, r#"{"tags":{"a":null}}"#),
+            (r#"{"tags":null,"properties":{"desired":null}}"#, r#"{"properties":{"desired":null}}"#),
             ("[1]", "[1]"),
         ] {
             assert_eq!(to_compact(&as_read_by_a_hub(parse(sent.as_bytes(), "test").unwrap())), read);

@@ -123,6 +123,10 @@ fn a_patch_may_come_as_a_post_and_what_is_desired_again_is_sent_again() {
         twin["properties"]["desired"]["$version"].as_u64().unwrap() - versions[1]
     };
     assert_eq!((desire(""), desire("?again=true")), (0, 1));
+
+    let (status, twin) = office.ask("PATCH /twins/lamp-7", "", r#"{"tags":null,"properties":{"desired":null}}"#);
+    assert_eq!((status, twin["properties"]["desired"].get("restart")), (200, None), "{twin}");
+    assert_eq!(twin["tags"], json!({ "hall": "north" }));
 }
 
 #[test]
