@@ -187,6 +187,9 @@ fn identity(rest: &RestState, document: &TwinDocument, shows_keys: bool) -> Resu
         "etag": etag(rest, document)?,
         "status": authentication::status(is_disabled),
         "statusReason": document.status_reason,
+        // Neither time is kept, but the SDK for Java cannot update a device that it has read without them.
+        "statusUpdatedTime": NEVER,
+        "connectionStateUpdatedTime": NEVER,
         "connectionState": if connected { "Connected" } else { "Disconnected" },
         "lastActivityTime": time(document.last_activity).as_deref().unwrap_or(NEVER),
         "cloudToDeviceMessageCount": 0,

@@ -80,6 +80,7 @@ fn a_device_is_registered_with_what_a_hub_passes_over_and_shown_without_null_for
             "authentication": { "type": "Sas", "symmetricKey": nulls, "x": 1 } }),
     );
     assert_eq!((&made["statusReason"], &made["lastActivityTime"]), (&json!("new"), &json!(never)));
+    assert!(made["statusUpdatedTime"] == never && made["connectionStateUpdatedTime"] == never, "{made}");
     let zeros = json!({ "primaryThumbprint": "0".repeat(40), "secondaryThumbprint": "1".repeat(40) });
     let shown = office.registers("lamp-8", json!({ "authentication": { "x509Thumbprint": zeros } }));
     assert_eq!(shown["authentication"]["x509Thumbprint"], zeros);
