@@ -64,6 +64,7 @@ struct DeviceJobRecord<'a> {
     job: &'a ChangeView,
     /// `None`: any device of the job.
     device: Option<(&'a TwinId, &'a DeviceOutcome)>,
+    is_azure_form: bool,
 }
 
 impl ChangeView {
@@ -74,9 +75,10 @@ impl ChangeView {
 }
 
 impl DeviceOutcome {
-    /// Azure's name for a device's status in a job.
-    pub const fn job_status(&self, job: &ChangeView) -> &'static str {
+    /// Azure's name for a device's status in a job. Its SDK for C# reads only the spelling `canceled` here, and `cancelled` for the job.
+    pub const fn job_status(&self, job: &ChangeView, is_azure_form: bool) -> &'static str {
         match self {
+            Self::Waiting if job.state.is_over() && is_azure_form => "canceled",
             Self::Waiting if job.state.is_over() => "cancelled",
             Self::Waiting => "pending",
             Self::Calling => "running",
@@ -99,7 +101,9 @@ impl FieldSource for DeviceJobRecord<'_> {
             (TwinField::Job(JobField::EndedAt), _) => job.ended_at.map(Scalar::Time),
             (TwinField::Job(JobField::UpdatedAt), _) => job.ended_at.or(job.begun_at).map(Scalar::Time),
             (TwinField::DeviceId, Some((twin, _))) => Some(Scalar::Text(twin.as_str())),
-            (TwinField::Job(JobField::Status), Some((_, outcome))) => Some(Scalar::Text(outcome.job_status(job))),
+            (TwinField::Job(JobField::Status), Some((_, outcome))) => {
+                Some(Scalar::Text(outcome.job_status(job, self.is_azure_form)))
+            }
             (TwinField::Job(JobField::MethodStatus), Some((_, DeviceOutcome::Answered { status, .. }))) => {
                 Some(Scalar::Integer((*status).into()))
             }
@@ -172,7 +176,8 @@ impl Changes {
                         self.cell.ask::<Self>(self.cell_with_rows_of(&site)?, ChangeTask::Outcomes(asked)).await?;
                     let ChangeTaskDone::Outcomes(outcomes, next) = done else { return Err(owner_changed()) };
                     for (twin, outcome) in outcomes {
-                        if ask.question.holds(&DeviceJobRecord { job: &view, device: Some((&twin, &outcome)) })? {
+                        let (device, is_azure_form) = (Some((&twin, &outcome)), ask.is_azure_form);
+                        if ask.question.holds(&DeviceJobRecord { job: &view, device, is_azure_form })? {
                             devices.push((twin, outcome));
                             given += 1;
                         }
@@ -214,7 +219,7 @@ fn may_hold(question: &ParsedQuery, job: &ChangeView) -> bool {
     let is_of_device = |field: &TwinField| {
         matches!(field, TwinField::DeviceId | TwinField::Job(JobField::Status | JobField::MethodStatus))
     };
-    match question.truth(&DeviceJobRecord { job, device: None }) {
+    match question.truth(&DeviceJobRecord { job, device: None, is_azure_form: false }) {
         Ok(Some(true)) => true,
         // `IS_DEFINED` of a device's field is false here, whatever it is for a device.
         _ => question.fields().iter().any(is_of_device),

@@ -22,14 +22,16 @@ pub(crate) async fn ask_device_jobs(rest: &RestState, ask: &QueryRequest) -> Res
     let page = rest.cluster.device_jobs(ask).await.map_err(|refusal| unanswered(refusal.into()))?;
     let mut rows = Vec::new();
     for (job, devices) in page.jobs {
-        rows.extend(devices.into_iter().map(|(twin, outcome)| QueryRow::Fields(row(&job, &twin, outcome))));
+        rows.extend(
+            devices.into_iter().map(|(twin, outcome)| QueryRow::Fields(row(&job, &twin, outcome, ask.is_azure_form))),
+        );
     }
     Ok(QueryPage { rows, next: page.next })
 }
 
 /// A device's part in a job. The times are the job's: none are kept for each device.
-fn row(job: &ChangeView, twin: &TwinId, outcome: DeviceOutcome) -> Members {
-    let status = outcome.job_status(job);
+fn row(job: &ChangeView, twin: &TwinId, outcome: DeviceOutcome, is_azure_form: bool) -> Members {
+    let status = outcome.job_status(job, is_azure_form);
     let (response, error) = match outcome {
         DeviceOutcome::Waiting | DeviceOutcome::Calling | DeviceOutcome::Changed => (None, None),
         DeviceOutcome::Answered { status, payload } => (

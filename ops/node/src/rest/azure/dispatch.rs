@@ -42,6 +42,7 @@ fn routes() -> Vec<ApiEndpoint> {
             .changed_by(TokenScope::Steer),
         ApiEndpoint::at("/twins/{id}/methods").on(Method::POST, web::to(methods::call)).changed_by(TokenScope::Steer),
         ApiEndpoint::at("/devices/query").on(Method::POST, web::to(query::query)).changed_by(TokenScope::Read),
+        ApiEndpoint::at("/jobs").on(Method::GET, web::to(jobs::list_transfers)),
         ApiEndpoint::at("/jobs/v2/query").on(Method::GET, web::to(jobs::list)),
         ApiEndpoint::at("/jobs/v2/{id}")
             .on(Method::GET, web::to(jobs::get))

@@ -12,6 +12,7 @@ use twin_core::time_text::rfc3339;
 
 use super::job_plan;
 use super::query::{CONTINUATION, ITEM_TYPE, page_limit, text_of};
+use crate::limits::PAGE_LIMIT_MAX;
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, read_json};
 use crate::rest::request::document::json as answer;
@@ -31,7 +32,12 @@ pub(super) async fn put(
     let by = request.extensions().get::<AuthenticatedAdmin>().map(|admin| admin.name.to_string());
     let by = by.ok_or_else(|| HttpProblem::internal("the request has no policy"))?;
     let (job, _) = rest.cluster.changes()?.start(&id, plan, &by).await?;
-    answer(StatusCode::OK, &shown(&job))
+    let mut body = shown(&job);
+    // A hub accepts a job as `queued`, and shows it as `scheduled` only afterwards.
+    if job.state == ChangeState::Scheduled {
+        body["status"] = "queued".into();
+    }
+    answer(StatusCode::OK, &body)
 }
 
 /// Shows a job with the numbers of its devices.
@@ -52,8 +58,10 @@ pub(super) async fn cancel(request: HttpRequest, rest: Data<RestState>) -> Resul
 
 /// Lists jobs in the order of their ids, maybe of one type or status.
 pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let query = QueryParameters::read(&request, &["jobType", "jobStatus"])?;
-    let (limit, after) = (page_limit(&request)? as usize, text_of(request.headers(), &CONTINUATION)?);
+    let query = QueryParameters::read(&request, &["jobType", "jobStatus", "pageSize", "continuationToken"])?;
+    let page_size = query.number("pageSize", 1..=u64::MAX)?;
+    let limit = page_size.map_or_else(|| page_limit(&request), |size| Ok(size.min(PAGE_LIMIT_MAX)))? as usize;
+    let after = query.get("continuationToken").or(text_of(request.headers(), &CONTINUATION)?);
     let fits = |name, value: &str| query.get(name).is_none_or(|wanted| wanted.eq_ignore_ascii_case(value));
     let mut jobs = rest.cluster.changes()?.list().await?;
     jobs.retain(|job| job.plan.job.is_some() && after.is_none_or(|after| job.id.as_str() > after));
@@ -66,6 +74,12 @@ pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
         response.headers_mut().insert(CONTINUATION, next);
     }
     Ok(response)
+}
+
+/// Lists import and export jobs, of which there are none. `az iot hub job list` always asks for them too.
+pub(super) async fn list_transfers(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    answer(StatusCode::OK, &json!([]))
 }
 
 /// The change of this id, if it is a job.
@@ -116,7 +130,10 @@ fn shown(job: &ChangeView) -> Value {
             "methodName": method.name, "payload": method.payload, "responseTimeoutInSeconds": method.timeout_ms / 1000,
         });
     } else {
-        body["updateTwin"] = json!({"etag": "*", "tags": plan.tags, "properties": {"desired": plan.desired}});
+        // The SDK for C# throws on a section that is null.
+        let [tags, desired] =
+            [&plan.tags, &plan.desired].map(|patch| patch.as_ref().map_or_else(|| json!({}), |patch| json!(patch)));
+        body["updateTwin"] = json!({"etag": "*", "tags": tags, "properties": {"desired": desired}});
     }
     body
 }

@@ -32,10 +32,11 @@ impl<'a> Office<'a> {
 
     /// Sends a request with a line more in its head; status and body.
     pub fn ask(&self, request: &str, header: &str, body: &str) -> (u16, Value) {
+        let separator = if request.contains('?') { '&' } else { '?' };
         let mut stream = tls(Ipv4Addr::LOCALHOST, self.node, trusting(self.node), (443, "http/1.1"));
         write!(
             stream,
-            "{request}?api-version=2021-04-12 HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: {}\r\n{header}\
+            "{request}{separator}api-version=2021-04-12 HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: {}\r\n{header}\
              Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             self.token,
             body.len()
@@ -170,4 +171,24 @@ fn the_provisioning_service_is_refused_by_its_name() {
     let user = "0ne0000/registrations/lamp-7/api-version=2019-03-31&ClientVersion=x";
     assert_eq!(Client::connect(&node).sign_in_as("lamp-7", user, "x", true), [0, 2]);
     node.is_told("Provisioning Service");
+}
+
+#[test]
+fn jobs_have_no_null_sections_and_are_listed_by_page_size() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path());
+    let office = Office::new(&node);
+    let twin = json!({ "tags": null, "properties": { "desired": { "a": 1 } } });
+    let job = json!({ "type": "scheduleUpdateTwin", "queryCondition": "*", "updateTwin": twin, "startTime": "2100-01-01T00:00:00Z" });
+    for id in ["a", "b"] {
+        let (status, made) = office.ask(&format!("PUT /jobs/v2/{id}"), "", &job.to_string());
+        assert_eq!((status, &made["status"], &made["updateTwin"]["tags"]), (200, &json!("queued"), &json!({})));
+    }
+    let ids = |query: &str| -> Value {
+        let (status, jobs) = office.ask(&format!("GET /jobs/v2/query?{query}"), "", "");
+        assert_eq!(status, 200, "{jobs}");
+        jobs.as_array().unwrap().iter().map(|job| job["jobId"].clone()).collect()
+    };
+    assert_eq!((ids("pageSize=1"), ids("pageSize=5000&continuationToken=a")), (json!(["a"]), json!(["b"])));
+    assert_eq!(office.ask("GET /jobs", "", ""), (200, json!([])));
 }

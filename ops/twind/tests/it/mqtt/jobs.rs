@@ -42,7 +42,8 @@ fn the_sdk_for_python_schedules_and_cancels_updates_of_twins() {
     assert_eq!(devices, ["a", "c"]);
 
     let later = office.do_(json!(["schedule_update", "later", "*", null, { "price": 4 }, "2100-01-01T00:00:00Z"]));
-    assert_eq!(later["status"], "scheduled");
+    assert_eq!(later["status"], "queued");
+    assert_eq!(office.do_(json!(["get_job", "later"]))["status"], "scheduled");
     assert_eq!(office.do_(json!(["cancel_job", "later"]))["status"], "cancelled");
     assert_eq!(office.try_do(json!(["schedule_update", "prices", "*", null, { "price": 5 }])).unwrap_err().status, 409);
     assert_eq!(office.try_do(json!(["get_job", "none"])).unwrap_err().name, "JobNotFound");
