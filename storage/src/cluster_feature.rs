@@ -26,6 +26,8 @@ impl ClusterFeature {
     pub const AUTOMATION: Self = Self::named("automation");
     /// Price lists that find their twins by tags when they start, not when they are sent.
     pub const LIST_KEYS: Self = Self::named("list-keys");
+    /// Method jobs whose payload exists only as text, such as one with a number beyond 64 bits.
+    pub const JOB_PAYLOADS: Self = Self::named("job-payloads");
 
     /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
     pub const fn named(name: &'static str) -> Self {

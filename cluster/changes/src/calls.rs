@@ -15,6 +15,7 @@ use twin_consensus::LeaderHandle;
 use twin_consensus::limits::ENTRY_ROWS_MAX;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::limits::CALL_ANSWER_KEPT_BYTES_MAX;
+use twin_core::payload::Payload;
 use twin_core::refusal::Refusal;
 use twin_core::view::StoredTwin;
 use twin_storage::RowChange;
@@ -69,7 +70,8 @@ impl Changes {
         let some_wait = rows.len() < count;
         commit_in_parts(lead, rows).await?;
         let (this, site, method) = (self.clone(), step.site.clone(), method.clone());
-        self.cell.spawn(async move { this.make_calls(number, &site, &method, slots).await });
+        let payload = step.change.plan.call_payload();
+        self.cell.spawn(async move { this.make_calls(number, &site, &method, &payload, slots).await });
         if some_wait {
             let what = "the room for a change's method calls".to_owned();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
@@ -108,8 +110,15 @@ impl Changes {
     }
 
     /// Makes the calls, all at once, and commits their outcomes as they come.
-    async fn make_calls(&self, number: u64, site: &SiteId, method: &ChangeMethod, slots: Vec<CallSlot>) {
-        let calls: FuturesUnordered<_> = slots.into_iter().map(|slot| self.make_call(method, slot)).collect();
+    async fn make_calls(
+        &self,
+        number: u64,
+        site: &SiteId,
+        method: &ChangeMethod,
+        payload: &Payload,
+        slots: Vec<CallSlot>,
+    ) {
+        let calls: FuturesUnordered<_> = slots.into_iter().map(|slot| self.make_call(method, payload, slot)).collect();
         let mut ended = calls.ready_chunks(ENTRY_ROWS_MAX);
         while let Some(outcomes) = ended.next().await {
             while let Err(refusal) = self.commit_outcomes(number, site, &outcomes).await {
@@ -124,12 +133,12 @@ impl Changes {
     }
 
     /// Calls one device. A call that has not left the node for want of room is tried again, within the method's timeout.
-    async fn make_call(&self, method: &ChangeMethod, slot: CallSlot) -> (CallSlot, ChangeTwinRow) {
+    async fn make_call(&self, method: &ChangeMethod, payload: &Payload, slot: CallSlot) -> (CallSlot, ChangeTwinRow) {
         let (clock, timeout) = (self.cell.clock(), Duration::from_millis(method.timeout_ms));
         let begun = clock.monotonic();
         let row = loop {
             let sent = CancellationToken::new();
-            let payload = method.payload.clone().map(Into::into).unwrap_or_default();
+            let payload = payload.clone();
             let call =
                 MethodCall { method: method.name.clone(), payload, timeout, sent: sent.clone(), site_limit: None };
             let refusal = match self.cell.call_method(&slot.twin, call).await {

@@ -8,7 +8,6 @@ use twin_core::ids::ChangeId;
 use twin_core::limits::{CALL_BYTES_MAX, CHANGE_ID_BYTES_MAX};
 use twin_core::numbers::{Version, WallTime};
 use twin_core::path::Path;
-use twin_core::payload::Payload;
 use twin_core::refusal::Refusal;
 use twin_core::section::{NoMetadata, PropertyMetadata, Section, Versioned};
 use twin_core::value::Value;
@@ -31,6 +30,9 @@ impl Changes {
         self.cell.require(ClusterFeature::CHANGES).await?;
         let now = self.cell.clock().wall();
         check_plan(&plan)?;
+        if plan.needs_payload_text() {
+            self.cell.require(ClusterFeature::JOB_PAYLOADS).await?;
+        }
         let lead = self.cell.lead()?;
         let writing = WriteGuard::new(lead.clone(), self.state.writing.lock().await)?;
         let rows = self.change_rows()?;
@@ -256,9 +258,7 @@ fn cancel(row: &mut ChangeRow, now: WallTime) {
 /// Refuses a plan whose patches, payload or condition are invalid.
 pub(crate) fn check_plan(plan: &ChangePlan) -> Result<(), Refusal> {
     check_patches(plan.tags.as_ref(), plan.desired.as_ref())?;
-    if let Some(payload) = plan.method.as_ref().and_then(|method| method.payload.clone()) {
-        Payload::Value(payload).check_within("method call", CALL_BYTES_MAX)?;
-    }
+    plan.call_payload().check_within("method call", CALL_BYTES_MAX)?;
     if let ChangeTargets::Where(condition) = &plan.targets {
         question(condition)?;
     }

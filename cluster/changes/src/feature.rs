@@ -29,7 +29,7 @@ pub struct Changes {
 
 impl Feature for Changes {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::CHANGES;
-    const ADDED_FEATURES: &'static [ClusterFeature] = &[ClusterFeature::LIST_KEYS];
+    const ADDED_FEATURES: &'static [ClusterFeature] = &[ClusterFeature::LIST_KEYS, ClusterFeature::JOB_PAYLOADS];
     const REQUEST_NAME: &'static str = "ChangeTask";
     const REQUEST_TIMEOUT: Duration = CHANGE_TASK_TIMEOUT;
 

@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use twin_core::ids::{ChangeId, SiteId};
+use twin_core::json::JsonText;
 use twin_core::numbers::WallTime;
+use twin_core::payload::Payload;
 use twin_core::record;
 use twin_core::value::Value;
 
@@ -29,14 +31,37 @@ record! {
     }
 }
 
+impl ChangePlan {
+    /// The payload that each device is called with. Without one, a job sends an empty message as a hub does. Other changes send `null`,
+    /// because Azure's device SDK for Node runs no handler for an empty message.
+    pub fn call_payload(&self) -> Payload {
+        let text = self.payload_text().and_then(|text| JsonText::parse(text.as_bytes(), "payload").ok());
+        let value = || self.method.as_ref()?.payload.clone().map(Payload::Value);
+        let absent = if self.job.is_some() { Payload::Empty } else { Value::Null.into() };
+        text.map(Payload::Text).or_else(value).unwrap_or(absent)
+    }
+
+    /// Would a release that ignores [`AzureJobFields::payload_text`] call devices without the payload's data?
+    pub(crate) fn needs_payload_text(&self) -> bool {
+        self.payload_text().is_some_and(|text| text != "null")
+            && self.method.as_ref().is_some_and(|method| method.payload.is_none())
+    }
+
+    fn payload_text(&self) -> Option<&str> {
+        self.job.as_ref()?.payload_text.as_deref()
+    }
+}
+
 record! {
     /// The parts of a scheduled job of Azure IoT Hub that other changes lack.
-    #[derive(Clone, Debug, PartialEq, Eq)]
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct AzureJobFields {
         /// The job's `queryCondition`, as it was written.
         pub condition: String,
         /// Time after which no more twins have their turn, in milliseconds. A new leader, and a resumed job, count anew. `None`: no limit.
         pub execution_max_ms: Option<u64>,
+        /// The method's payload as it was written, where [`ChangeMethod::payload`] would be written differently or cannot hold it.
+        pub payload_text: Option<String> = None,
     }
 }
 
@@ -90,3 +115,29 @@ record! {
 
 /// All of something, in hundredths of a percent.
 pub(crate) const WHOLE: u32 = 10_000;
+
+#[cfg(test)]
+mod tests {
+    use twin_cluster::rows::{decode, encode};
+
+    use super::*;
+    use crate::model::{ChangeRow, ChangeStage};
+
+    #[test]
+    fn a_stored_plan_keeps_its_payload_and_only_a_job_sends_an_empty_message() {
+        let sent = |payload: Option<Value>, job: Option<AzureJobFields>| {
+            let method = Some(ChangeMethod { name: "reboot".to_owned(), payload, timeout_ms: 1 });
+            let plan = ChangePlan { method, job, ..ChangeRow::for_tests(ChangeStage::Changing).plan };
+            let plan: ChangePlan = decode("plan", &encode(&plan)).unwrap();
+            let payload = plan.call_payload();
+            (if payload.is_empty() { String::new() } else { payload.to_text() }, plan.needs_payload_text())
+        };
+        let job =
+            |text: &str| Some(AzureJobFields { payload_text: Some(text.to_owned()), ..AzureJobFields::default() });
+        assert_eq!(sent(None, None), ("null".to_owned(), false));
+        assert_eq!(sent(None, Some(AzureJobFields::default())), (String::new(), false));
+        assert_eq!(sent(None, job("null")), ("null".to_owned(), false));
+        assert_eq!(sent(Some(1.5.into()), job("1.50")), ("1.50".to_owned(), false));
+        assert_eq!(sent(None, job("89491234567890123456")), ("89491234567890123456".to_owned(), true));
+    }
+}

@@ -282,7 +282,7 @@ async fn with_several_cells_any_node_shows_it_its_site_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn devices_jobs_shows_a_sites_token_only_its_own_devices() {
     let (world, admin, manager) = two_stores().await;
-    let job = Some(AzureJobFields { condition: "*".to_owned(), execution_max_ms: None });
+    let job = Some(AzureJobFields { condition: "*".to_owned(), ..AzureJobFields::default() });
     let plan = ChangePlan { job, ..plan("deviceId != ''", r#"{"price": 2}"#) };
     world.node.cluster().feature::<Changes>().start(&id("job"), plan, "admin").await.unwrap();
     let devices = |client: &Client, condition: &str| {

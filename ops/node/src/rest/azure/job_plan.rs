@@ -1,9 +1,13 @@
 //! The body that schedules one of Azure's jobs, as the plan of a change of one wave.
 //!
-//! A hub passes over members that it does not know, and takes those that are null for unset.
+//! A hub passes over members that it does not know, and takes those that are null for unset. A method's payload is kept as it was written.
 
 use twin_changes::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, WaveAdvanceRule};
 use twin_core::ids::ChangeId;
+use twin_core::json::to_compact;
+use twin_core::limits::CALL_BYTES_MAX;
+use twin_core::payload::Payload;
+use twin_core::rules::check_payload_within;
 use twin_core::time_text::parse_time;
 use twin_core::value::{Members, Number, Value};
 use twin_query::ParsedQuery;
@@ -12,6 +16,7 @@ use crate::limits::{
     CHANGE_WHERE_CHARACTERS_MAX, HUB_METHOD_TIMEOUT_MAX, JOB_EXECUTION_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MIN,
 };
 use crate::rest::request::body::without_reserved;
+use crate::rest::request::call_body::split_member;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::parse_method;
 use crate::rest::resources::methods::seconds;
@@ -23,15 +28,17 @@ pub(super) const UPDATE_TWIN: &str = "scheduleUpdateTwin";
 pub(super) const DEVICE_METHOD: &str = "scheduleDeviceMethod";
 
 /// Reads the body of the job with this id.
-pub(super) fn read(id: &ChangeId, body: Value) -> Result<ChangePlan, HttpProblem> {
-    let mut given = object(Some(body), "")?;
+pub(super) fn read(id: &ChangeId, body: &[u8]) -> Result<ChangePlan, HttpProblem> {
+    let (given, payload) = split_member(body, "cloudToDeviceMethod")?;
+    let mut given = object(Some(Value::Object(given)), "")?;
     if text(&mut given, "jobId")?.is_some_and(|named| named != id.as_str()) {
         return Err(HttpProblem::rule("id", "/jobId", format!("jobId is not {id}, which the address names")));
     }
     let (mut tags, mut desired, mut method) = (None, None, None);
+    let mut job = AzureJobFields::default();
     match text(&mut given, "type")?.as_deref() {
         Some(UPDATE_TWIN) => (tags, desired) = patches(given.remove("updateTwin"))?,
-        Some(DEVICE_METHOD) => method = Some(read_method(given.remove("cloudToDeviceMethod"))?),
+        Some(DEVICE_METHOD) => method = Some(read_method(given.remove("cloudToDeviceMethod"), &payload, &mut job)?),
         _ => return Err(HttpProblem::rule("job-type", "/type", format!("type is {UPDATE_TWIN} or {DEVICE_METHOD}"))),
     }
     let condition = text(&mut given, "queryCondition")?.unwrap_or_default();
@@ -50,7 +57,7 @@ pub(super) fn read(id: &ChangeId, body: Value) -> Result<ChangePlan, HttpProblem
     };
     // Completed once every twin has the patch: a job does not wait for devices to follow.
     let rule = WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
-    let job = Some(AzureJobFields { condition, execution_max_ms });
+    let job = Some(AzureJobFields { condition, execution_max_ms, ..job });
     Ok(ChangePlan { targets, tags, desired, start_at, waves: Vec::new(), rule, method, job })
 }
 
@@ -89,13 +96,26 @@ fn patches(twin: Option<Value>) -> Result<(Option<Value>, Option<Value>), HttpPr
     }
 }
 
-fn read_method(method: Option<Value>) -> Result<ChangeMethod, HttpProblem> {
+/// Reads a job's method, and adds to `job` what other changes' methods lack.
+fn read_method(
+    method: Option<Value>,
+    written: &Payload,
+    job: &mut AzureJobFields,
+) -> Result<ChangeMethod, HttpProblem> {
     let mut given = object(method, "/cloudToDeviceMethod")?;
     let name = parse_method(text(&mut given, "methodName")?.unwrap_or_default())?;
     let member = "responseTimeoutInSeconds";
     let timeout = seconds(given.remove(member), member, METHOD_TIMEOUT_MIN..=HUB_METHOD_TIMEOUT_MAX)?;
     let timeout_ms = timeout.unwrap_or(METHOD_TIMEOUT_DEFAULT).as_millis() as u64;
-    Ok(ChangeMethod { name, payload: given.remove("payload"), timeout_ms })
+    // Earlier releases read only the value, and a stored null reads back as no payload.
+    let is_storable =
+        |value: &Value| *value != Value::Null && check_payload_within(value, "method call", CALL_BYTES_MAX).is_ok();
+    let payload = written.to_value().ok().filter(is_storable);
+    let verbatim = (!written.is_empty()).then(|| written.to_text());
+    if verbatim != payload.as_ref().map(to_compact) {
+        job.payload_text = verbatim;
+    }
+    Ok(ChangeMethod { name, payload, timeout_ms })
 }
 
 /// The members of an object that are set.
@@ -129,7 +149,7 @@ mod tests {
             let mut job =
                 json!({"type": UPDATE_TWIN, "queryCondition": "*", "updateTwin": {"etag": "*", "tags": {"a": null}}});
             job[member] = value;
-            read(&ChangeId::new("j").unwrap(), parse(job.to_string().as_bytes(), "test").unwrap())
+            read(&ChangeId::new("j").unwrap(), job.to_string().as_bytes())
         };
         let unset = plan("startTime", json!(null)).unwrap();
         assert_eq!((unset.tags, unset.desired), (parse(br#"{"a":null}"#, "test").ok(), None));

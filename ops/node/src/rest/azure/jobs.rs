@@ -14,7 +14,7 @@ use super::job_plan;
 use super::query::{CONTINUATION, ITEM_TYPE, page_limit, text_of};
 use crate::limits::PAGE_LIMIT_MAX;
 use crate::rest::RestState;
-use crate::rest::request::body::{AcceptedContentType, read_json};
+use crate::rest::request::body::{AcceptedContentType, read_text};
 use crate::rest::request::document::json as answer;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
@@ -28,7 +28,7 @@ pub(super) async fn put(
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let id = job_id(&request)?;
-    let plan = job_plan::read(&id, read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
+    let plan = job_plan::read(&id, &read_text(&request, payload, AcceptedContentType::Json).await?)?;
     let by = request.extensions().get::<AuthenticatedAdmin>().map(|admin| admin.name.to_string());
     let by = by.ok_or_else(|| HttpProblem::internal("the request has no policy"))?;
     let (job, _) = rest.cluster.changes()?.start(&id, plan, &by).await?;
@@ -126,8 +126,10 @@ fn shown(job: &ChangeView) -> Value {
         None => {}
     }
     if let Some(method) = &plan.method {
+        // Shown as a JSON value, so numbers may be written differently than they are sent.
+        let payload: Value = serde_json::from_str(&plan.call_payload().to_text()).unwrap_or_default();
         body["cloudToDeviceMethod"] = json!({
-            "methodName": method.name, "payload": method.payload, "responseTimeoutInSeconds": method.timeout_ms / 1000,
+            "methodName": method.name, "payload": payload, "responseTimeoutInSeconds": method.timeout_ms / 1000,
         });
     } else {
         // The SDK for C# throws on a section that is null.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use twin_core::json::{JsonText, parse};
 use twin_core::payload::Payload;
-use twin_core::value::Members;
+use twin_core::value::{Members, Value};
 
 use super::body::malformed;
 use super::problem::HttpProblem;
@@ -57,6 +57,32 @@ pub(crate) fn split(body: &[u8]) -> Result<(Members, Payload), HttpProblem> {
         } else {
             members.insert(name.into(), parse(value, "the body").map_err(|error| malformed(&error))?);
         }
+    }
+    Ok((members, payload))
+}
+
+/// The members of a body, of which the one named `call` is a method call, and that call's payload. The call is left without it.
+pub(crate) fn split_member(body: &[u8], call: &str) -> Result<(Members, Payload), HttpProblem> {
+    let text = JsonText::parse(body, "the body").map_err(|error| malformed(&error))?;
+    let unfit = |error: serde_json::Error| {
+        HttpProblem::rule(
+            "not-an-object",
+            "",
+            format!("the body must be a JSON object without duplicate members: {error}"),
+        )
+    };
+    let RawMembers(written) = serde_json::from_str(text.as_str()).map_err(unfit)?;
+    let (mut members, mut payload) = (Members::new(), Payload::Empty);
+    for (name, raw) in written {
+        let raw = raw.get().as_bytes();
+        let value = if name == call && raw.starts_with(b"{") {
+            let (others, found) = split(raw)?;
+            payload = found;
+            Value::Object(others)
+        } else {
+            parse(raw, "the body").map_err(|error| malformed(&error))?
+        };
+        members.insert(name.into(), value);
     }
     Ok((members, payload))
 }

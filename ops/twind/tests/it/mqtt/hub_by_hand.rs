@@ -131,6 +131,15 @@ fn a_patch_may_come_as_a_post_and_what_is_desired_again_is_sent_again() {
     assert_eq!(twin["tags"], json!({ "hall": "north" }));
 }
 
+/// Answers the next method call with its own payload, and returns that.
+fn echo_call(device: &mut Client) -> String {
+    let (_, body) = device.read().unwrap();
+    let at = 2 + usize::from(u16::from_be_bytes([body[0], body[1]]));
+    let [topic, payload] = [&body[2..at], &body[at..]].map(|bytes| String::from_utf8(bytes.to_vec()).unwrap());
+    device.publish(&format!("$iothub/methods/res/200/?$rid={}", topic.split_once("$rid=").unwrap().1), &payload);
+    payload
+}
+
 #[test]
 fn a_call_has_the_payload_that_was_written_or_none() {
     let dir = tempfile::tempdir().unwrap();
@@ -138,23 +147,29 @@ fn a_call_has_the_payload_that_was_written_or_none() {
     let office = Office::new(&node);
     let mut lamp = office.comes(&office.registers("lamp-7", json!({})), "");
     lamp.subscribe("$iothub/methods/POST/#");
+    let mut jobs = 0..;
     for (payload, sent) in [
         ("", ""),
         (r#","payload":null"#, "null"),
+        (r#","payload":{"z":1.10,"a":1e2}"#, r#"{"z":1.10,"a":1e2}"#),
         (
             r#","payload":{"foo": 41, "bar": 1.10, "foo": 12345678901234567890}"#,
             r#"{"foo":41,"bar":1.10,"foo":12345678901234567890}"#,
         ),
     ] {
+        let call = format!(r#"{{"methodName":"m","unknown":1{payload}}}"#);
+        let job = format!(r#"{{"type":"scheduleDeviceMethod","queryCondition":"*","cloudToDeviceMethod":{call}}}"#);
+        let request = format!("PUT /jobs/v2/{}", jobs.next().unwrap());
+        // Sent again, it is the same job.
+        for _ in 0..2 {
+            let (status, made) = office.ask(&request, "", &job);
+            assert_eq!(status, 200, "{made}");
+        }
+        assert_eq!(echo_call(&mut lamp), sent, "in a job");
         std::thread::scope(|scope| {
-            let call = format!(r#"{{"methodName":"m","unknown":1{payload}}}"#);
             let office = &office;
             let called = scope.spawn(move || office.ask("POST /twins/lamp-7/methods", "", &call));
-            let (_, body) = lamp.read().unwrap();
-            let at = 2 + usize::from(u16::from_be_bytes([body[0], body[1]]));
-            assert_eq!(String::from_utf8(body[at..].to_vec()).unwrap(), sent);
-            let topic = String::from_utf8(body[2..at].to_vec()).unwrap();
-            lamp.publish(&format!("$iothub/methods/res/200/?$rid={}", topic.split_once("$rid=").unwrap().1), sent);
+            assert_eq!(echo_call(&mut lamp), sent);
             let (status, answer) = called.join().unwrap();
             let expected: Value = serde_json::from_str(sent).unwrap_or_default();
             assert_eq!((status, &answer["payload"]), (200, &expected), "{answer}");
