@@ -33,7 +33,8 @@ enum DeviceCallRoute {
     Gone,
     /// No gateway serves the device.
     Unattached,
-    /// The device may be on its way back: its session has just ended, or this node has just begun to lead.
+    /// The device may be on its way back: its session has just ended, or this node has just begun to lead. Or the job still
+    /// waits for offline devices.
     Expected,
     /// The call goes to this gateway, if that is connected.
     Through(GatewayId),
@@ -49,7 +50,8 @@ impl Changes {
         twins: Vec<TwinId>,
     ) -> Result<(), Refusal> {
         let (number, site, count) = (step.change.number, step.site.clone(), twins.len());
-        let reachable = self.read_blocking(move |this| this.reachability(&site, twins)).await?;
+        let awaits_offline = step.change.plan.job.as_ref().is_some_and(|job| job.connect_timeout_ms > 0);
+        let reachable = self.read_blocking(move |this| this.reachability(&site, twins, awaits_offline)).await?;
         let (mut rows, mut slots) = (Vec::new(), Vec::new());
         for (twin, reachability) in reachable {
             let row = match reachability {
@@ -80,7 +82,12 @@ impl Changes {
     }
 
     /// Finds the way to each device. Blocks.
-    fn reachability(&self, site: &SiteId, twins: Vec<TwinId>) -> Result<Vec<(TwinId, DeviceCallRoute)>, Refusal> {
+    fn reachability(
+        &self,
+        site: &SiteId,
+        twins: Vec<TwinId>,
+        awaits_offline: bool,
+    ) -> Result<Vec<(TwinId, DeviceCallRoute)>, Refusal> {
         let keys: Vec<_> = twins.iter().map(twin_head::key).collect();
         let rows = self.cell.reader().join_keys(&[Family::TwinHead, Family::TwinHot], &keys);
         let rows = rows.map_err(|error| unreadable("twins on the disk", error))?;
@@ -95,10 +102,11 @@ impl Changes {
                 Some(GatewayId { site: SiteId::new(site).ok()?, name: GatewayName::new(name).ok()? })
             });
             let reachability = match gateway {
+                None if awaits_offline => DeviceCallRoute::Expected,
                 None => DeviceCallRoute::Unattached,
                 Some(gateway)
                     if !self.cell.is_connected_through(&gateway, &twin)
-                        && self.cell.may_reconnect(&gateway, &twin)? =>
+                        && (awaits_offline || self.cell.may_reconnect(&gateway, &twin)?) =>
                 {
                     DeviceCallRoute::Expected
                 }

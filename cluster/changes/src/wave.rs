@@ -46,7 +46,8 @@ impl Changes {
             |now: &ChangeRow| now.hold.is_none() && now.stage == ChangeStage::Changing && now.wave == row.wave;
         let next_wave = row.wave + 1;
         let queues = self.site_queues(row).await?;
-        let advance = |queue| self.advance(lead, id, row, queue);
+        let begun = clock.monotonic();
+        let advance = |queue| self.advance(lead, id, row, begun, queue);
         let (mut idle, mut steps, mut looks_at) = (queues, FuturesUnordered::new(), clock.monotonic());
         let ends_at = row.plan.job.as_ref().and_then(|job| job.execution_max_ms);
         let ends_at = ends_at.map(|limit| clock.monotonic() + Duration::from_millis(limit));
@@ -115,7 +116,15 @@ impl Changes {
     }
 
     /// Has some twins of the queue's first site changed, in whichever cell it is by now. After a refusal the queue stays as it was.
-    async fn advance(&self, lead: &LeaderHandle, id: &ChangeId, row: &ChangeRow, mut queue: SiteQueue) -> SiteQueue {
+    /// `begun` is when this leader began the wave, by its monotonic clock.
+    async fn advance(
+        &self,
+        lead: &LeaderHandle,
+        id: &ChangeId,
+        row: &ChangeRow,
+        begun: Duration,
+        mut queue: SiteQueue,
+    ) -> SiteQueue {
         let Some(site) = queue.sites.front().cloned() else { return queue };
         let stepped = async {
             let cell = self.cell_with_rows_of(&site)?;
@@ -123,9 +132,14 @@ impl Changes {
                 // Another leader may have paused the change.
                 lead.proven().await?;
             }
+            let mut change = row.clone();
+            if let Some(job) = &mut change.plan.job {
+                let elapsed = self.cell.clock().monotonic().saturating_sub(begun);
+                job.connect_timeout_ms = job.connect_timeout_ms.saturating_sub(elapsed.as_millis() as u64);
+            }
             let step = SiteChangeOrder {
                 id: id.clone(),
-                change: row.clone(),
+                change,
                 site: site.clone(),
                 after: queue.after.clone(),
                 calls_max: queue.calls_max,

@@ -62,6 +62,9 @@ record! {
         pub execution_max_ms: Option<u64>,
         /// The method's payload as it was written, where [`ChangeMethod::payload`] would be written differently or cannot hold it.
         pub payload_text: Option<String> = None,
+        /// Time from the job's start during which offline devices may still connect, in milliseconds. A new leader, and a resumed job,
+        /// count anew. In the copy that a cell gets with a task, it is the time that remains.
+        pub connect_timeout_ms: u64 = 0,
     }
 }
 

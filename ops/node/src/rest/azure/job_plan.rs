@@ -2,6 +2,8 @@
 //!
 //! A hub passes over members that it does not know, and takes those that are null for unset. A method's payload is kept as it was written.
 
+use std::time::Duration;
+
 use twin_changes::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, WaveAdvanceRule};
 use twin_core::ids::ChangeId;
 use twin_core::json::to_compact;
@@ -13,7 +15,8 @@ use twin_core::value::{Members, Number, Value};
 use twin_query::ParsedQuery;
 
 use crate::limits::{
-    CHANGE_WHERE_CHARACTERS_MAX, HUB_METHOD_TIMEOUT_MAX, JOB_EXECUTION_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MIN,
+    CHANGE_WHERE_CHARACTERS_MAX, HUB_METHOD_TIMEOUT_MAX, JOB_EXECUTION_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX,
+    METHOD_TIMEOUT_MIN,
 };
 use crate::rest::request::body::without_reserved;
 use crate::rest::request::call_body::split_member;
@@ -107,6 +110,9 @@ fn read_method(
     let member = "responseTimeoutInSeconds";
     let timeout = seconds(given.remove(member), member, METHOD_TIMEOUT_MIN..=HUB_METHOD_TIMEOUT_MAX)?;
     let timeout_ms = timeout.unwrap_or(METHOD_TIMEOUT_DEFAULT).as_millis() as u64;
+    let member = "connectTimeoutInSeconds";
+    let connect_timeout = seconds(given.remove(member), member, Duration::ZERO..=METHOD_TIMEOUT_MAX)?;
+    job.connect_timeout_ms = connect_timeout.unwrap_or_default().as_millis() as u64;
     // Earlier releases read only the value, and a stored null reads back as no payload.
     let is_storable =
         |value: &Value| *value != Value::Null && check_payload_within(value, "method call", CALL_BYTES_MAX).is_ok();

@@ -130,6 +130,7 @@ fn shown(job: &ChangeView) -> Value {
         let payload: Value = serde_json::from_str(&plan.call_payload().to_text()).unwrap_or_default();
         body["cloudToDeviceMethod"] = json!({
             "methodName": method.name, "payload": payload, "responseTimeoutInSeconds": method.timeout_ms / 1000,
+            "connectTimeoutInSeconds": plan.job.as_ref().map_or(0, |job| job.connect_timeout_ms) / 1000,
         });
     } else {
         // The SDK for C# throws on a section that is null.

@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::Node;
 use super::azure_by_hand::token;
@@ -206,4 +207,36 @@ fn jobs_have_no_null_sections_and_are_listed_by_page_size() {
     };
     assert_eq!((ids("pageSize=1"), ids("pageSize=5000&continuationToken=a")), (json!(["a"]), json!(["b"])));
     assert_eq!(office.ask("GET /jobs", "", ""), (200, json!([])));
+}
+
+#[test]
+fn a_job_waits_for_offline_devices_until_its_connect_timeout() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path());
+    let office = Office::new(&node);
+    let [early, late, _] = ["early", "late", "never"].map(|device| office.registers(device, json!({})));
+    let start = |id: &str, seconds: u64| {
+        let method = json!({ "methodName": "m", "payload": 1, "connectTimeoutInSeconds": seconds });
+        let job = json!({ "type": "scheduleDeviceMethod", "queryCondition": "*", "cloudToDeviceMethod": method });
+        assert_eq!(office.ask(&format!("PUT /jobs/v2/{id}"), "", &job.to_string()).0, 200);
+    };
+    start("short", 1);
+    let short = || office.ask("GET /jobs/v2/short", "", "").1;
+    wait_for("all calls fail", short, |job| job["deviceJobStatistics"]["failedCount"] == 3);
+
+    let subscribed = |made: &Value| {
+        let mut device = office.comes(made, "");
+        device.subscribe("$iothub/methods/POST/#");
+        device
+    };
+    let mut first = subscribed(&early);
+    start("long", 300);
+    // The step that calls this device also finds the others offline.
+    assert_eq!(echo_call(&mut first), "1");
+    assert_eq!(echo_call(&mut subscribed(&late)), "1");
+
+    assert_eq!(office.ask("POST /jobs/v2/long/cancel", "", "").0, 200);
+    let query = json!({ "query": "SELECT * FROM devices.jobs WHERE status = 'canceled'" });
+    let (_, rows) = office.ask("POST /devices/query", "", &query.to_string());
+    assert_eq!((&rows[0]["deviceId"], &rows[0]["status"]), (&json!("never"), &json!("canceled")), "{rows}");
 }
