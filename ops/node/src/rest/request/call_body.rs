@@ -1,5 +1,6 @@
 //! Bodies of method calls, whose payload goes to the device as its author wrote it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::de::{Error as _, MapAccess, Visitor};
@@ -15,12 +16,12 @@ use super::problem::HttpProblem;
 const PAYLOAD: &str = "payload";
 
 /// An object's members, as they stand in a text.
-struct RawMembers<'a>(Vec<(String, &'a RawValue)>);
+struct RawMembers<'a>(BTreeMap<String, &'a RawValue>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for RawMembers<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct OrderedMembersVisitor;
-        impl<'de> Visitor<'de> for OrderedMembersVisitor {
+        struct RawMembersVisitor;
+        impl<'de> Visitor<'de> for RawMembersVisitor {
             type Value = RawMembers<'de>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -28,17 +29,17 @@ impl<'de: 'a, 'a> Deserialize<'de> for RawMembers<'a> {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut members = Vec::<(String, &RawValue)>::new();
+                let mut members = BTreeMap::<String, &RawValue>::new();
                 while let Some((name, value)) = map.next_entry::<String, _>()? {
-                    if members.iter().any(|(other, _)| *other == name) {
+                    if members.contains_key(&name) {
                         return Err(A::Error::custom(format_args!("the member {name:?} comes twice")));
                     }
-                    members.push((name, value));
+                    members.insert(name, value);
                 }
                 Ok(RawMembers(members))
             }
         }
-        deserializer.deserialize_map(OrderedMembersVisitor)
+        deserializer.deserialize_map(RawMembersVisitor)
     }
 }
 
