@@ -19,7 +19,7 @@ record! {
         pub silence_ms: u64,
         /// Topic to publish to.
         pub topic: String,
-        /// Message, as JSON.
+        /// Message: JSON, or any other text.
         pub payload: String,
     }
 }

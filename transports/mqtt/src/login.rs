@@ -18,6 +18,7 @@ use crate::packet::{ConnackFailure, ConnectPacket, MqttWill};
 use crate::plain;
 use crate::sas::SasToken;
 use crate::text::{field, url_decoded};
+use crate::will::last_message;
 
 /// The topic scheme that a device uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +118,7 @@ pub(crate) fn login(
     }
     // Azure's SDKs let firmware set one, which goes nowhere there and must not lock it out.
     let will = connect.will.clone().filter(|_| dialect == TopicDialect::Plain);
-    if let Some(MqttWill { qos, topic, .. }) = &will {
+    if let Some(MqttWill { qos, topic, payload }) = &will {
         if !plain::said(topic, &device).is_some_and(|kind| kind.can_be_will()) {
             let topic = &**topic;
             return Err(unauthorized(format!("its will is for {topic:?}, and the device may not publish to that")));
@@ -125,6 +126,8 @@ pub(crate) fn login(
         if *qos == QoS::Level2 {
             return Err(unauthorized("its will has QoS 2: use 1".to_owned()));
         }
+        last_message(topic, payload, &device, known.now)
+            .map_err(|refusal| unauthorized(format!("the will could never be published: {refusal}")))?;
     }
     let Some(master) = &known.keys else {
         return Err(unauthorized("no device was registered for MQTT yet".to_owned()));

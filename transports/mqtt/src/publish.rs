@@ -159,7 +159,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         self.commit_state(StateBody::DesiredRejected { path, version, reason }, bytes).await
     }
 
-    async fn commit_state(&mut self, body: StateBody, bytes: usize) -> Result<Result<(), Refusal>, DisconnectReason> {
+    pub(crate) async fn commit_state(
+        &mut self,
+        body: StateBody,
+        bytes: usize,
+    ) -> Result<Result<(), Refusal>, DisconnectReason> {
         let (sender, number) = (self.asking.sender.clone(), self.reports.next());
         let taken = self.number(TwinCommand::State { sender, first: number, last: number, body }, bytes).await?;
         if taken.is_ok() {
@@ -181,7 +185,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     }
 
     /// Commits an event.
-    async fn event(&mut self, name: &str, payload: Payload) -> Result<Result<(), Refusal>, DisconnectReason> {
+    pub(crate) async fn event(
+        &mut self,
+        name: &str,
+        payload: Payload,
+    ) -> Result<Result<(), Refusal>, DisconnectReason> {
         let (sender, seq) = (self.asking.sender.clone(), self.events.next());
         let (boot, bytes) = (sender.stay.boot, payload.len());
         let taken =
@@ -193,7 +201,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     }
 
     /// Commits an alarm.
-    async fn alarm(&mut self, alarm: Alarm) -> Result<Result<(), Refusal>, DisconnectReason> {
+    pub(crate) async fn alarm(&mut self, alarm: Alarm) -> Result<Result<(), Refusal>, DisconnectReason> {
         let (sender, number, bytes) = (self.asking.sender.clone(), self.alarms.next(), compact_len(&alarm.payload));
         let alarm = Some(Box::new(alarm));
         let taken = self.number(TwinCommand::Alarm { sender, first: number, last: number, alarm }, bytes).await?;

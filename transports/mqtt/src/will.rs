@@ -4,16 +4,17 @@
 
 use std::sync::Arc;
 
-use mqtt_proto::QosPid;
 use tokio::io::{AsyncRead, AsyncWrite};
-use twin_core::command::TwinCommand;
+use twin_core::command::{StateBody, TwinCommand};
 use twin_core::ids::TwinId;
-use twin_core::json::parse;
+use twin_core::json::{JsonText, parse};
 use twin_core::merge::ops_of_patch;
 use twin_core::numbers::WallTime;
+use twin_core::payload::Payload;
 use twin_core::refusal::Refusal;
-use twin_core::rules::check_ops;
+use twin_core::rules::{check_name, check_ops};
 use twin_core::section::SectionKind;
+use twin_core::value::Value;
 use twin_core::will::{Will as KeptWill, WillChange, WillMessage};
 use twin_transports::server::SessionBackend;
 
@@ -21,7 +22,7 @@ use crate::asking::TwinCommandSender;
 use crate::ended::{DisconnectReason, REPLACED};
 use crate::kept_wills::{WillOutcome, retry_after};
 use crate::link::DeviceMailbox;
-use crate::packet::{MqttWill, PublishPacket};
+use crate::packet::MqttWill;
 use crate::plain::{self, PlainMessageKind};
 use crate::session::DeviceSession;
 
@@ -32,17 +33,26 @@ pub(crate) fn last_message(
     device: &TwinId,
     now: WallTime,
 ) -> Result<WillMessage, Refusal> {
-    let message = parse(payload, "will").map_err(|error| Refusal::Invalid { message: error.to_string() })?;
+    let json = || parse(payload, "will").map_err(|error| Refusal::Invalid { message: error.to_string() });
+    // The usual will is a word such as `offline`.
+    let string = || Value::String(String::from_utf8_lossy(payload).into());
     match plain::said(topic, device) {
         Some(PlainMessageKind::Report) => {
-            let ops = ops_of_patch(message);
+            let ops = ops_of_patch(json()?);
             check_ops(&ops, SectionKind::Reported)?;
             Ok(WillMessage::Report(ops))
         }
         Some(PlainMessageKind::Event(name)) => {
-            Ok(WillMessage::Event { name: name.to_owned(), payload: message.into() })
+            check_name(name, "event")?;
+            let payload = JsonText::parse(payload, "will").map_or_else(|_| string().into(), Payload::Text);
+            Ok(WillMessage::Event { name: name.to_owned(), payload })
         }
-        Some(PlainMessageKind::Alarm(name)) => Ok(WillMessage::Alarm(Box::new(plain::alarm(name, message, now)?))),
+        Some(PlainMessageKind::Alarm(name)) => {
+            let message = json().unwrap_or_else(|_| Value::Object([("payload".into(), string())].into()));
+            let alarm = plain::alarm(name, message, now)?;
+            alarm.check()?;
+            Ok(WillMessage::Alarm(Box::new(alarm)))
+        }
         _ => Err(Refusal::Invalid { message: format!("the device may not publish to {topic:?}") }),
     }
 }
@@ -51,12 +61,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Has the cluster keep the device's will, which then outlives this node. `had_will`: one of an earlier connection is kept.
     pub(crate) async fn keep_will(&mut self, had_will: bool) -> Result<(), DisconnectReason> {
         let Some(attachment) = self.asking.link.attachment() else { return Ok(()) };
-        let kept = self.login.will.as_ref().and_then(|MqttWill { topic, payload, .. }| {
-            // One that could never be published is refused when it is due, and the log says so.
-            last_message(topic, payload, &self.login.device, self.clock.wall()).ok()?;
-            let payload = std::str::from_utf8(payload).ok()?.to_owned();
+        let kept = self.login.will.as_ref().map(|MqttWill { topic, payload, .. }| {
+            let payload = String::from_utf8_lossy(payload).into_owned();
             let silence_ms = self.login.silence_max.as_millis() as u64;
-            Some(KeptWill { attachment, silence_ms, topic: topic.to_string(), payload })
+            KeptWill { attachment, silence_ms, topic: topic.to_string(), payload }
         });
         self.has_kept_will = kept.is_some();
         let change = match kept {
@@ -92,13 +100,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         if is_replaced && !is_event {
             return;
         }
-        // The connection is over, which is no reason to wait for no answer; and nobody is there to hear of a refusal.
+        // The connection is over, which is no reason to wait for no answer.
         let link = DeviceMailbox::new(self.asking.link.number, self.asking.link.peer);
         if let Some(attachment) = self.asking.link.attachment() {
             link.attached_as(attachment);
         }
         self.asking.link = Arc::new(link);
-        self.listening.refusals = false;
         if !is_replaced && self.has_kept_will {
             match publish_kept(&self.asking, &topic, &payload, self.clock.wall()).await {
                 // A newer connection has the device.
@@ -110,8 +117,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
                 }
             }
         }
-        let publish = PublishPacket { qos_pid: QosPid::Level0, topic, payload: Ok(payload) };
-        if let Err(why) = self.publish(publish).await {
+        let published = match last_message(&topic, &payload, &self.login.device, self.clock.wall()) {
+            Ok(WillMessage::Event { name, payload }) => self.event(&name, payload).await,
+            Ok(WillMessage::Report(ops)) => self.commit_state(StateBody::Report(ops), payload.len()).await,
+            Ok(WillMessage::Alarm(alarm)) => self.alarm(*alarm).await,
+            Err(refusal) => Ok(Err(refusal)),
+        };
+        if let Err(why) = published.and_then(|taken| taken.map_err(DisconnectReason::NotTaken)) {
             tell_unpublished(&self.login.device, &why);
         }
     }
@@ -180,6 +192,17 @@ mod tests {
             assert_eq!(published(topic, REPLACED).await, 0, "{topic}");
         }
         assert_eq!(published("twins/lamp/events/gone", STOPPING).await, 0);
+    }
+
+    #[test]
+    fn a_will_that_is_not_json_is_published_as_a_string() {
+        let lamp = TwinId::new("lamp").unwrap();
+        let offline = |topic: &str| last_message(topic, b"offline", &lamp, WallTime::new(0));
+        let event = WillMessage::Event { name: "gone".to_owned(), payload: "offline".into() };
+        assert_eq!(offline("twins/lamp/events/gone"), Ok(event));
+        let Ok(WillMessage::Alarm(alarm)) = offline("twins/lamp/alarms/gone") else { panic!("no alarm") };
+        assert_eq!(alarm.payload, Value::from("offline"));
+        assert!(offline("twins/lamp/reported").is_err(), "a report is an object");
     }
 
     #[tokio::test(start_paused = true)]

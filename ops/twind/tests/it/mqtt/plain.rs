@@ -144,6 +144,9 @@ fn a_will_is_published_where_the_connection_is_lost_and_not_after_a_disconnect()
     let gone = events.find(|event| event["name"] == "gone").unwrap();
     assert_eq!(gone["payload"], json!({ "from": "hall" }));
     assert_eq!(node.reported("lamp-7")["online"], true, "it took its leave");
+    assert_eq!(sign_in("twins/lamp-7/events/status", "offline").0, [0, 0]);
+    assert_eq!(events.find(|event| event["name"] == "status").unwrap()["payload"], "offline");
+    assert_eq!(sign_in(reported, "offline").0, [0, 5], "a string is no report");
     assert_eq!(sign_in(reported, offline).0, [0, 0]);
     wait_for("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
 }
