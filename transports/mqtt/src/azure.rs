@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use mqtt_proto::{QoS, TopicName};
 use twin_core::command::DesiredDelta;
 use twin_core::ids::TwinId;
 use twin_core::json::{JsonText, to_compact};
@@ -16,6 +17,8 @@ use twin_core::time_text::rfc3339;
 use twin_core::value::{Members, Number, Value};
 use twin_core::view::{TwinView, ViewError};
 
+use crate::packet::MqttWill;
+use crate::plain;
 use crate::text::{field, url_decoded};
 
 /// The device listens for answers about its twin. They are sent whether it does or not.
@@ -179,6 +182,15 @@ pub(crate) fn telemetry(body: &[u8], properties: &str) -> Payload {
         Ok(text) => with("body", JsonText::from(&Value::from(text))),
         Err(_) => with("bodyBase64", JsonText::from(&Value::String(STANDARD.encode(body).into()))),
     }))
+}
+
+/// Converts a will for the telemetry topic to the event that it becomes, marked as a hub marks it; `None` for any other topic. In this form
+/// a binary body can be stored, and earlier releases can publish the will.
+pub(crate) fn telemetry_will(will: &MqttWill, device: &TwinId) -> Option<MqttWill> {
+    let AzureMessageKind::Telemetry { properties } = said(&will.topic, device)? else { return None };
+    let event = telemetry(&will.payload, &format!("{properties}&iothub-MessageType=Will"));
+    let topic = TopicName::try_from(plain::topic(device, &format!("events/{TELEMETRY}")).as_str()).ok()?;
+    Some(MqttWill { qos: QoS::Level1, topic, payload: event.to_text().into() })
 }
 
 #[cfg(test)]

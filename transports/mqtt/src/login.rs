@@ -15,10 +15,10 @@ use crate::keys::{DeviceKey, MasterKey, TokenError};
 use crate::limits::KEEP_ALIVE_MAX;
 use crate::options::CredentialLookup;
 use crate::packet::{ConnackFailure, ConnectPacket, MqttWill};
-use crate::plain;
 use crate::sas::SasToken;
 use crate::text::{field, url_decoded};
 use crate::will::last_message;
+use crate::{azure, plain};
 
 /// The topic scheme that a device uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(crate) struct DeviceLogin {
     pub(crate) dialect: TopicDialect,
     /// The device asks for a clean session, without state from earlier connections.
     pub(crate) clean: bool,
-    /// The device's will, to a topic that it may publish to.
+    /// The device's will, to one of its plain topics in either dialect.
     pub(crate) will: Option<MqttWill>,
     /// Silence after which the device is gone.
     pub(crate) silence_max: Duration,
@@ -116,8 +116,11 @@ pub(crate) fn login(
             format!("client id {:?} is not the device of the user name; modules are not served", connect.client_id);
         return Err(refused(ConnackFailure::Identifier, why));
     }
-    // Azure's SDKs let firmware set one, which goes nowhere there and must not lock it out.
-    let will = connect.will.clone().filter(|_| dialect == TopicDialect::Plain);
+    let will = match dialect {
+        // A hub publishes only a will that is telemetry. Any other is ignored, so that it does not lock the firmware out.
+        TopicDialect::Azure => connect.will.as_ref().and_then(|will| azure::telemetry_will(will, &device)),
+        TopicDialect::Plain => connect.will.clone(),
+    };
     if let Some(MqttWill { qos, topic, payload }) = &will {
         if !plain::said(topic, &device).is_some_and(|kind| kind.can_be_will()) {
             let topic = &**topic;

@@ -59,13 +59,21 @@ fn a_token_lets_its_device_in_until_it_ends_however_the_id_is_encoded() {
 }
 
 #[test]
-fn a_device_with_a_will_is_let_in() {
+fn a_device_with_any_will_is_let_in_and_one_for_telemetry_is_published() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
     let mut lamp = Client::connect_as(&node, &certificate);
     assert_eq!(lamp.sign_in_with_will("lamp-7", "hub/lamp-7/?api-version=2021-04-12", ""), [0, 0]);
     lamp.publish("$iothub/twin/PATCH/properties/reported/?$rid=1", r#"{"t":1}"#);
     assert_eq!(node.reported("lamp-7")["t"], 1);
+
+    let (mut events, mut lost) = (node.events(), Client::connect_as(&node, &certificate));
+    let will = ("devices/lamp-7/messages/events/hall=north", "offline");
+    assert_eq!(lost.sign_in_leaving(will, "lamp-7", "hub/lamp-7/?api-version=2021-04-12", ""), [0, 0]);
+    drop(lost);
+    let event = events.find(|event| event["name"] == "telemetry").unwrap();
+    let properties = json!({ "hall": "north", "iothub-MessageType": "Will" });
+    assert_eq!(event["payload"], json!({ "body": "offline", "properties": properties }));
 }
 
 #[test]
