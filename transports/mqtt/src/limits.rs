@@ -41,6 +41,8 @@ pub const WILLS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time that devices have to come back once a node has become the active one, before their wills are published: after a power cut a store's network is back
 /// later than the node.
 pub const WILLS_AFTER: Duration = Duration::from_secs(300);
+/// Unread bytes of an ended connection that are searched for a DISCONNECT: more than Linux buffers for a socket by default.
+pub const UNREAD_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Devices at once: about 64 KiB each with TLS.
 pub const DEVICES_MAX: usize = 12_000;
 /// Longest keep-alive; a device that asks for a longer one, or none, has this. Azure's is the same.

@@ -99,7 +99,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
 
     /// Serves the device until something ends that, and closes the connection.
     pub(crate) async fn run(mut self) -> DisconnectReason {
-        let ended = loop {
+        let mut ended = loop {
             if let Err(ended) = self.turn().await {
                 break ended;
             }
@@ -110,6 +110,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         if self.to_keep() != self.kept {
             // A client of MQTT 5 has just said that nothing is to be kept.
             self.asking.backend.submit(&self.login.device, self.listens(self.to_keep()), 0, ReplyHandle::once(|_| ()));
+        }
+        // A device that reconnects at once ends this session before its DISCONNECT is read, and so does a failed write.
+        let was_cut_short =
+            matches!(ended, DisconnectReason::Closed(_) | DisconnectReason::Lost | DisconnectReason::NotTaken(_));
+        if was_cut_short && self.login.will.is_some() && self.wire.has_unread_disconnect().await {
+            self.login.will = None;
+            ended = DisconnectReason::Left;
         }
         self.wire.end(&ended).await;
         self.publish_will(&ended).await;

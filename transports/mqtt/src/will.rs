@@ -164,6 +164,7 @@ fn tell_unpublished(device: &TwinId, why: &dyn std::fmt::Display) {
 #[cfg(test)]
 mod tests {
     use mqtt_proto::{QoS, TopicName};
+    use tokio::io::AsyncWriteExt as _;
     use tokio::sync::mpsc::unbounded_channel;
     use twin_core::command::{CommandAnswer, TwinCommand};
 
@@ -173,13 +174,19 @@ mod tests {
 
     /// How many messages a will for this topic becomes where the node ends the connection for this reason.
     async fn published(topic: &str, why: &str) -> usize {
+        published_after(&[], topic, why).await
+    }
+
+    /// Counts like [`published`], for a device whose last bytes are still unread.
+    async fn published_after(unread: &[u8], topic: &str, why: &str) -> usize {
         let (asked, mut commands) = unbounded_channel();
         let will = MqttWill { qos: QoS::Level1, topic: TopicName::try_from(topic).unwrap(), payload: "{}".into() };
         let answer = move |command: TwinCommand| {
             asked.send(command).unwrap();
             Ok(CommandAnswer::Done)
         };
-        let (session, _device) = session(answer, Some(will));
+        let (session, mut device) = session(answer, Some(will));
+        device.write_all(unread).await.unwrap();
         session.asking.link.end(why);
         session.run().await;
         std::iter::from_fn(|| commands.try_recv().ok()).count()
@@ -192,6 +199,15 @@ mod tests {
             assert_eq!(published(topic, REPLACED).await, 0, "{topic}");
         }
         assert_eq!(published("twins/lamp/events/gone", STOPPING).await, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_disconnect_that_is_unread_when_the_device_reconnects_discards_the_will() {
+        // More than one read takes.
+        let pings = [0xC0_u8, 0].repeat(1500);
+        assert_eq!(published_after(&pings, "twins/lamp/events/gone", REPLACED).await, 1);
+        let unread = [pings, vec![0xE0, 0]].concat();
+        assert_eq!(published_after(&unread, "twins/lamp/events/gone", REPLACED).await, 0);
     }
 
     #[test]

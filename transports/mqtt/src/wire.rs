@@ -6,12 +6,15 @@ use std::time::Duration;
 use mqtt_proto::{Error, Pid, QoS, QosPid, TopicName, VarBytes};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
+use tokio::task::yield_now;
 use tokio::time::timeout;
 use twin_core::refusal::Refusal;
 
 use crate::ended::DisconnectReason;
 use crate::frame::{FrameError, PacketDecoder};
-use crate::limits::{ANSWER_TIMEOUT, MESSAGE_PACKET_BYTES_MAX, PACKET_BYTES_MAX, PACKET_BYTES_MAX_UNAUTHENTICATED};
+use crate::limits::{
+    ANSWER_TIMEOUT, MESSAGE_PACKET_BYTES_MAX, PACKET_BYTES_MAX, PACKET_BYTES_MAX_UNAUTHENTICATED, UNREAD_BYTES_MAX,
+};
 use crate::packet::{ClientPacket, ConnackFailure, ConnectionParameters, MqttVersion, SessionState};
 use crate::{version3, version5};
 
@@ -72,6 +75,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
             Ok(true) => Ok(()),
             Ok(false) | Err(_) => Err(DisconnectReason::Lost),
         }
+    }
+
+    /// Discards the packets that have already arrived, and returns whether the client ended them with a normal DISCONNECT. Waits for no more.
+    pub(crate) async fn has_unread_disconnect(&mut self) -> bool {
+        let mut read_bytes = 0;
+        while read_bytes < UNREAD_BYTES_MAX {
+            match self.take() {
+                Ok(Some(ClientPacket::Disconnect)) => return true,
+                Ok(Some(ClientPacket::DisconnectWithWill)) | Err(_) => return false,
+                Ok(Some(_)) => continue,
+                Ok(None) => {}
+            }
+            // Renews the task's budget, without which a read is pending although bytes are there.
+            yield_now().await;
+            let before = self.untaken().len();
+            let has_read = tokio::select! {
+                biased;
+                read = self.fill() => read.is_ok(),
+                () = std::future::ready(()) => false,
+            };
+            if !has_read {
+                break;
+            }
+            read_bytes += self.untaken().len() - before;
+        }
+        false
     }
 
     /// How the client wants to be spoken to.
