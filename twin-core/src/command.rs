@@ -259,6 +259,15 @@ pub enum TwinCommand {
         /// Payload.
         payload: Payload,
     },
+    /// An event from a client that is not the twin's only sender, and so has no sequence numbers. Sent twice, it appears twice.
+    UnnumberedEvent {
+        /// The client's site. A twin of another one is refused.
+        site: SiteId,
+        /// Event name.
+        name: String,
+        /// Payload.
+        payload: Payload,
+    },
     /// The attached gateway has received `desired` up to this version.
     DesiredDelivered {
         /// The gateway that received the version.
@@ -378,13 +387,19 @@ impl TwinCommand {
     pub fn is_of_device(&self) -> bool {
         matches!(
             self,
-            Self::Attach { .. } | Self::State { .. } | Self::Report { .. } | Self::Alarm { .. } | Self::Event { .. }
+            Self::Attach { .. }
+                | Self::State { .. }
+                | Self::Report { .. }
+                | Self::Alarm { .. }
+                | Self::Event { .. }
+                | Self::UnnumberedEvent { .. }
         )
     }
 
     /// Is this an event that needs most of an entry for itself?
     pub fn is_large_event(&self) -> bool {
-        matches!(self, Self::Event { payload, .. } if payload.len_at_most() > crate::limits::LARGE_EVENT_BYTES)
+        let (Self::Event { payload, .. } | Self::UnnumberedEvent { payload, .. }) = self else { return false };
+        payload.len_at_most() > crate::limits::LARGE_EVENT_BYTES
     }
 
     /// May a life of the id begin or end with it? Then it needs the floor.

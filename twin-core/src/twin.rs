@@ -282,6 +282,7 @@ impl Twin {
             TwinCommand::Event { sender, boot, seq, name, payload } => {
                 self.life_mut()?.event(sender, boot, seq, name, payload)
             }
+            TwinCommand::UnnumberedEvent { site, name, payload } => self.life()?.unnumbered_event(&site, name, payload),
             TwinCommand::DesiredDelivered { gateway, version } => self.life_mut()?.delivered(&gateway, version),
             TwinCommand::Listens { gateway, listens } => self.life_mut()?.listens(&gateway, listens),
             TwinCommand::Note(note) => self.life_mut()?.note(note),

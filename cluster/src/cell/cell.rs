@@ -409,7 +409,7 @@ impl BudgetClass {
     fn of(command: &TwinCommand) -> Self {
         match command {
             TwinCommand::Alarm { .. } => Self::Alarms,
-            TwinCommand::Event { .. } => Self::Events,
+            TwinCommand::Event { .. } | TwinCommand::UnnumberedEvent { .. } => Self::Events,
             TwinCommand::Hook(request) => match request.class {
                 HookRequestClass::Read => Self::Read,
                 HookRequestClass::Write => Self::Rows,

@@ -119,6 +119,18 @@ impl AwsClients<'_> {
         Ok(home.is_some_and(is_its) && !self.directory.device_credentials(thing)?.is_disabled)
     }
 
+    /// The only existing thing that a certificate names; `None` if it names none or several, or covers its whole site.
+    pub(crate) fn only_thing(self, sha256: &[u8; 32]) -> Result<Option<TwinId>, Refusal> {
+        let Some(row) = self.aws_certificate(sha256)?.filter(|row| !row.all_things) else { return Ok(None) };
+        let mut only = None;
+        for thing in row.things {
+            if self.is_alive(&thing)? && only.replace(thing.thing).is_some() {
+                return Ok(None);
+            }
+        }
+        Ok(only)
+    }
+
     /// Refuses what [`Self::let_touch`] would refuse of a certificate, before the thing is registered.
     pub(crate) fn check_touch(self, site: &SiteId, sha256: &[u8; 32], thing: &TwinId) -> Result<(), Refusal> {
         let Some(row) = self.aws_certificate(sha256)? else { return Ok(()) };

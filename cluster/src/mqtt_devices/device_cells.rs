@@ -90,6 +90,13 @@ impl DeviceCells {
         part.as_ref().unwrap_or(&self.own).mqtt_devices().may_touch(sha256, thing)
     }
 
+    /// The only thing that a client's certificate names; `None` if it names none or several, or covers its whole site.
+    pub fn only_thing(&self, sha256: &[u8; 32]) -> Result<Option<TwinId>, Refusal> {
+        let site = self.own.registry().registered_site_of_certificate(sha256)?;
+        let part = site.and_then(|site| self.of_site(&site));
+        part.as_ref().unwrap_or(&self.own).directory.aws_clients().only_thing(sha256)
+    }
+
     /// The will that is kept of a device, as committed and applied here.
     pub fn will(&self, device: &TwinId) -> Result<Option<Will>, Refusal> {
         self.of_twin(device).as_ref().unwrap_or(&self.own).mqtt_devices().will(device)

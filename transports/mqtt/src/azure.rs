@@ -174,7 +174,12 @@ pub(crate) fn telemetry(body: &[u8], properties: &str) -> Payload {
     }
     let own = [("properties", own), ("system", system)].into_iter().filter(|(_, members)| !members.is_empty());
     let own: Vec<_> = own.map(|(name, members)| (name, JsonText::from(&Value::Object(members)))).collect();
-    let with = |name, body| JsonText::object([(name, body)].into_iter().chain(own.iter().cloned()));
+    message_event(body, &own)
+}
+
+/// An event's payload with any bytes as `body` or `bodyBase64`, followed by `members`.
+pub(crate) fn message_event(body: &[u8], members: &[(&'static str, JsonText)]) -> Payload {
+    let with = |name: &'static str, body| JsonText::object([(name, body)].into_iter().chain(members.iter().cloned()));
     // Observers read it with the event around it. Earlier releases keep some of them as strings, in which each character may have an escape.
     let is_fit = |whole: &JsonText| whole.levels() < NESTING_MAX && whole.as_str().len() <= EVENT_BYTES_MAX / 2;
     let json = JsonText::parse(body, "message").ok().map(|body| with("body", body)).filter(is_fit);

@@ -64,6 +64,11 @@ pub trait CredentialLookup: Send + Sync {
 
     /// May that client read and change this thing?
     fn may_touch(&self, certificate: &[u8; 32], thing: &TwinId) -> bool;
+
+    /// The only thing that the client's certificate names; `None` if it names none or several, or covers its whole site.
+    fn only_thing(&self, _certificate: &[u8; 32]) -> Option<TwinId> {
+        None
+    }
 }
 
 /// Key of a session of AWS's clients.

@@ -155,12 +155,26 @@ pub(crate) fn puback(terms: &ConnectionParameters, packet: Pid, refusal: Option<
         Refusal::Invalid { .. } => PubackReasonCode::PayloadFormatInvalid,
         _ => PubackReasonCode::ImplementationSpecificError,
     };
+    refusing_puback(terms, packet, reason_code, refusal)
+}
+
+/// Refuses a message because the client may not publish to its topic.
+pub(crate) fn forbidding_puback(terms: &ConnectionParameters, packet: Pid, why: &str) -> Result<VarBytes, Error> {
+    refusing_puback(terms, packet, PubackReasonCode::NotAuthorized, &why)
+}
+
+fn refusing_puback(
+    terms: &ConnectionParameters,
+    packet: Pid,
+    reason_code: PubackReasonCode,
+    why: &impl ToString,
+) -> Result<VarBytes, Error> {
     let mut puback = Puback::new(packet, reason_code);
     let code_alone = Written::from(puback.clone()).encode()?;
     if !terms.wants_reasons {
         return Ok(code_alone);
     }
-    puback.properties = PubackProperties { reason_string: Some(reason(refusal)), ..PubackProperties::default() };
+    puback.properties = PubackProperties { reason_string: Some(reason(why)), ..PubackProperties::default() };
     let whole = Written::from(puback).encode()?;
     Ok(if whole.as_ref().len() <= terms.packet_bytes_max { whole } else { code_alone })
 }

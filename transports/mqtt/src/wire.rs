@@ -156,6 +156,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         self.send(puback).await
     }
 
+    /// Acknowledges a message whose topic is not allowed. Only MQTT 5 can say that it was refused.
+    pub(crate) async fn puback_forbidden(&mut self, packet: Pid, why: &str) -> Result<(), DisconnectReason> {
+        let puback = match self.terms().version {
+            MqttVersion::Three => version3::puback(packet),
+            MqttVersion::Five => version5::forbidding_puback(self.terms(), packet, why),
+        };
+        self.send(puback).await
+    }
+
     /// Sends a SUBACK with the QoS granted for each filter; `None` refuses a filter.
     pub(crate) async fn suback(&mut self, packet: Pid, granted: &[Option<QoS>]) -> Result<(), DisconnectReason> {
         match self.terms().version {

@@ -5,7 +5,7 @@ use super::{CommandEffect, StepContext};
 use crate::command::{CommandAnswer, DeviceNote, MessageSender, StateBody};
 use crate::convergence::{DesiredRejection, concerns, keep};
 use crate::event::TwinEventKind;
-use crate::ids::GatewayId;
+use crate::ids::{GatewayId, SiteId};
 use crate::limits::{EVENT_BYTES_MAX, NOTE_BYTES_MAX, REASON_BYTES_MAX};
 use crate::mark::{SequencePosition, check_range, place};
 use crate::numbers::{Boot, Seq, Version};
@@ -176,6 +176,22 @@ impl ExistingTwin {
             return Ok(CommandEffect::unchanged(CommandAnswer::Duplicate));
         }
         Ok(CommandEffect::done(row).event(TwinEventKind::Event { name, payload }))
+    }
+
+    /// An event that leaves the marks alone, so that it cannot disturb a device's numbering.
+    pub(super) fn unnumbered_event(
+        &self,
+        site: &SiteId,
+        name: String,
+        payload: Payload,
+    ) -> Result<CommandEffect, Refusal> {
+        if *site != self.head.site {
+            return Err(Refusal::OtherSite { site: self.head.site.clone() });
+        }
+        check_name(&name, "event")?;
+        payload.check_within("event", EVENT_BYTES_MAX)?;
+        // A step's events are committed only together with a row.
+        Ok(CommandEffect::done(RowKind::Hot).event(TwinEventKind::Event { name, payload }))
     }
 
     /// The attached gateway has `desired` up to a version.

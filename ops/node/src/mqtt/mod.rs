@@ -160,6 +160,10 @@ impl CredentialLookup for RegisteredCredentials {
     fn may_touch(&self, certificate: &[u8; 32], thing: &TwinId) -> bool {
         self.0.may_touch(certificate, thing).unwrap_or(false)
     }
+
+    fn only_thing(&self, certificate: &[u8; 32]) -> Option<TwinId> {
+        self.0.only_thing(certificate).ok().flatten()
+    }
 }
 
 /// Serves HTTP by the REST.

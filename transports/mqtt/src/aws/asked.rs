@@ -43,15 +43,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             return Err(DisconnectReason::QoS2);
         }
         let Some((thing, request)) = topic::request(&topic) else {
-            // Firmware tells more than its shadow. That goes nowhere here, and is no reason to be without the shadow. The audit log has it once a
-            // connection, or it would hide there what else is refused.
-            if !std::mem::replace(&mut self.publishes_elsewhere, true) {
-                self.refused(&format!("its messages to topics such as {:?}: only classic shadows are served", &*topic));
-            }
-            return match qos_pid.pid() {
-                Some(packet) => self.wire.puback(packet, None).await,
-                None => Ok(()),
-            };
+            return self.publish_custom(qos_pid.pid(), &topic, payload).await;
         };
         if !self.may_touch(&thing).await? {
             return Err(not_its_own(&thing));

@@ -10,6 +10,7 @@
 mod asked;
 mod body;
 mod client;
+mod custom_topics;
 mod difference;
 mod kept;
 mod listening;

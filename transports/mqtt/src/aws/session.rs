@@ -47,8 +47,8 @@ pub(crate) struct AwsClientSession<S, B> {
     /// The number of filters of all these things.
     pub(super) filters: usize,
     pub(super) changes: Arc<ChangedThings>,
-    /// The client has published to a topic that is not a shadow's.
-    pub(super) publishes_elsewhere: bool,
+    /// The audit log already has a refused topic of this connection.
+    pub(super) has_refused_topic: bool,
     pub(super) keeping: SessionPersistence,
 }
 
@@ -79,7 +79,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             things: HashMap::new(),
             filters: 0,
             changes: Arc::default(),
-            publishes_elsewhere: false,
+            has_refused_topic: false,
             keeping: SessionPersistence::new(door.options.client_sessions.clone()),
         }
     }
@@ -173,6 +173,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
         self.nodes.committed_before().await.map_err(DisconnectReason::NotTaken)?;
         Ok(self.touches(thing))
+    }
+
+    /// The only thing that the client's certificate names. As in [`Self::may_touch`], `None` rests on what was registered when the client asked.
+    /// A certificate that has lost all access ends the connection.
+    pub(super) async fn only_thing(&mut self) -> Result<Option<TwinId>, DisconnectReason> {
+        let certificate = self.client.key.certificate;
+        if let Some(thing) = self.certificates.only_thing(&certificate) {
+            return Ok(Some(thing));
+        }
+        self.nodes.committed_before().await.map_err(DisconnectReason::NotTaken)?;
+        if !self.may_touch_anything() {
+            return Err(DisconnectReason::Forbidden("the certificate no longer has access to any thing".to_owned()));
+        }
+        Ok(self.certificates.only_thing(&certificate))
     }
 
     /// Whether the client's certificate may access the thing, according to this node's current state.
@@ -335,7 +349,7 @@ mod tests {
             things: HashMap::new(),
             filters: 0,
             changes: Arc::default(),
-            publishes_elsewhere: false,
+            has_refused_topic: false,
             keeping: SessionPersistence::new(Arc::new(NoSessions)),
         };
         let topic = "$aws/things/lamp/shadow/update";

@@ -145,7 +145,13 @@ impl TwinAutomation {
             TwinCommand::State { body: StateBody::Lost, .. } | TwinCommand::Alarm { alarm: None, .. } => (None, false),
             command => (
                 None,
-                matches!(command, TwinCommand::State { .. } | TwinCommand::Alarm { .. } | TwinCommand::Event { .. }),
+                matches!(
+                    command,
+                    TwinCommand::State { .. }
+                        | TwinCommand::Alarm { .. }
+                        | TwinCommand::Event { .. }
+                        | TwinCommand::UnnumberedEvent { .. }
+                ),
             ),
         };
         Cause { report, is_heard, is_large: command.is_large_event() }

@@ -82,3 +82,15 @@ fn both_sections_change_or_neither() {
     assert_eq!(version(&mut twin, change(None, Some(r#"{"a": null}"#), Some(2))), 3);
     assert_eq!(twin.document().reported_version.get(), 3);
 }
+
+#[test]
+fn an_unnumbered_event_is_committed_each_time_and_only_in_the_twins_site() {
+    let mut twin = Stored::registered();
+    let event =
+        |id: &str| TwinCommand::UnnumberedEvent { site: site(id), name: "door".to_owned(), payload: "open".into() };
+    for _ in 0..2 {
+        let step = twin.step(event("store-1"));
+        assert!(!step.changed.is_empty() && matches!(step.events[0].kind, TwinEventKind::Event { .. }), "{step:?}");
+    }
+    assert_eq!(twin.step(event("store-2")).answer.unwrap_err(), Refusal::OtherSite { site: site("store-1") });
+}

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use mqtt_proto::v5::{Connect, PubackReasonCode};
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
 use twin_testkit::blocking::wait_for;
 
 use super::certificate::Certificate;
-use super::client::Client;
+use super::client::{Client, Packet5};
 use super::sdk::Device;
+use super::version5::publish as publish5;
 use super::{Node, unused_host};
 use crate::by_hand::{credentials, quic_addr};
 
@@ -283,9 +285,40 @@ fn firmware_that_also_publishes_elsewhere_or_has_a_will_has_its_shadow() {
     client.send(0x33, &update);
     assert_eq!(client.read(), Some((0x40, vec![0, 9])));
     assert_eq!(client.hear().1["state"], json!({ "reported": { "on": 1 } }));
-    node.is_told("dt/lamp-8/temperature");
+    node.is_told("lamp-8/jobs/get");
     let refused = node.twind.metric(r#"twinmesh_security_events_total{event="messages-refused"}"#);
     assert_eq!(refused, 1, "once for a connection, or what else is refused would not be seen");
+}
+
+#[test]
+fn a_message_to_a_custom_topic_is_an_event_of_the_certificates_only_thing_or_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, certificate) = node(&dir);
+    let mut events = node.events();
+    let mut clients = ["one", "other"].map(|id| {
+        let mut client = Client::connect_as(&node, &certificate);
+        client.send5(Connect::new(id.into(), 60));
+        assert!(matches!(client.read5(), Some(Packet5::Connack(_))));
+        client
+    });
+    // Two connections of one thing take turns.
+    for (at, topic, payload, body) in [
+        (0, "dt/temperature", r#"{"t":21}"#, json!({ "t": 21 })),
+        (1, "$aws/rules/store", "on", json!("on")),
+        (0, "dt/temperature", "22", json!(22)),
+    ] {
+        assert_eq!(publish5(&mut clients[at], topic, payload).0, PubackReasonCode::Success);
+        let event = events.find(|event| event["name"] == "telemetry").unwrap();
+        assert_eq!(
+            (&event["deviceId"], &event["payload"]),
+            (&json!("lamp-8"), &json!({ "body": body, "topic": topic }))
+        );
+    }
+    node.let_touch("lamp-9", &certificate, false);
+    for topic in ["dt/ambiguous", "$aws/things/lamp-8/jobs/get"] {
+        assert_eq!(publish5(&mut clients[0], topic, "{}").0, PubackReasonCode::NotAuthorized, "{topic}");
+    }
+    node.is_told("dt/ambiguous");
 }
 
 #[test]

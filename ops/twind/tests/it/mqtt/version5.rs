@@ -24,7 +24,7 @@ fn sign_in(node: &Node, connect: Connect) -> (Client, Connack) {
     (client, connack)
 }
 
-fn publish(client: &mut Client, topic: &str, payload: &str) -> (PubackReasonCode, Option<String>) {
+pub fn publish(client: &mut Client, topic: &str, payload: &str) -> (PubackReasonCode, Option<String>) {
     let topic = TopicName::try_from(topic).unwrap();
     client.send5(Publish::new(QosPid::Level1(Pid::default()), topic, payload.to_owned().into()));
     let Some(Packet5::Puback(puback)) = client.read5() else { panic!("no PUBACK") };

@@ -1,0 +1,79 @@
+//! Messages to topics other than a classic shadow's. They become events of the thing that the client's certificate names.
+
+use bytes::Bytes;
+use mqtt_proto::Pid;
+use tokio::io::{AsyncRead, AsyncWrite};
+use twin_core::command::TwinCommand;
+use twin_core::ids::TwinId;
+use twin_core::json::JsonText;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_transports::server::SessionBackend;
+
+use super::session::{AwsClientSession, not_its_own};
+use crate::azure::{TELEMETRY, message_event};
+use crate::ended::DisconnectReason;
+
+impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
+    /// Commits a message as an event, or refuses it. A refusal leaves the connection open, so that the firmware keeps its shadow.
+    pub(super) async fn publish_custom(
+        &mut self,
+        packet: Option<Pid>,
+        topic: &str,
+        payload: Result<Bytes, Refusal>,
+    ) -> Result<(), DisconnectReason> {
+        // Other reserved topics are requests to a service, which an event would not carry out. Those of rules carry telemetry.
+        if topic.starts_with('$') && !topic.starts_with("$aws/rules/") {
+            return self.forbid(packet, topic, "the topic belongs to an AWS service that is not supported").await;
+        }
+        let Some(thing) = self.only_thing().await? else {
+            return self.forbid(packet, topic, "a custom topic needs a certificate that names exactly one thing").await;
+        };
+        let refusal = match payload {
+            Ok(body) => self.commit_event(&thing, topic, &body).await?.err(),
+            Err(refusal) => Some(refusal),
+        };
+        if let Some(refusal) = &refusal {
+            self.refused(&format!("message to {topic:?}: {refusal}"));
+        }
+        match packet {
+            Some(packet) => self.wire.puback(packet, refusal.as_ref()).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn commit_event(
+        &mut self,
+        thing: &TwinId,
+        topic: &str,
+        body: &[u8],
+    ) -> Result<Result<(), Refusal>, DisconnectReason> {
+        if !self.may_touch(thing).await? {
+            return Err(not_its_own(thing));
+        }
+        let payload = message_event(body, &[("topic", JsonText::from(&Value::from(topic)))]);
+        let (site, bytes) = (self.client.site.clone(), payload.len());
+        let event = TwinCommand::UnnumberedEvent { site, name: TELEMETRY.to_owned(), payload };
+        // The event has no number, so it is retried only where it surely was not committed.
+        let is_busy = |refusal: &Refusal| matches!(refusal, Refusal::Busy { .. });
+        match self.asking(thing).ask_while(event, bytes, is_busy).await? {
+            // No PUBACK: the client resends the message on its next connection.
+            Err(refusal) if refusal == Refusal::OutcomeUnknown || refusal.retry_after().is_some() => {
+                Err(DisconnectReason::NotTaken(refusal))
+            }
+            Err(Refusal::NotFound { .. } | Refusal::OtherSite { .. }) => Err(not_its_own(thing)),
+            answer => Ok(answer.map(drop)),
+        }
+    }
+
+    /// Refuses a message because of its topic. Only a connection's first is audited: more would hide other refusals in the log.
+    async fn forbid(&mut self, packet: Option<Pid>, topic: &str, why: &str) -> Result<(), DisconnectReason> {
+        if !std::mem::replace(&mut self.has_refused_topic, true) {
+            self.refused(&format!("messages to topics such as {topic:?}: {why}"));
+        }
+        match packet {
+            Some(packet) => self.wire.puback_forbidden(packet, why).await,
+            None => Ok(()),
+        }
+    }
+}
