@@ -95,7 +95,7 @@ fn unsettled() -> HttpProblem {
 }
 
 /// The whole answers of all cells to one request.
-async fn ask_each(
+pub(crate) async fn ask_each(
     rest: &RestState,
     request: &HttpRequest,
     asked: &CellRequest,

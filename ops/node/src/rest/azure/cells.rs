@@ -15,8 +15,8 @@ use crate::rest::request::segments::percent_decode;
 use crate::rest::routing::dispatch::RoutedPath;
 use crate::rest::routing::of_cell::{on_cell, sent_on_for};
 
-/// Has the handlers work on the cell of the device; on that of the policy's site, where the request registers one; on all cells for questions;
-/// and on the first one for jobs.
+/// Has the handlers work on the cell of the device; on that of the policy's site, where the request registers one; on all cells for questions
+/// and the whole registry; and on the first one for jobs.
 pub(super) async fn of_cell(
     rest: &Data<RestState>,
     place: &RoutedPath,
@@ -24,7 +24,7 @@ pub(super) async fn of_cell(
 ) -> Result<Data<RestState>, HttpProblem> {
     let cell = match sent_on_for(request) {
         Some(cell) => Some(cell),
-        None if place.path() == "/devices/query" => None,
+        None if matches!(place.path(), "/devices/query" | "/devices" | "/devices/") => None,
         None if place.path().starts_with("/jobs/") => Some(FIRST_CELL),
         None => Some(find(rest, place, request).await?),
     };

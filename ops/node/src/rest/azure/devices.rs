@@ -66,16 +66,22 @@ fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem
 pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (document, _) = document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
-    let AzureAccessPolicy { name, sees_keys, .. } = policy(&request)?;
+    let shows_keys = audit_keys(&request, &rest, "GET /devices/{id}").await?;
+    answer_identity(&rest, &document, shows_keys)
+}
+
+/// Returns whether the request's policy may see keys, after writing to the audit log that `route` shows them.
+pub(super) async fn audit_keys(request: &HttpRequest, rest: &RestState, route: &str) -> Result<bool, HttpProblem> {
+    let AzureAccessPolicy { name, sees_keys, .. } = policy(request)?;
     if sees_keys {
-        let mut record = Record::new(Kind::Changes, "GET /devices/{id}".to_owned());
+        let mut record = Record::new(Kind::Changes, route.to_owned());
         record.who = Some(name.to_string());
         record.from = request.peer_addr().map(|peer| peer.to_string());
         record.target = Some(request.path().to_owned());
         record.detail = Some("shows its keys".to_owned());
         rest.audit.write(record).await.map_err(|error| unaudited(&error))?;
     }
-    identity(&rest, &document, sees_keys)
+    Ok(sees_keys)
 }
 
 fn policy(request: &HttpRequest) -> Result<AzureAccessPolicy, HttpProblem> {
@@ -173,15 +179,29 @@ fn must_match(rest: &RestState, document: &TwinDocument, asked: &Precondition) -
     }
 }
 
+fn answer_identity(rest: &RestState, document: &TwinDocument, shows_keys: bool) -> Result<HttpResponse, HttpProblem> {
+    answer_json(StatusCode::OK, &identity(rest, document, shows_keys)?).map(uncached)
+}
+
+/// Keeps caches from storing an answer that may have keys.
+pub(super) fn uncached(mut answer: HttpResponse) -> HttpResponse {
+    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    answer
+}
+
 /// The device as Azure shows it.
-fn identity(rest: &RestState, document: &TwinDocument, shows_keys: bool) -> Result<HttpResponse, HttpProblem> {
+pub(super) fn identity(
+    rest: &RestState,
+    document: &TwinDocument,
+    shows_keys: bool,
+) -> Result<serde_json::Value, HttpProblem> {
     let DeviceCredentials { proof, is_disabled } = rest.cluster.mqtt_devices()?.device_credentials(&document.id)?;
     let master_key = rest.cluster.mqtt_devices()?.master_key_of_site(&document.site, &gateway_name()?, PRODUCT_KEY)?;
     // None: it has none, as one behind a gateway.
     let keys = master_key.map(|key| in_both_places(MasterKey::new(&key).keys_of(&document.id, &proof)));
     let key = |at: usize| keys.as_ref()?.get(at).filter(|_| shows_keys).map(DeviceKey::to_base64);
     let connected = rest.cluster.is_connected(document);
-    let shown = json!({
+    Ok(json!({
         "deviceId": document.id.as_str(),
         "generationId": document.incarnation.get().to_string(),
         "etag": etag(rest, document)?,
@@ -199,10 +219,7 @@ fn identity(rest: &RestState, document: &TwinDocument, shows_keys: bool) -> Resu
             "symmetricKey": { "primaryKey": key(0), "secondaryKey": key(1) },
             "x509Thumbprint": thumbprints(&proof),
         },
-    });
-    let mut answer = answer_json(StatusCode::OK, &shown)?;
-    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    Ok(answer)
+    }))
 }
 
 /// The variable parts of a PUT of a device.
@@ -255,7 +272,7 @@ impl DevicePutFields {
                 .await?;
             document.status_reason = reason;
         }
-        identity(rest, &document, true)
+        answer_identity(rest, &document, true)
     }
 
     /// Describes the request for the audit log.

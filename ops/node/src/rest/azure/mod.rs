@@ -7,6 +7,7 @@
 
 mod cells;
 mod device_jobs;
+mod device_list;
 mod devices;
 mod dispatch;
 mod document;

@@ -240,3 +240,18 @@ fn a_job_waits_for_offline_devices_until_its_connect_timeout() {
     let (_, rows) = office.ask("POST /devices/query", "", &query.to_string());
     assert_eq!((&rows[0]["deviceId"], &rows[0]["status"]), (&json!("never"), &json!("canceled")), "{rows}");
 }
+
+#[test]
+fn the_registry_is_listed_with_keys_only_for_a_policy_that_registers_devices() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path());
+    let office = Office::new(&node);
+    let made = ["a", "b"].map(|device| office.registers(device, json!({})));
+    assert_eq!(office.ask("GET /devices", "", ""), (200, json!(made)));
+    assert_eq!(office.ask("GET /devices/?top=1", "", ""), (200, json!([made[0]])));
+    let key = policy(&node, "reader", json!({ "scope": "read" }));
+    let reader = Office { node: &node, token: format!("{}&skn=reader", token(&key, &node.host, ENDS)) };
+    let (_, listed) = reader.ask("GET /devices", "", "");
+    assert_eq!(listed[1]["deviceId"], "b", "{listed}");
+    assert_eq!(listed[1]["authentication"]["symmetricKey"], json!({ "primaryKey": null, "secondaryKey": null }));
+}
