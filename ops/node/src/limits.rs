@@ -146,6 +146,8 @@ pub const CONNECT_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Attempts to delete a device whose twin keeps changing; each reads it again.
 pub const DELETE_ATTEMPTS_MAX: usize = 8;
+/// Devices of one bulk operation on Azure's registry: Azure IoT Hub's limit.
+pub const BULK_DEVICES_MAX: usize = 100;
 /// When a caller that was refused for that should ask again.
 pub const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
 

@@ -10,6 +10,7 @@ use twin_core::command::{DeviceNote, Precondition, TwinCommand};
 use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::document::TwinDocument;
 use twin_core::ids::{GatewayName, TwinId};
+use twin_core::limits::NOTE_BYTES_MAX;
 use twin_core::numbers::AttachmentNo;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -84,7 +85,7 @@ pub(super) async fn audit_keys(request: &HttpRequest, rest: &RestState, route: &
     Ok(sees_keys)
 }
 
-fn policy(request: &HttpRequest) -> Result<AzureAccessPolicy, HttpProblem> {
+pub(super) fn policy(request: &HttpRequest) -> Result<AzureAccessPolicy, HttpProblem> {
     request
         .extensions()
         .get::<AzureAccessPolicy>()
@@ -106,25 +107,11 @@ pub(super) async fn put(
     let wanted = DevicePutFields::read(&device, object(&Path::root(), body.value, "a device")?)?;
     audit_detail(&request, format!("MQTT device {device}{}", wanted.said()));
     if !matches!(precondition, Precondition::None | Precondition::Absent) {
-        let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
-        must_match(&rest, &document, &precondition)?;
-        let master_key =
-            rest.cluster.mqtt_devices()?.serve_mqtt_devices(&document.site, &gateway_name()?, PRODUCT_KEY).await?;
-        let present = rest.cluster.mqtt_devices()?.device_credentials(&device)?;
-        let keys = MasterKey::new(&master_key).keys_of(&device, &present.proof);
-        let changed = wanted.in_place_of(&present, keys)?;
-        if changed != present {
-            rest.cluster.mqtt_devices()?.set_device_credentials(&device, changed).await?;
-        }
+        let document = update_credentials(&rest, &device, &precondition, &wanted).await?;
         return wanted.registered(&rest, document).await;
     }
     let AzureAccessPolicy { site, .. } = policy(&request)?;
-    // The device may have had a twin before. Its keys are replaced then, and a lock-out ends only where the request says so.
-    let was_disabled = rest.cluster.mqtt_devices()?.device_credentials(&device)?.is_disabled;
-    let credentials = DeviceCredentials {
-        is_disabled: wanted.is_disabled.unwrap_or(was_disabled),
-        ..wanted.in_place_of(&DeviceCredentials::default(), Vec::new())?
-    };
+    let credentials = wanted.first_credentials(&rest, &device)?;
     let gateway = gateway_name()?;
     let added = rest
         .cluster
@@ -147,21 +134,46 @@ pub(super) async fn put(
     wanted.registered(&rest, document).await
 }
 
+/// Changes the credentials and status of a registered device, and returns its twin.
+pub(super) async fn update_credentials(
+    rest: &RestState,
+    device: &TwinId,
+    precondition: &Precondition,
+    wanted: &DevicePutFields,
+) -> Result<Box<TwinDocument>, HttpProblem> {
+    let (document, _) = document_of(rest, device, TwinCommand::Read, 0).await?;
+    must_match(rest, &document, precondition)?;
+    let master_key =
+        rest.cluster.mqtt_devices()?.serve_mqtt_devices(&document.site, &gateway_name()?, PRODUCT_KEY).await?;
+    let present = rest.cluster.mqtt_devices()?.device_credentials(device)?;
+    let keys = MasterKey::new(&master_key).keys_of(device, &present.proof);
+    let changed = wanted.in_place_of(&present, keys)?;
+    if changed != present {
+        rest.cluster.mqtt_devices()?.set_device_credentials(device, changed).await?;
+    }
+    Ok(document)
+}
+
 /// Deletes a device with its twin.
 pub(super) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     keyless(&request, "deleting a device")?;
-    let device = twin_id(&request)?;
-    let asked = precondition(&request)?;
+    let (device, asked) = (twin_id(&request)?, precondition(&request)?);
+    deregister(&rest, &device, &asked).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+/// Deletes a device with its twin, if the device's etag is as `asked`.
+pub(super) async fn deregister(rest: &RestState, device: &TwinId, asked: &Precondition) -> Result<(), HttpProblem> {
     for _ in 0..DELETE_ATTEMPTS_MAX {
-        let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
-        must_match(&rest, &document, &asked)?;
+        let (document, _) = document_of(rest, device, TwinCommand::Read, 0).await?;
+        must_match(rest, &document, asked)?;
         // Another life of the same id has other etags.
         let precondition = Precondition::AnyOf(vec![document.steering_etag.clone()]);
-        match rest.cluster.call(&device, TwinCommand::Deregister { precondition }, REQUEST_BYTES).await {
+        match rest.cluster.call(device, TwinCommand::Deregister { precondition }, REQUEST_BYTES).await {
             // The twin has changed since it was read, which is nothing to the device.
             Err(Refusal::PreconditionFailed { .. }) => {}
-            deleted => return deleted.map(|_| HttpResponse::NoContent().finish()).map_err(Into::into),
+            deleted => return deleted.map(drop).map_err(Into::into),
         }
     }
     let detail = format!("twin {device} changes all the time; nothing was deleted");
@@ -223,7 +235,7 @@ pub(super) fn identity(
 }
 
 /// The variable parts of a PUT of a device.
-struct DevicePutFields {
+pub(super) struct DevicePutFields {
     /// `None`: as it is.
     authentication: Option<DeviceAuthentication>,
     is_disabled: Option<bool>,
@@ -232,7 +244,7 @@ struct DevicePutFields {
 }
 
 /// The members of an object. What it does not know among them a hub passes over.
-fn object(path: &Path, value: Value, what: &str) -> Result<Members, HttpProblem> {
+pub(super) fn object(path: &Path, value: Value, what: &str) -> Result<Members, HttpProblem> {
     match value {
         Value::Object(members) => Ok(members),
         _ => Err(HttpProblem::rule("not-an-object", path.to_string(), format!("{what} is a JSON object"))),
@@ -241,7 +253,7 @@ fn object(path: &Path, value: Value, what: &str) -> Result<Members, HttpProblem>
 
 impl DevicePutFields {
     /// Reads a device's fields, and refuses what would not be kept.
-    fn read(device: &TwinId, mut given: Members) -> Result<Self, HttpProblem> {
+    pub(super) fn read(device: &TwinId, mut given: Members) -> Result<Self, HttpProblem> {
         if given.get("deviceId").and_then(Value::as_str).is_some_and(|id| id != device.as_str()) {
             let detail = format!("the document is of another device than {device}: send it to its own address");
             return Err(HttpProblem::rule("other-twin", "/deviceId", detail));
@@ -261,18 +273,49 @@ impl DevicePutFields {
             }
         };
         let status_reason = given.get("statusReason").and_then(Value::as_str).map(str::to_owned);
+        // Checked here, because the reason is stored only after the device.
+        if status_reason.as_ref().is_some_and(|reason| reason.len() > NOTE_BYTES_MAX) {
+            let detail = format!("statusReason is longer than {NOTE_BYTES_MAX} bytes");
+            return Err(HttpProblem::rule("too-long", "/statusReason", detail));
+        }
         Ok(Self { authentication, is_disabled, status_reason })
     }
 
     /// Keeps the reason for the status, and shows the device.
     async fn registered(self, rest: &RestState, mut document: Box<TwinDocument>) -> Result<HttpResponse, HttpProblem> {
-        if let Some(reason) = self.status_reason.filter(|reason| *reason != document.status_reason) {
-            rest.cluster
-                .call(&document.id, TwinCommand::Note(DeviceNote::StatusReason(reason.clone())), REQUEST_BYTES)
-                .await?;
+        self.store_status_reason(rest, &document.id, &document.status_reason).await?;
+        if let Some(reason) = self.status_reason {
             document.status_reason = reason;
         }
         answer_identity(rest, &document, true)
+    }
+
+    /// Stores the reason for the status, if one is given that differs from the `present` one.
+    pub(super) async fn store_status_reason(
+        &self,
+        rest: &RestState,
+        device: &TwinId,
+        present: &str,
+    ) -> Result<(), HttpProblem> {
+        if let Some(reason) = self.status_reason.as_deref().filter(|reason| *reason != present) {
+            let note = TwinCommand::Note(DeviceNote::StatusReason(reason.to_owned()));
+            rest.cluster.call(device, note, REQUEST_BYTES).await?;
+        }
+        Ok(())
+    }
+
+    /// The credentials of a device that is being registered.
+    pub(super) fn first_credentials(
+        &self,
+        rest: &RestState,
+        device: &TwinId,
+    ) -> Result<DeviceCredentials, HttpProblem> {
+        // The device may have had a twin before. Its keys are replaced then, and a lock-out ends only where the request says so.
+        let was_disabled = rest.cluster.mqtt_devices()?.device_credentials(device)?.is_disabled;
+        Ok(DeviceCredentials {
+            is_disabled: self.is_disabled.unwrap_or(was_disabled),
+            ..self.in_place_of(&DeviceCredentials::default(), Vec::new())?
+        })
     }
 
     /// Describes the request for the audit log.

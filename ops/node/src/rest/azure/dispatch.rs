@@ -16,7 +16,7 @@ use twin_cluster::tokens::TokenScope;
 use super::cells::of_cell;
 use super::policy::{admit, made_for_this};
 use super::problem::in_azures_form;
-use super::{device_list, devices, jobs, methods, query, twins};
+use super::{bulk, device_list, devices, jobs, methods, query, twins};
 use crate::metrics::RouteMetrics;
 use crate::rest::RestState;
 use crate::rest::connections::forwarded::FromStandbyMarker;
@@ -34,7 +34,8 @@ const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 const SET_AGAIN: &str = "again=true";
 
 fn routes() -> Vec<ApiEndpoint> {
-    let registry = |path| ApiEndpoint::at(path).on(Method::GET, web::to(device_list::list));
+    let registry =
+        |path| ApiEndpoint::at(path).on(Method::GET, web::to(device_list::list)).on(Method::POST, web::to(bulk::post));
     vec![
         ApiEndpoint::at("/twins/{id}")
             .on(Method::GET, web::to(twins::get))

@@ -5,6 +5,7 @@
 //!
 //! **Invariant:** nothing but the routes of [`dispatch`] is reached by this port.
 
+mod bulk;
 mod cells;
 mod device_jobs;
 mod device_list;

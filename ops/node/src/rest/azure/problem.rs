@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::rest::request::body::JSON;
 use crate::rest::request::problem::HttpProblem;
 
-const ERROR_CODE: HeaderName = HeaderName::from_static("iothub-errorcode");
+pub(super) const ERROR_CODE: HeaderName = HeaderName::from_static("iothub-errorcode");
 
 /// The answer, with a problem in Azure's form.
 pub(super) fn in_azures_form(response: ServiceResponse) -> ServiceResponse {
@@ -22,7 +22,7 @@ pub(super) fn in_azures_form(response: ServiceResponse) -> ServiceResponse {
 }
 
 /// The number begins with the status.
-fn code(problem: &HttpProblem) -> (u32, &'static str) {
+pub(super) fn code(problem: &HttpProblem) -> (u32, &'static str) {
     match (problem.code(), problem.status().as_u16()) {
         ("not-connected", _) => (404_103, "DeviceNotOnline"),
         ("twin-not-found", _) => (404_001, "DeviceNotFound"),

@@ -135,6 +135,10 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
     assert_eq!(whole[0]["properties"]["reported"]["at"], 2, "{whole}");
     let listed = |top: usize| ask(&format!("GET /devices?top={top}"), &Value::Null).as_array().unwrap().len();
     assert_eq!((listed(2), listed(100)), (2, 5));
+    let tag = |id: &str| json!({"id": id, "importMode": "updateTwin", "tags": {"bulk": true}});
+    ask("POST /devices", &json!([tag("lamp"), tag("ours")]));
+    let tagged = ask("POST /devices/query", &json!({"query": "SELECT deviceId FROM devices WHERE tags.bulk = true"}));
+    assert_eq!(tagged, json!([{"deviceId": "lamp"}, {"deviceId": "ours"}]));
 
     // A certificate has one site in the whole cluster, and opens nothing once it is revoked.
     let elsewhere = json!({"id": "other", "certificate": certificate.pem});

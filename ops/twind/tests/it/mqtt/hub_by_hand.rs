@@ -255,3 +255,45 @@ fn the_registry_is_listed_with_keys_only_for_a_policy_that_registers_devices() {
     assert_eq!(listed[1]["deviceId"], "b", "{listed}");
     assert_eq!(listed[1]["authentication"]["symmetricKey"], json!({ "primaryKey": null, "secondaryKey": null }));
 }
+
+#[test]
+fn a_bulk_request_creates_updates_and_deletes_devices_and_names_those_that_failed() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path());
+    let office = Office::new(&node);
+    let bulk = |items: Value| office.ask("POST /devices/", "", &items.to_string());
+    let created = bulk(json!([
+        { "id": "a", "importMode": "create", "tags": { "hall": 1 }, "properties": { "desired": { "price": 3 } } },
+        { "id": "b", "importMode": "create", "statusReason": "new" },
+        { "id": "c", "importMode": "create" },
+    ]));
+    assert_eq!(created, (200, json!({ "isSuccessful": true, "errors": [], "warnings": [] })));
+    let device = |id: &str| office.ask(&format!("GET /devices/{id}"), "", "");
+    drop(office.comes(&device("a").1, ""));
+
+    let (status, result) = bulk(json!([
+        { "id": "a", "importMode": "updateTwinIfMatchETag", "twinETag": node.twin("a")["etag"], "tags": { "shelf": 2 } },
+        { "id": "b", "importMode": "UpdateIfMatchETag", "eTag": device("b").1["etag"], "status": "disabled" },
+        { "id": "c", "importMode": "create" },
+        { "id": "d", "importMode": "create", "tags": { "bad.name": 1 } },
+        { "id": "e", "importMode": "delete" },
+    ]));
+    assert_eq!((status, &result["isSuccessful"]), (400, &json!(false)), "{result}");
+    let errors = result["errors"].as_array().unwrap().iter();
+    let errors: Value = errors.map(|error| json!([error["deviceId"], error["errorCode"]])).collect();
+    assert_eq!(errors, json!([["c", "DeviceAlreadyExists"], ["d", "ArgumentInvalid"], ["e", "DeviceNotFound"]]));
+    let (twin, disabled) = (node.twin("a"), device("b").1);
+    assert_eq!(twin["tags"], json!({ "hall": 1, "shelf": 2 }));
+    assert_eq!(twin["properties"]["desired"]["price"], 3);
+    assert!(disabled["status"] == "disabled" && disabled["statusReason"] == "new", "{disabled}");
+
+    // As Azure IoT Explorer deletes.
+    let delete = |id: &str, etag: &str| json!({ "id": id, "importMode": "deleteIfMatchEtag", "etag": etag });
+    let (_, result) = bulk(json!([delete("a", "*"), delete("b", "stale")]));
+    assert_eq!(result["errors"][0]["errorCode"], "PreconditionFailed", "{result}");
+    assert_eq!(["a", "b", "d"].map(|id| device(id).0), [404, 200, 404]);
+
+    let key = policy(&node, "steers", json!({ "scope": "steer" }));
+    let steers = Office { node: &node, token: format!("{}&skn=steers", token(&key, &node.host, ENDS)) };
+    assert_eq!(steers.ask("POST /devices", "", &json!([delete("b", "*")]).to_string()).0, 401);
+}
