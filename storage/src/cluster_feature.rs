@@ -28,6 +28,8 @@ impl ClusterFeature {
     pub const LIST_KEYS: Self = Self::named("list-keys");
     /// Cells whose copies all stay within a zone.
     pub const CELL_WITHIN: Self = Self::named("cell-within");
+    /// Method jobs whose payload exists only as text, such as one with a number beyond 64 bits.
+    pub const JOB_PAYLOADS: Self = Self::named("job-payloads");
 
     /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
     pub const fn named(name: &'static str) -> Self {

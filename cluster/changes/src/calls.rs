@@ -15,6 +15,7 @@ use twin_consensus::LeaderHandle;
 use twin_consensus::limits::ENTRY_ROWS_MAX;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::limits::CALL_ANSWER_KEPT_BYTES_MAX;
+use twin_core::payload::Payload;
 use twin_core::refusal::Refusal;
 use twin_core::view::StoredTwin;
 use twin_storage::RowChange;
@@ -32,7 +33,8 @@ enum DeviceCallRoute {
     Gone,
     /// No gateway serves the device.
     Unattached,
-    /// The device may be on its way back: its session has just ended, or this node has just begun to lead.
+    /// The device may be on its way back: its session has just ended, or this node has just begun to lead. Or the job still
+    /// waits for offline devices.
     Expected,
     /// The call goes to this gateway, if that is connected.
     Through(GatewayId),
@@ -48,7 +50,8 @@ impl Changes {
         twins: Vec<TwinId>,
     ) -> Result<(), Refusal> {
         let (number, site, count) = (step.change.number, step.site.clone(), twins.len());
-        let reachable = self.read_blocking(move |this| this.reachability(&site, twins)).await?;
+        let awaits_offline = step.change.plan.job.as_ref().is_some_and(|job| job.connect_timeout_ms > 0);
+        let reachable = self.read_blocking(move |this| this.reachability(&site, twins, awaits_offline)).await?;
         let (mut rows, mut slots) = (Vec::new(), Vec::new());
         for (twin, reachability) in reachable {
             let row = match reachability {
@@ -69,7 +72,8 @@ impl Changes {
         let some_wait = rows.len() < count;
         commit_in_parts(lead, rows).await?;
         let (this, site, method) = (self.clone(), step.site.clone(), method.clone());
-        self.cell.spawn(async move { this.make_calls(number, &site, &method, slots).await });
+        let payload = step.change.plan.call_payload();
+        self.cell.spawn(async move { this.make_calls(number, &site, &method, &payload, slots).await });
         if some_wait {
             let what = "the limit on a change's concurrent method calls".to_owned();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
@@ -78,7 +82,12 @@ impl Changes {
     }
 
     /// Finds the way to each device. Blocks.
-    fn reachability(&self, site: &SiteId, twins: Vec<TwinId>) -> Result<Vec<(TwinId, DeviceCallRoute)>, Refusal> {
+    fn reachability(
+        &self,
+        site: &SiteId,
+        twins: Vec<TwinId>,
+        awaits_offline: bool,
+    ) -> Result<Vec<(TwinId, DeviceCallRoute)>, Refusal> {
         let keys: Vec<_> = twins.iter().map(twin_head::key).collect();
         let rows = self.cell.reader().join_keys(&[Family::TwinHead, Family::TwinHot], &keys);
         let rows = rows.map_err(|error| unreadable("twins", error))?;
@@ -93,10 +102,11 @@ impl Changes {
                 Some(GatewayId { site: SiteId::new(site).ok()?, name: GatewayName::new(name).ok()? })
             });
             let reachability = match gateway {
+                None if awaits_offline => DeviceCallRoute::Expected,
                 None => DeviceCallRoute::Unattached,
                 Some(gateway)
                     if !self.cell.is_connected_through(&gateway, &twin)
-                        && self.cell.may_reconnect(&gateway, &twin)? =>
+                        && (awaits_offline || self.cell.may_reconnect(&gateway, &twin)?) =>
                 {
                     DeviceCallRoute::Expected
                 }
@@ -108,8 +118,15 @@ impl Changes {
     }
 
     /// Makes the calls, all at once, and commits their outcomes as they come.
-    async fn make_calls(&self, number: u64, site: &SiteId, method: &ChangeMethod, slots: Vec<CallSlot>) {
-        let calls: FuturesUnordered<_> = slots.into_iter().map(|slot| self.make_call(method, slot)).collect();
+    async fn make_calls(
+        &self,
+        number: u64,
+        site: &SiteId,
+        method: &ChangeMethod,
+        payload: &Payload,
+        slots: Vec<CallSlot>,
+    ) {
+        let calls: FuturesUnordered<_> = slots.into_iter().map(|slot| self.make_call(method, payload, slot)).collect();
         let mut ended = calls.ready_chunks(ENTRY_ROWS_MAX);
         while let Some(outcomes) = ended.next().await {
             while let Err(refusal) = self.commit_outcomes(number, site, &outcomes).await {
@@ -124,12 +141,12 @@ impl Changes {
     }
 
     /// Calls one device. A call that has not left the node for want of room is tried again, within the method's timeout.
-    async fn make_call(&self, method: &ChangeMethod, slot: CallSlot) -> (CallSlot, ChangeTwinRow) {
+    async fn make_call(&self, method: &ChangeMethod, payload: &Payload, slot: CallSlot) -> (CallSlot, ChangeTwinRow) {
         let (clock, timeout) = (self.cell.clock(), Duration::from_millis(method.timeout_ms));
         let begun = clock.monotonic();
         let row = loop {
             let sent = CancellationToken::new();
-            let payload = method.payload.clone().map(Into::into).unwrap_or_default();
+            let payload = payload.clone();
             let call =
                 MethodCall { method: method.name.clone(), payload, timeout, sent: sent.clone(), site_limit: None };
             let refusal = match self.cell.call_method(&slot.twin, call).await {

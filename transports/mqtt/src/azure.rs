@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use mqtt_proto::{QoS, TopicName};
 use twin_core::command::DesiredDelta;
 use twin_core::ids::TwinId;
 use twin_core::json::{JsonText, to_compact};
@@ -16,6 +17,8 @@ use twin_core::time_text::rfc3339;
 use twin_core::value::{Members, Number, Value};
 use twin_core::view::{TwinView, ViewError};
 
+use crate::packet::MqttWill;
+use crate::plain;
 use crate::text::{field, url_decoded};
 
 /// The device listens for answers about its twin. They are sent whether it does or not.
@@ -171,7 +174,12 @@ pub(crate) fn telemetry(body: &[u8], properties: &str) -> Payload {
     }
     let own = [("properties", own), ("system", system)].into_iter().filter(|(_, members)| !members.is_empty());
     let own: Vec<_> = own.map(|(name, members)| (name, JsonText::from(&Value::Object(members)))).collect();
-    let with = |name, body| JsonText::object([(name, body)].into_iter().chain(own.iter().cloned()));
+    message_event(body, &own)
+}
+
+/// An event's payload with any bytes as `body` or `bodyBase64`, followed by `members`.
+pub(crate) fn message_event(body: &[u8], members: &[(&'static str, JsonText)]) -> Payload {
+    let with = |name: &'static str, body| JsonText::object([(name, body)].into_iter().chain(members.iter().cloned()));
     // Observers read it with the event around it. Earlier releases keep some of them as strings, in which each character may have an escape.
     let is_fit = |whole: &JsonText| whole.levels() < NESTING_MAX && whole.as_str().len() <= EVENT_BYTES_MAX / 2;
     let json = JsonText::parse(body, "message").ok().map(|body| with("body", body)).filter(is_fit);
@@ -179,6 +187,15 @@ pub(crate) fn telemetry(body: &[u8], properties: &str) -> Payload {
         Ok(text) => with("body", JsonText::from(&Value::from(text))),
         Err(_) => with("bodyBase64", JsonText::from(&Value::String(STANDARD.encode(body).into()))),
     }))
+}
+
+/// Converts a will for the telemetry topic to the event that it becomes, marked as a hub marks it; `None` for any other topic. In this form
+/// a binary body can be stored, and earlier releases can publish the will.
+pub(crate) fn telemetry_will(will: &MqttWill, device: &TwinId) -> Option<MqttWill> {
+    let AzureMessageKind::Telemetry { properties } = said(&will.topic, device)? else { return None };
+    let event = telemetry(&will.payload, &format!("{properties}&iothub-MessageType=Will"));
+    let topic = TopicName::try_from(plain::topic(device, &format!("events/{TELEMETRY}")).as_str()).ok()?;
+    Some(MqttWill { qos: QoS::Level1, topic, payload: event.to_text().into() })
 }
 
 #[cfg(test)]

@@ -15,9 +15,10 @@ use crate::keys::{DeviceKey, MasterKey, TokenError};
 use crate::limits::KEEP_ALIVE_MAX;
 use crate::options::CredentialLookup;
 use crate::packet::{ConnackFailure, ConnectPacket, MqttWill};
-use crate::plain;
 use crate::sas::SasToken;
 use crate::text::{field, url_decoded};
+use crate::will::last_message;
+use crate::{azure, plain};
 
 /// The topic scheme that a device uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub(crate) struct DeviceLogin {
     pub(crate) dialect: TopicDialect,
     /// The device asks for a clean session, without state from earlier connections.
     pub(crate) clean: bool,
-    /// The device's will, to a topic that it may publish to.
+    /// The device's will, to one of its plain topics in either dialect.
     pub(crate) will: Option<MqttWill>,
     /// Silence after which the device is gone.
     pub(crate) silence_max: Duration,
@@ -118,9 +119,12 @@ pub(crate) fn login(
         );
         return Err(refused(ConnackFailure::Identifier, why));
     }
-    // Azure's SDKs let firmware set one, which goes nowhere there and must not lock it out.
-    let will = connect.will.clone().filter(|_| dialect == TopicDialect::Plain);
-    if let Some(MqttWill { qos, topic, .. }) = &will {
+    let will = match dialect {
+        // A hub publishes only a will that is telemetry. Any other is ignored, so that it does not lock the firmware out.
+        TopicDialect::Azure => connect.will.as_ref().and_then(|will| azure::telemetry_will(will, &device)),
+        TopicDialect::Plain => connect.will.clone(),
+    };
+    if let Some(MqttWill { qos, topic, payload }) = &will {
         if !plain::said(topic, &device).is_some_and(|kind| kind.can_be_will()) {
             let topic = &**topic;
             return Err(unauthorized(format!("the device may not publish to its will topic {topic:?}")));
@@ -128,6 +132,8 @@ pub(crate) fn login(
         if *qos == QoS::Level2 {
             return Err(unauthorized("a will with QoS 2 is not supported: use QoS 1".to_owned()));
         }
+        last_message(topic, payload, &device, known.now)
+            .map_err(|refusal| unauthorized(format!("the will could never be published: {refusal}")))?;
     }
     let Some(master) = &known.keys else {
         return Err(unauthorized("no device has been registered for MQTT yet".to_owned()));

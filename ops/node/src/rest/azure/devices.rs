@@ -10,6 +10,7 @@ use twin_core::command::{DeviceNote, Precondition, TwinCommand};
 use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::document::TwinDocument;
 use twin_core::ids::{GatewayName, TwinId};
+use twin_core::limits::NOTE_BYTES_MAX;
 use twin_core::numbers::AttachmentNo;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -66,19 +67,25 @@ fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem
 pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (document, _) = document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
-    let AzureAccessPolicy { name, sees_keys, .. } = policy(&request)?;
+    let shows_keys = audit_keys(&request, &rest, "GET /devices/{id}").await?;
+    answer_identity(&rest, &document, shows_keys)
+}
+
+/// Returns whether the request's policy may see keys, after writing to the audit log that `route` shows them.
+pub(super) async fn audit_keys(request: &HttpRequest, rest: &RestState, route: &str) -> Result<bool, HttpProblem> {
+    let AzureAccessPolicy { name, sees_keys, .. } = policy(request)?;
     if sees_keys {
-        let mut record = Record::new(Kind::Changes, "GET /devices/{id}".to_owned());
+        let mut record = Record::new(Kind::Changes, route.to_owned());
         record.who = Some(name.to_string());
         record.from = request.peer_addr().map(|peer| peer.to_string());
         record.target = Some(request.path().to_owned());
         record.detail = Some("device keys returned".to_owned());
         rest.audit.write(record).await.map_err(|error| unaudited(&error))?;
     }
-    identity(&rest, &document, sees_keys)
+    Ok(sees_keys)
 }
 
-fn policy(request: &HttpRequest) -> Result<AzureAccessPolicy, HttpProblem> {
+pub(super) fn policy(request: &HttpRequest) -> Result<AzureAccessPolicy, HttpProblem> {
     request
         .extensions()
         .get::<AzureAccessPolicy>()
@@ -100,25 +107,11 @@ pub(super) async fn put(
     let wanted = DevicePutFields::read(&device, object(&Path::root(), body.value, "a device")?)?;
     audit_detail(&request, format!("MQTT device {device}{}", wanted.said()));
     if !matches!(precondition, Precondition::None | Precondition::Absent) {
-        let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
-        must_match(&rest, &document, &precondition)?;
-        let master_key =
-            rest.cluster.mqtt_devices()?.serve_mqtt_devices(&document.site, &gateway_name()?, PRODUCT_KEY).await?;
-        let present = rest.cluster.mqtt_devices()?.device_credentials(&device)?;
-        let keys = MasterKey::new(&master_key).keys_of(&device, &present.proof);
-        let changed = wanted.in_place_of(&present, keys)?;
-        if changed != present {
-            rest.cluster.mqtt_devices()?.set_device_credentials(&device, changed).await?;
-        }
+        let document = update_credentials(&rest, &device, &precondition, &wanted).await?;
         return wanted.registered(&rest, document).await;
     }
     let AzureAccessPolicy { site, .. } = policy(&request)?;
-    // The device may have had a twin before. Its keys are replaced then, and a lock-out ends only where the request says so.
-    let was_disabled = rest.cluster.mqtt_devices()?.device_credentials(&device)?.is_disabled;
-    let credentials = DeviceCredentials {
-        is_disabled: wanted.is_disabled.unwrap_or(was_disabled),
-        ..wanted.in_place_of(&DeviceCredentials::default(), Vec::new())?
-    };
+    let credentials = wanted.first_credentials(&rest, &device)?;
     let gateway = gateway_name()?;
     let added = rest
         .cluster
@@ -141,21 +134,46 @@ pub(super) async fn put(
     wanted.registered(&rest, document).await
 }
 
+/// Changes the credentials and status of a registered device, and returns its twin.
+pub(super) async fn update_credentials(
+    rest: &RestState,
+    device: &TwinId,
+    precondition: &Precondition,
+    wanted: &DevicePutFields,
+) -> Result<Box<TwinDocument>, HttpProblem> {
+    let (document, _) = document_of(rest, device, TwinCommand::Read, 0).await?;
+    must_match(rest, &document, precondition)?;
+    let master_key =
+        rest.cluster.mqtt_devices()?.serve_mqtt_devices(&document.site, &gateway_name()?, PRODUCT_KEY).await?;
+    let present = rest.cluster.mqtt_devices()?.device_credentials(device)?;
+    let keys = MasterKey::new(&master_key).keys_of(device, &present.proof);
+    let changed = wanted.in_place_of(&present, keys)?;
+    if changed != present {
+        rest.cluster.mqtt_devices()?.set_device_credentials(device, changed).await?;
+    }
+    Ok(document)
+}
+
 /// Deletes a device with its twin.
 pub(super) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     keyless(&request, "deleting a device")?;
-    let device = twin_id(&request)?;
-    let asked = precondition(&request)?;
+    let (device, asked) = (twin_id(&request)?, precondition(&request)?);
+    deregister(&rest, &device, &asked).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+/// Deletes a device with its twin, if the device's etag is as `asked`.
+pub(super) async fn deregister(rest: &RestState, device: &TwinId, asked: &Precondition) -> Result<(), HttpProblem> {
     for _ in 0..DELETE_ATTEMPTS_MAX {
-        let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
-        must_match(&rest, &document, &asked)?;
+        let (document, _) = document_of(rest, device, TwinCommand::Read, 0).await?;
+        must_match(rest, &document, asked)?;
         // Another life of the same id has other etags.
         let precondition = Precondition::AnyOf(vec![document.steering_etag.clone()]);
-        match rest.cluster.call(&device, TwinCommand::Deregister { precondition }, REQUEST_BYTES).await {
+        match rest.cluster.call(device, TwinCommand::Deregister { precondition }, REQUEST_BYTES).await {
             // The twin has changed since it was read, which is nothing to the device.
             Err(Refusal::PreconditionFailed { .. }) => {}
-            deleted => return deleted.map(|_| HttpResponse::NoContent().finish()).map_err(Into::into),
+            deleted => return deleted.map(drop).map_err(Into::into),
         }
     }
     let detail = format!("twin {device} kept changing during the request; nothing was deleted, try again");
@@ -173,20 +191,37 @@ fn must_match(rest: &RestState, document: &TwinDocument, asked: &Precondition) -
     }
 }
 
+fn answer_identity(rest: &RestState, document: &TwinDocument, shows_keys: bool) -> Result<HttpResponse, HttpProblem> {
+    answer_json(StatusCode::OK, &identity(rest, document, shows_keys)?).map(uncached)
+}
+
+/// Keeps caches from storing an answer that may have keys.
+pub(super) fn uncached(mut answer: HttpResponse) -> HttpResponse {
+    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    answer
+}
+
 /// The device as Azure shows it.
-fn identity(rest: &RestState, document: &TwinDocument, shows_keys: bool) -> Result<HttpResponse, HttpProblem> {
+pub(super) fn identity(
+    rest: &RestState,
+    document: &TwinDocument,
+    shows_keys: bool,
+) -> Result<serde_json::Value, HttpProblem> {
     let DeviceCredentials { proof, is_disabled } = rest.cluster.mqtt_devices()?.device_credentials(&document.id)?;
     let master_key = rest.cluster.mqtt_devices()?.master_key_of_site(&document.site, &gateway_name()?, PRODUCT_KEY)?;
     // None: it has none, as one behind a gateway.
     let keys = master_key.map(|key| in_both_places(MasterKey::new(&key).keys_of(&document.id, &proof)));
     let key = |at: usize| keys.as_ref()?.get(at).filter(|_| shows_keys).map(DeviceKey::to_base64);
     let connected = rest.cluster.is_connected(document);
-    let shown = json!({
+    Ok(json!({
         "deviceId": document.id.as_str(),
         "generationId": document.incarnation.get().to_string(),
         "etag": etag(rest, document)?,
         "status": authentication::status(is_disabled),
         "statusReason": document.status_reason,
+        // Neither time is kept, but the SDK for Java cannot update a device that it has read without them.
+        "statusUpdatedTime": NEVER,
+        "connectionStateUpdatedTime": NEVER,
         "connectionState": if connected { "Connected" } else { "Disconnected" },
         "lastActivityTime": time(document.last_activity).as_deref().unwrap_or(NEVER),
         "cloudToDeviceMessageCount": 0,
@@ -196,14 +231,11 @@ fn identity(rest: &RestState, document: &TwinDocument, shows_keys: bool) -> Resu
             "symmetricKey": { "primaryKey": key(0), "secondaryKey": key(1) },
             "x509Thumbprint": thumbprints(&proof),
         },
-    });
-    let mut answer = answer_json(StatusCode::OK, &shown)?;
-    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    Ok(answer)
+    }))
 }
 
 /// The variable parts of a PUT of a device.
-struct DevicePutFields {
+pub(super) struct DevicePutFields {
     /// `None`: as it is.
     authentication: Option<DeviceAuthentication>,
     is_disabled: Option<bool>,
@@ -212,7 +244,7 @@ struct DevicePutFields {
 }
 
 /// The members of an object. What it does not know among them a hub passes over.
-fn object(path: &Path, value: Value, what: &str) -> Result<Members, HttpProblem> {
+pub(super) fn object(path: &Path, value: Value, what: &str) -> Result<Members, HttpProblem> {
     match value {
         Value::Object(members) => Ok(members),
         _ => Err(HttpProblem::rule("not-an-object", path.to_string(), format!("{what} must be a JSON object"))),
@@ -221,7 +253,7 @@ fn object(path: &Path, value: Value, what: &str) -> Result<Members, HttpProblem>
 
 impl DevicePutFields {
     /// Reads a device's fields, and refuses what would not be kept.
-    fn read(device: &TwinId, mut given: Members) -> Result<Self, HttpProblem> {
+    pub(super) fn read(device: &TwinId, mut given: Members) -> Result<Self, HttpProblem> {
         if given.get("deviceId").and_then(Value::as_str).is_some_and(|id| id != device.as_str()) {
             let detail = format!("deviceId in the body does not match device {device} in the URL");
             return Err(HttpProblem::rule("other-twin", "/deviceId", detail));
@@ -241,18 +273,49 @@ impl DevicePutFields {
             }
         };
         let status_reason = given.get("statusReason").and_then(Value::as_str).map(str::to_owned);
+        // Checked here, because the reason is stored only after the device.
+        if status_reason.as_ref().is_some_and(|reason| reason.len() > NOTE_BYTES_MAX) {
+            let detail = format!("statusReason is longer than {NOTE_BYTES_MAX} bytes");
+            return Err(HttpProblem::rule("too-long", "/statusReason", detail));
+        }
         Ok(Self { authentication, is_disabled, status_reason })
     }
 
     /// Keeps the reason for the status, and shows the device.
     async fn registered(self, rest: &RestState, mut document: Box<TwinDocument>) -> Result<HttpResponse, HttpProblem> {
-        if let Some(reason) = self.status_reason.filter(|reason| *reason != document.status_reason) {
-            rest.cluster
-                .call(&document.id, TwinCommand::Note(DeviceNote::StatusReason(reason.clone())), REQUEST_BYTES)
-                .await?;
+        self.store_status_reason(rest, &document.id, &document.status_reason).await?;
+        if let Some(reason) = self.status_reason {
             document.status_reason = reason;
         }
-        identity(rest, &document, true)
+        answer_identity(rest, &document, true)
+    }
+
+    /// Stores the reason for the status, if one is given that differs from the `present` one.
+    pub(super) async fn store_status_reason(
+        &self,
+        rest: &RestState,
+        device: &TwinId,
+        present: &str,
+    ) -> Result<(), HttpProblem> {
+        if let Some(reason) = self.status_reason.as_deref().filter(|reason| *reason != present) {
+            let note = TwinCommand::Note(DeviceNote::StatusReason(reason.to_owned()));
+            rest.cluster.call(device, note, REQUEST_BYTES).await?;
+        }
+        Ok(())
+    }
+
+    /// The credentials of a device that is being registered.
+    pub(super) fn first_credentials(
+        &self,
+        rest: &RestState,
+        device: &TwinId,
+    ) -> Result<DeviceCredentials, HttpProblem> {
+        // The device may have had a twin before. Its keys are replaced then, and a lock-out ends only where the request says so.
+        let was_disabled = rest.cluster.mqtt_devices()?.device_credentials(device)?.is_disabled;
+        Ok(DeviceCredentials {
+            is_disabled: self.is_disabled.unwrap_or(was_disabled),
+            ..self.in_place_of(&DeviceCredentials::default(), Vec::new())?
+        })
     }
 
     /// Describes the request for the audit log.

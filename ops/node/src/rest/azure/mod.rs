@@ -5,8 +5,10 @@
 //!
 //! **Invariant:** nothing but the routes of [`dispatch`] is reached by this port.
 
+mod bulk;
 mod cells;
 mod device_jobs;
+mod device_list;
 mod devices;
 mod dispatch;
 mod document;

@@ -1,5 +1,6 @@
 //! Bodies of method calls, whose payload goes to the device as its author wrote it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::de::{Error as _, MapAccess, Visitor};
@@ -7,7 +8,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use twin_core::json::{JsonText, parse};
 use twin_core::payload::Payload;
-use twin_core::value::Members;
+use twin_core::value::{Members, Value};
 
 use super::body::malformed;
 use super::problem::HttpProblem;
@@ -15,12 +16,12 @@ use super::problem::HttpProblem;
 const PAYLOAD: &str = "payload";
 
 /// An object's members, as they stand in a text.
-struct RawMembers<'a>(Vec<(String, &'a RawValue)>);
+struct RawMembers<'a>(BTreeMap<String, &'a RawValue>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for RawMembers<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct OrderedMembersVisitor;
-        impl<'de> Visitor<'de> for OrderedMembersVisitor {
+        struct RawMembersVisitor;
+        impl<'de> Visitor<'de> for RawMembersVisitor {
             type Value = RawMembers<'de>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -28,17 +29,17 @@ impl<'de: 'a, 'a> Deserialize<'de> for RawMembers<'a> {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut members = Vec::<(String, &RawValue)>::new();
+                let mut members = BTreeMap::<String, &RawValue>::new();
                 while let Some((name, value)) = map.next_entry::<String, _>()? {
-                    if members.iter().any(|(other, _)| *other == name) {
+                    if members.contains_key(&name) {
                         return Err(A::Error::custom(format_args!("duplicate member {name:?}")));
                     }
-                    members.push((name, value));
+                    members.insert(name, value);
                 }
                 Ok(RawMembers(members))
             }
         }
-        deserializer.deserialize_map(OrderedMembersVisitor)
+        deserializer.deserialize_map(RawMembersVisitor)
     }
 }
 
@@ -61,6 +62,32 @@ pub(crate) fn split(body: &[u8]) -> Result<(Members, Payload), HttpProblem> {
         } else {
             members.insert(name.into(), parse(value, "the body").map_err(|error| malformed(&error))?);
         }
+    }
+    Ok((members, payload))
+}
+
+/// The members of a body, of which the one named `call` is a method call, and that call's payload. The call is left without it.
+pub(crate) fn split_member(body: &[u8], call: &str) -> Result<(Members, Payload), HttpProblem> {
+    let text = JsonText::parse(body, "the body").map_err(|error| malformed(&error))?;
+    let unfit = |error: serde_json::Error| {
+        HttpProblem::rule(
+            "not-an-object",
+            "",
+            format!("the body must be a JSON object without duplicate members: {error}"),
+        )
+    };
+    let RawMembers(written) = serde_json::from_str(text.as_str()).map_err(unfit)?;
+    let (mut members, mut payload) = (Members::new(), Payload::Empty);
+    for (name, raw) in written {
+        let raw = raw.get().as_bytes();
+        let value = if name == call && raw.starts_with(b"{") {
+            let (others, found) = split(raw)?;
+            payload = found;
+            Value::Object(others)
+        } else {
+            parse(raw, "the body").map_err(|error| malformed(&error))?
+        };
+        members.insert(name.into(), value);
     }
     Ok((members, payload))
 }

@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::Node;
 use super::azure_by_hand::token;
@@ -32,10 +33,11 @@ impl<'a> Office<'a> {
 
     /// Sends a request with a line more in its head; status and body.
     pub fn ask(&self, request: &str, header: &str, body: &str) -> (u16, Value) {
+        let separator = if request.contains('?') { '&' } else { '?' };
         let mut stream = tls(Ipv4Addr::LOCALHOST, self.node, trusting(self.node), (443, "http/1.1"));
         write!(
             stream,
-            "{request}?api-version=2021-04-12 HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: {}\r\n{header}\
+            "{request}{separator}api-version=2021-04-12 HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: {}\r\n{header}\
              Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             self.token,
             body.len()
@@ -80,6 +82,7 @@ fn a_device_is_registered_with_what_a_hub_passes_over_and_shown_without_null_for
             "authentication": { "type": "Sas", "symmetricKey": nulls, "x": 1 } }),
     );
     assert_eq!((&made["statusReason"], &made["lastActivityTime"]), (&json!("new"), &json!(never)));
+    assert!(made["statusUpdatedTime"] == never && made["connectionStateUpdatedTime"] == never, "{made}");
     let zeros = json!({ "primaryThumbprint": "0".repeat(40), "secondaryThumbprint": "1".repeat(40) });
     let shown = office.registers("lamp-8", json!({ "authentication": { "x509Thumbprint": zeros } }));
     assert_eq!(shown["authentication"]["x509Thumbprint"], zeros);
@@ -123,6 +126,19 @@ fn a_patch_may_come_as_a_post_and_what_is_desired_again_is_sent_again() {
         twin["properties"]["desired"]["$version"].as_u64().unwrap() - versions[1]
     };
     assert_eq!((desire(""), desire("?again=true")), (0, 1));
+
+    let (status, twin) = office.ask("PATCH /twins/lamp-7", "", r#"{"tags":null,"properties":{"desired":null}}"#);
+    assert_eq!((status, twin["properties"]["desired"].get("restart")), (200, None), "{twin}");
+    assert_eq!(twin["tags"], json!({ "hall": "north" }));
+}
+
+/// Answers the next method call with its own payload, and returns that.
+fn echo_call(device: &mut Client) -> String {
+    let (_, body) = device.read().unwrap();
+    let at = 2 + usize::from(u16::from_be_bytes([body[0], body[1]]));
+    let [topic, payload] = [&body[2..at], &body[at..]].map(|bytes| String::from_utf8(bytes.to_vec()).unwrap());
+    device.publish(&format!("$iothub/methods/res/200/?$rid={}", topic.split_once("$rid=").unwrap().1), &payload);
+    payload
 }
 
 #[test]
@@ -132,23 +148,29 @@ fn a_call_has_the_payload_that_was_written_or_none() {
     let office = Office::new(&node);
     let mut lamp = office.comes(&office.registers("lamp-7", json!({})), "");
     lamp.subscribe("$iothub/methods/POST/#");
+    let mut jobs = 0..;
     for (payload, sent) in [
         ("", ""),
         (r#","payload":null"#, "null"),
+        (r#","payload":{"z":1.10,"a":1e2}"#, r#"{"z":1.10,"a":1e2}"#),
         (
             r#","payload":{"foo": 41, "bar": 1.10, "foo": 12345678901234567890}"#,
             r#"{"foo":41,"bar":1.10,"foo":12345678901234567890}"#,
         ),
     ] {
+        let call = format!(r#"{{"methodName":"m","unknown":1{payload}}}"#);
+        let job = format!(r#"{{"type":"scheduleDeviceMethod","queryCondition":"*","cloudToDeviceMethod":{call}}}"#);
+        let request = format!("PUT /jobs/v2/{}", jobs.next().unwrap());
+        // Sent again, it is the same job.
+        for _ in 0..2 {
+            let (status, made) = office.ask(&request, "", &job);
+            assert_eq!(status, 200, "{made}");
+        }
+        assert_eq!(echo_call(&mut lamp), sent, "in a job");
         std::thread::scope(|scope| {
-            let call = format!(r#"{{"methodName":"m","unknown":1{payload}}}"#);
             let office = &office;
             let called = scope.spawn(move || office.ask("POST /twins/lamp-7/methods", "", &call));
-            let (_, body) = lamp.read().unwrap();
-            let at = 2 + usize::from(u16::from_be_bytes([body[0], body[1]]));
-            assert_eq!(String::from_utf8(body[at..].to_vec()).unwrap(), sent);
-            let topic = String::from_utf8(body[2..at].to_vec()).unwrap();
-            lamp.publish(&format!("$iothub/methods/res/200/?$rid={}", topic.split_once("$rid=").unwrap().1), sent);
+            assert_eq!(echo_call(&mut lamp), sent);
             let (status, answer) = called.join().unwrap();
             let expected: Value = serde_json::from_str(sent).unwrap_or_default();
             assert_eq!((status, &answer["payload"]), (200, &expected), "{answer}");
@@ -165,4 +187,113 @@ fn the_provisioning_service_is_refused_by_its_name() {
     let user = "0ne0000/registrations/lamp-7/api-version=2019-03-31&ClientVersion=x";
     assert_eq!(Client::connect(&node).sign_in_as("lamp-7", user, "x", true), [0, 2]);
     node.is_told("Provisioning Service");
+}
+
+#[test]
+fn jobs_have_no_null_sections_and_are_listed_by_page_size() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path());
+    let office = Office::new(&node);
+    let twin = json!({ "tags": null, "properties": { "desired": { "a": 1 } } });
+    let job = json!({ "type": "scheduleUpdateTwin", "queryCondition": "*", "updateTwin": twin, "startTime": "2100-01-01T00:00:00Z" });
+    for id in ["a", "b"] {
+        let (status, made) = office.ask(&format!("PUT /jobs/v2/{id}"), "", &job.to_string());
+        assert_eq!((status, &made["status"], &made["updateTwin"]["tags"]), (200, &json!("queued"), &json!({})));
+    }
+    let ids = |query: &str| -> Value {
+        let (status, jobs) = office.ask(&format!("GET /jobs/v2/query?{query}"), "", "");
+        assert_eq!(status, 200, "{jobs}");
+        jobs.as_array().unwrap().iter().map(|job| job["jobId"].clone()).collect()
+    };
+    assert_eq!((ids("pageSize=1"), ids("pageSize=5000&continuationToken=a")), (json!(["a"]), json!(["b"])));
+    assert_eq!(office.ask("GET /jobs", "", ""), (200, json!([])));
+}
+
+#[test]
+fn a_job_waits_for_offline_devices_until_its_connect_timeout() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path());
+    let office = Office::new(&node);
+    let [early, late, _] = ["early", "late", "never"].map(|device| office.registers(device, json!({})));
+    let start = |id: &str, seconds: u64| {
+        let method = json!({ "methodName": "m", "payload": 1, "connectTimeoutInSeconds": seconds });
+        let job = json!({ "type": "scheduleDeviceMethod", "queryCondition": "*", "cloudToDeviceMethod": method });
+        assert_eq!(office.ask(&format!("PUT /jobs/v2/{id}"), "", &job.to_string()).0, 200);
+    };
+    start("short", 1);
+    let short = || office.ask("GET /jobs/v2/short", "", "").1;
+    wait_for("all calls fail", short, |job| job["deviceJobStatistics"]["failedCount"] == 3);
+
+    let subscribed = |made: &Value| {
+        let mut device = office.comes(made, "");
+        device.subscribe("$iothub/methods/POST/#");
+        device
+    };
+    let mut first = subscribed(&early);
+    start("long", 300);
+    // The step that calls this device also finds the others offline.
+    assert_eq!(echo_call(&mut first), "1");
+    assert_eq!(echo_call(&mut subscribed(&late)), "1");
+
+    assert_eq!(office.ask("POST /jobs/v2/long/cancel", "", "").0, 200);
+    let query = json!({ "query": "SELECT * FROM devices.jobs WHERE status = 'canceled'" });
+    let (_, rows) = office.ask("POST /devices/query", "", &query.to_string());
+    assert_eq!((&rows[0]["deviceId"], &rows[0]["status"]), (&json!("never"), &json!("canceled")), "{rows}");
+}
+
+#[test]
+fn the_registry_is_listed_with_keys_only_for_a_policy_that_registers_devices() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path());
+    let office = Office::new(&node);
+    let made = ["a", "b"].map(|device| office.registers(device, json!({})));
+    assert_eq!(office.ask("GET /devices", "", ""), (200, json!(made)));
+    assert_eq!(office.ask("GET /devices/?top=1", "", ""), (200, json!([made[0]])));
+    let key = policy(&node, "reader", json!({ "scope": "read" }));
+    let reader = Office { node: &node, token: format!("{}&skn=reader", token(&key, &node.host, ENDS)) };
+    let (_, listed) = reader.ask("GET /devices", "", "");
+    assert_eq!(listed[1]["deviceId"], "b", "{listed}");
+    assert_eq!(listed[1]["authentication"]["symmetricKey"], json!({ "primaryKey": null, "secondaryKey": null }));
+}
+
+#[test]
+fn a_bulk_request_creates_updates_and_deletes_devices_and_names_those_that_failed() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path());
+    let office = Office::new(&node);
+    let bulk = |items: Value| office.ask("POST /devices/", "", &items.to_string());
+    let created = bulk(json!([
+        { "id": "a", "importMode": "create", "tags": { "hall": 1 }, "properties": { "desired": { "price": 3 } } },
+        { "id": "b", "importMode": "create", "statusReason": "new" },
+        { "id": "c", "importMode": "create" },
+    ]));
+    assert_eq!(created, (200, json!({ "isSuccessful": true, "errors": [], "warnings": [] })));
+    let device = |id: &str| office.ask(&format!("GET /devices/{id}"), "", "");
+    drop(office.comes(&device("a").1, ""));
+
+    let (status, result) = bulk(json!([
+        { "id": "a", "importMode": "updateTwinIfMatchETag", "twinETag": node.twin("a")["etag"], "tags": { "shelf": 2 } },
+        { "id": "b", "importMode": "UpdateIfMatchETag", "eTag": device("b").1["etag"], "status": "disabled" },
+        { "id": "c", "importMode": "create" },
+        { "id": "d", "importMode": "create", "tags": { "bad.name": 1 } },
+        { "id": "e", "importMode": "delete" },
+    ]));
+    assert_eq!((status, &result["isSuccessful"]), (400, &json!(false)), "{result}");
+    let errors = result["errors"].as_array().unwrap().iter();
+    let errors: Value = errors.map(|error| json!([error["deviceId"], error["errorCode"]])).collect();
+    assert_eq!(errors, json!([["c", "DeviceAlreadyExists"], ["d", "ArgumentInvalid"], ["e", "DeviceNotFound"]]));
+    let (twin, disabled) = (node.twin("a"), device("b").1);
+    assert_eq!(twin["tags"], json!({ "hall": 1, "shelf": 2 }));
+    assert_eq!(twin["properties"]["desired"]["price"], 3);
+    assert!(disabled["status"] == "disabled" && disabled["statusReason"] == "new", "{disabled}");
+
+    // As Azure IoT Explorer deletes.
+    let delete = |id: &str, etag: &str| json!({ "id": id, "importMode": "deleteIfMatchEtag", "etag": etag });
+    let (_, result) = bulk(json!([delete("a", "*"), delete("b", "stale")]));
+    assert_eq!(result["errors"][0]["errorCode"], "PreconditionFailed", "{result}");
+    assert_eq!(["a", "b", "d"].map(|id| device(id).0), [404, 200, 404]);
+
+    let key = policy(&node, "steers", json!({ "scope": "steer" }));
+    let steers = Office { node: &node, token: format!("{}&skn=steers", token(&key, &node.host, ENDS)) };
+    assert_eq!(steers.ask("POST /devices", "", &json!([delete("b", "*")]).to_string()).0, 401);
 }
