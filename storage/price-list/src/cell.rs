@@ -81,6 +81,13 @@ impl Cell<'_> {
             || text.split_once(['e', 'E']).is_some_and(|(before, after)| is_digits(before) && is_digits(after))
     }
 
+    /// Is this a number with a currency, such as `2,49 €` or `USD 3`?
+    pub(crate) fn is_amount(self) -> bool {
+        const CURRENCIES: [&str; 11] = ["$", "€", "£", "¥", "EUR", "USD", "GBP", "CHF", "kr", "zł", "ct"];
+        let without = |sign| self.text.strip_prefix(sign).or_else(|| self.text.strip_suffix(sign));
+        CURRENCIES.into_iter().filter_map(without).any(|text| Cell { text: text.trim(), ..self }.spelling().is_some())
+    }
+
     fn either_of(self, pairs: &[(&str, &str)]) -> Option<bool> {
         let is = |word: &str| word.eq_ignore_ascii_case(self.text);
         pairs.iter().find_map(|(yes, no)| (is(yes) || is(no)).then(|| is(yes)))

@@ -6,6 +6,9 @@ use twin_core::view::Scalar;
 
 use crate::columns::ListField;
 
+/// Shorter names differ by one letter too often to call that a typo.
+const TYPO_NAME_BYTES_MIN: usize = 5;
+
 /// The type of a value that a twin holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HeldType {
@@ -45,6 +48,8 @@ pub struct HeldValues {
     reported: Vec<(HeldType, String)>,
     /// The keys of a property whose name differs only in case.
     pub(crate) other_case: Option<Vec<Box<str>>>,
+    /// The keys of a property whose name differs by a typo.
+    pub(crate) similar: Option<Vec<Box<str>>>,
 }
 
 impl HeldValues {
@@ -64,6 +69,11 @@ impl HeldValues {
                 self.other_case = Some([&keys[..depth], std::slice::from_ref(name), &keys[depth + 1..]].concat());
             }
             let Some(member) = members.get(key) else {
+                if self.similar.is_none()
+                    && let Some(name) = members.keys().find(|name| is_typo(name.as_bytes(), key.as_bytes()))
+                {
+                    self.similar = Some([&keys[..depth], std::slice::from_ref(name), &keys[depth + 1..]].concat());
+                }
                 if let Some(reported) = reported.filter(|_| !field.is_tag) {
                     note(&mut self.reported, HeldType::of(reported), twin);
                 }
@@ -82,12 +92,26 @@ impl HeldValues {
             }
         }
         self.other_case = self.other_case.take().or(other.other_case);
+        self.similar = self.similar.take().or(other.similar);
     }
 
     /// The types that decide the column's. Reported values count only where no twin has the desired property.
     pub(crate) fn types(&self) -> &[(HeldType, String)] {
         if self.stored.is_empty() { &self.reported } else { &self.stored }
     }
+}
+
+/// Is one letter missing, added, or swapped with the next? A replaced letter or a digit more often makes another name: `priceB`, `price2`.
+fn is_typo(name: &[u8], other: &[u8]) -> bool {
+    let same = name.iter().zip(other).take_while(|(a, b)| a.eq_ignore_ascii_case(b)).count();
+    let is_added = |longer: &[u8], shorter: &[u8]| {
+        longer
+            .split_first()
+            .is_some_and(|(added, rest)| added.is_ascii_lowercase() && rest.eq_ignore_ascii_case(shorter))
+    };
+    let (a, b) = (&name[same..], &other[same..]);
+    let is_swapped = matches!((a, b), ([a0, a1, a @ ..], [b0, b1, b @ ..]) if a0 == b1 && a1 == b0 && a == b && a0.is_ascii_alphabetic());
+    name.len() >= TYPO_NAME_BYTES_MIN && (is_swapped || is_added(a, b) || is_added(b, a))
 }
 
 fn note(types: &mut Vec<(HeldType, String)>, held_type: HeldType, twin: &str) {

@@ -139,6 +139,7 @@ impl PriceList {
                     all_cells: cells_of(index, true),
                     decimal: self.decimal,
                     quotes_mark_text,
+                    lacks_site_key: self.keys().is_some_and(|keys| !keys.has_site),
                     is_site,
                 };
                 match evidence.decide() {

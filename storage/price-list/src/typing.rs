@@ -12,6 +12,10 @@ use crate::sheet::{Cell, CellKind};
 /// Whole numbers with this many digits are more often barcodes than amounts.
 const LONG_NUMBER_DIGITS: usize = 12;
 
+/// Headers that name a site, in lower case and without a following `id`, `no` or `nr`.
+const SITE_HEADERS: [&str; 10] =
+    ["site", "store", "shop", "branch", "outlet", "filiale", "markt", "magasin", "tienda", "winkel"];
+
 /// How a column is read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -41,6 +45,8 @@ pub(crate) struct ColumnEvidence<'a, I> {
     pub(crate) decimal: Option<DecimalSeparator>,
     /// Does the file leave numbers unquoted, so that quotes mark text?
     pub(crate) quotes_mark_text: bool,
+    /// Does the list select twins by tags in all sites?
+    pub(crate) lacks_site_key: bool,
     pub(crate) is_site: &'a dyn Fn(&str) -> bool,
 }
 
@@ -50,7 +56,13 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         self.check_case()?;
         self.check_sites()?;
         let Some((first_line, _)) = self.cells.clone().next() else {
-            return Ok(self.column.given_type.map_or((ColumnType::Text, "cells"), |given| (given, "option")));
+            let unused = match self.held.types() {
+                [] => (ColumnType::Text, "cells"),
+                [(HeldType::Number, _)] => (ColumnType::Number(None), "twins"),
+                [(HeldType::Boolean, _)] => (ColumnType::Boolean, "twins"),
+                _ => (ColumnType::Text, "twins"),
+            };
+            return Ok(self.column.given_type.map_or(unused, |given| (given, "option")));
         };
         let (column_type, source) = match (self.column.given_type, self.held.types()) {
             (Some(given), _) => (given, "option"),
@@ -72,10 +84,16 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
     }
 
     fn check_case(&self) -> Result<(), ListProblem> {
-        let Some(keys) = self.held.other_case.as_ref().filter(|_| !self.column.is_role_given) else { return Ok(()) };
+        let misspelt = self.held.similar.as_ref().filter(|_| self.held.types().is_empty());
+        let (keys, code, difference) = match (&self.held.other_case, misspelt) {
+            _ if self.column.is_role_given => return Ok(()),
+            (Some(keys), _) => (keys, "header-case", "in case"),
+            (None, Some(keys)) => (keys, "header-spelling", "by a typo"),
+            (None, None) => return Ok(()),
+        };
         let existing = format!("{}.{}", self.field.section().name(), keys.join("."));
-        let detail = format!("the header differs only in case from the twins' property {existing}");
-        Err(ListProblem::new("header-case", detail)
+        let detail = format!("the header differs only {difference} from the twins' property {existing}");
+        Err(ListProblem::new(code, detail)
             .decided_by_column(&self.column.header, &[&existing, &self.field.to_string()]))
     }
 
@@ -83,6 +101,14 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
     fn check_sites(&self) -> Result<(), ListProblem> {
         if self.column.is_role_given || self.column.given_type.is_some() {
             return Ok(());
+        }
+        let header = self.column.header.to_lowercase();
+        let name = ["id", "no", "nr"].iter().find_map(|suffix| header.strip_suffix(suffix)).unwrap_or(&header);
+        if self.lacks_site_key && SITE_HEADERS.contains(&name.trim_end_matches(['_', '-'])) {
+            let detail =
+                "the column seems to name sites, but would be read as a value, and each line would apply in all sites";
+            let choices = ["site", "ignore", &self.field.to_string()];
+            return Err(ListProblem::new("site-column", detail).decided_by_column(&self.column.header, &choices));
         }
         let sites = self.all_cells.clone().filter(|(_, cell)| (self.is_site)(cell.text));
         let Some((line, example)) = sites.clone().next() else { return Ok(()) };
@@ -102,6 +128,11 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         let cells = || self.cells.clone();
         if cells().all(|(_, cell)| cell.boolean().is_some()) {
             return Ok(ColumnType::Boolean);
+        }
+        if let Some((line, amount)) = cells().next().filter(|_| cells().all(|(_, cell)| cell.is_amount())) {
+            let detail =
+                format!("{} would be stored as text: remove the currency to get a number", quoted(amount.text));
+            return Err(self.problem("type-conflict", line, detail, &["text"]));
         }
         let is_whole = |cell: Cell<'_>| cell.text.bytes().all(|byte| byte.is_ascii_digit());
         let is_long = |cell: Cell<'_>| is_whole(cell) && cell.text.len() >= LONG_NUMBER_DIGITS;
@@ -179,7 +210,7 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
 /// Converts a cell that has a value.
 pub(crate) fn convert(cell: Cell<'_>, column: &Column, column_type: ColumnType) -> Result<Value, ListProblem> {
     let conflict = |code, expected: &str| {
-        ListProblem::new(code, format!("{} is not {expected}", quoted(cell.text)))
+        ListProblem::new(code, format!("{} is not {expected}: correct the cell", quoted(cell.text)))
             .decided_by_column(&column.header, &["text"])
     };
     if cell.is_error() {
@@ -187,7 +218,7 @@ pub(crate) fn convert(cell: Cell<'_>, column: &Column, column_type: ColumnType) 
     }
     if cell.kind == CellKind::Rounded && column.given_type.is_none() {
         let detail =
-            format!("the cell holds {}, but displays it rounded: use ROUND, or accept the unrounded value", cell.text);
+            format!("the cell holds {}, but displays another number: use ROUND, or accept the stored value", cell.text);
         return Err(ListProblem::new("rounded-number", detail).decided_by_column(&column.header, &[column_type.name()]));
     }
     match column_type {

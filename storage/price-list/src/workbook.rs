@@ -120,7 +120,20 @@ fn read_sheet(
     if has_empty_cells && rows_max > 1 {
         check_formulas(workbook, name)?;
     }
+    if rows_max > 1 && sheet.len() > 0 {
+        check_merged_rows(workbook, name, sheet.line(0))?;
+    }
     Ok(sheet)
+}
+
+/// Refuses cells that are merged across rows. Only the first row holds the value that the sheet shows for all.
+fn check_merged_rows(workbook: &mut Workbook<'_>, name: &str, header_line: u64) -> Result<(), ListProblem> {
+    let merged = workbook.merge_cells_by_sheet_name(name).map_err(unreadable)?;
+    let first = merged.iter().find(|range| range.end.0 > range.start.0 && u64::from(range.start.0) >= header_line);
+    first.map_or(Ok(()), |range| {
+        let detail = "cells are merged across rows: unmerge them, and give each row its value";
+        Err(ListProblem::new("merged-cells", detail).at_line(u64::from(range.start.0) + 1))
+    })
 }
 
 /// Refuses formulas without a stored result, as libraries write them. They would pass for empty cells.
@@ -145,11 +158,14 @@ enum NumberFormat {
     /// With this many decimal places.
     Fixed(usize),
     Percent,
+    /// Shows another amount than the cell holds: `0"."00` for cents, or `0,` for thousands.
+    Scaled,
 }
 
 impl NumberFormat {
     fn of(format: Option<&calamine::NumberFormat>) -> Self {
         let code = format.and_then(|format| format.format_code.split(';').next()).unwrap_or_default();
+        let has_literal_mark = [r#"0"."0"#, r#"0","0"#, r"0\.0", r"0\,0"].iter().any(|mark| code.contains(mark));
         // Quoted texts and bracketed currencies are no part of the number.
         let code: String = code.split(['"', '[', ']']).step_by(2).collect();
         let decimals = code
@@ -157,6 +173,9 @@ impl NumberFormat {
             .map(|(_, rest)| rest.chars().take_while(|c| matches!(c, '0' | '#')).collect::<String>());
         match decimals {
             _ if code.contains('%') => Self::Percent,
+            _ if has_literal_mark || code.rsplit_once(['0', '#']).is_some_and(|(_, end)| end.starts_with(',')) => {
+                Self::Scaled
+            }
             _ if (2..=32).contains(&code.len()) && code.bytes().all(|byte| byte == b'0') => Self::Padded(code.len()),
             _ if code.contains(['E', '?']) => Self::General,
             Some(decimals) if decimals.len() <= 15 && !decimals.contains('#') => Self::Fixed(decimals.len()),
@@ -205,6 +224,7 @@ fn shown_number(number: f64, format: NumberFormat) -> (String, CellKind) {
         _ if number.abs() >= 1e15 => (format!("{number:.5E}").replace('E', "E+"), CellKind::Plain),
         NumberFormat::Percent => (format!("{}%", plain(number * 100.0)), CellKind::Plain),
         NumberFormat::Padded(width) if places == 0 && number >= 0.0 => (format!("{text:0>width$}"), CellKind::Plain),
+        NumberFormat::Scaled => (text, CellKind::Rounded),
         NumberFormat::Fixed(shown) if places > shown => (text, CellKind::Rounded),
         NumberFormat::Fixed(shown) => (format!("{number:.shown$}"), CellKind::Number),
         NumberFormat::General | NumberFormat::Padded(_) => (text, CellKind::Number),

@@ -35,7 +35,8 @@ fn a_new_property_is_typed_by_its_whole_column() {
         (["4006381333931", "4012345678901"], r#""4006381333931" "4012345678901""#),
         (["+49301234567", "+49 30 1"], r#""+49301234567" "+49 30 1""#),
         (["12E3", "10E4"], r#""12E3" "10E4""#),
-        (["$1.99", "$2"], r#""$1.99" "$2""#),
+        (["$1.99", "$2"], "held"),
+        (["2.49 €", "99 ct"], "held"),
         (["$1.99", "2.49"], "held"),
         (["1.10", "1.10.2"], "held"),
         (["true", "2"], "held"),
@@ -75,8 +76,14 @@ fn a_header_that_may_mean_something_else_holds_the_list() {
     let held = r#"{"price": 1}"#;
     assert_eq!(read("ID,Price\na,2", held, ""), "held: header-case 1 Price");
     assert_eq!(read("ID,Price\na,2", held, "column Price=desired.price"), r#"a {"price":2}"#);
+    for typo in ["prcie", "prie", "pricce"] {
+        assert_eq!(read(format!("id,{typo}\na,2"), held, ""), format!("held: header-spelling 1 {typo}"));
+    }
+    assert_eq!(read("id,price2\na,2", held, ""), r#"a {"price2":2}"#);
+    assert_eq!(read("Store_No;tags.sku;price\n17;4711;2", held, ""), "held: site-column 1 Store_No");
+    assert_eq!(read("where;tags.sku;price\ns1;4711;2", held, ""), "held: site-column 2 where");
     let stores = "store;tags.sku;price\ns1;4711;2\ns2;4711;3";
-    assert_eq!(read(stores, held, ""), "held: site-column 2 store");
+    assert_eq!(read(stores, held, ""), "held: site-column 1 store");
     assert_eq!(read(stores, held, "column store=site"), r#"s1/4711 {"price":2}; s2/4711 {"price":3}"#);
     assert_eq!(
         read("tags.sku;Site;price\n1;s1;7", held, ""),

@@ -30,7 +30,8 @@ fn sheet(rows: &str) -> String {
         }
         xml.push_str("</row>");
     }
-    xml + "</sheetData></worksheet>"
+    let merged = if rows.contains("merged") { r#"<mergeCells><mergeCell ref="B2:B3"/></mergeCells>"# } else { "" };
+    xml + "</sheetData>" + merged + "</worksheet>"
 }
 
 fn workbook(sheets: &[(&str, &str)], styles: &str) -> Vec<u8> {
@@ -75,6 +76,11 @@ fn cells_are_read_as_the_spreadsheet_shows_them() {
     ];
     assert_eq!(read(workbook(&[("One", rows)], STYLES), r#"{"price": 1, "note": "x"}"#, ""), expected.join("; "));
     assert_eq!(read(workbook(&[("One", "'id;'price\n'a;1\n'b;=")], STYLES), "{}", ""), "held: spreadsheet-error 3");
+    assert_eq!(read(workbook(&[("One", "'id;'price\n'a;1\n'merged")], STYLES), "{}", ""), "held: merged-cells 2");
+    for scaling in [r"0\.00", "#,##0,"] {
+        let styles = STYLES.replace("0000", scaling);
+        assert_eq!(read(workbook(&[("One", "'id;'price\n'a;2490@1")], &styles), "{}", ""), "rounded-number 2 price");
+    }
 }
 
 #[test]

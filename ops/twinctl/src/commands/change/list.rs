@@ -173,6 +173,10 @@ impl<'a> ListFile<'a> {
 
 impl ListReport {
     fn print_problems(&self) {
+        for column in self.columns.iter().filter(|column| column.type_from.as_deref() == Some("cells")) {
+            let property = printable(column.property.as_deref().unwrap_or_default());
+            eprintln!("note: {property} is a new property, which none of the selected twins has");
+        }
         let shown = if self.problems.is_empty() { &self.faults } else { &self.problems };
         for ListProblem { line, column, detail, options } in shown.iter().take(BULK_FAILURES_SHOWN_MAX as usize) {
             let place =

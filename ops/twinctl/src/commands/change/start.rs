@@ -102,6 +102,10 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("changes")).json(body))?;
     let change: ChangeView = answer.read()?;
     let id = printable(&change.id);
+    // Both have one format and zone.
+    if let Some(start_at) = change.start_at.as_ref().filter(|start_at| Some(*start_at) < change.made_at.as_ref()) {
+        eprintln!("warning: --at {} is in the past, so the change starts at once", printable(start_at));
+    }
     if let Some(prices) = prices {
         if change.state == "listing" {
             return prices.send(client, output);
