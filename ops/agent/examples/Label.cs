@@ -25,3 +25,4 @@ while (await events.ReadLineAsync() is { } line) {
         (await api.PostAsJsonAsync("twins/label-7/applied", new { revision = (long)data["revision"]! })).EnsureSuccessStatusCode();
     }
 }
+throw new IOException("the agent has stopped"); // Let a service manager restart this program.

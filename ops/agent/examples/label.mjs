@@ -23,3 +23,4 @@ for await (const line of createInterface(await api("GET", "/events?twins=label-7
     await api("POST", "/twins/label-7/applied", { revision: event.revision });
   }
 }
+throw new Error("the agent has stopped"); // Let a service manager restart this program.

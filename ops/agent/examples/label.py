@@ -23,3 +23,4 @@ for line in api("GET", "/events?twins=label-7&calls=true"):
     elif "price" in event["desired"]:
         print(event["twin"], "shows", event["desired"]["price"], flush=True)
         api("POST", "/twins/label-7/applied", {"revision": event["revision"]})
+raise SystemExit("the agent has stopped")  # Let a service manager restart this program.

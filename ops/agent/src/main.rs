@@ -50,7 +50,10 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("twin-agent: {error:#}");
+            // Some errors of libraries repeat their cause.
+            let add =
+                |text: String, cause: String| if text.ends_with(&cause) { text } else { format!("{text}: {cause}") };
+            eprintln!("{}", error.chain().map(ToString::to_string).fold("twin-agent".to_owned(), add));
             ExitCode::from(2)
         }
     }

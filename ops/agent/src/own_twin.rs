@@ -10,7 +10,9 @@ use twin_gateway::Version;
 
 use crate::agent::Agent;
 use crate::health::shortened;
-use crate::limits::{COUNTERS_EVERY, DISK_FREE_BYTES_MIN, SELF_TEST_TIMEOUT, TICK};
+use crate::limits::{
+    COUNTERS_EVERY, DISK_FREE_BYTES_MIN, REPORTED_MAPS_BYTES_MAX, REPORTED_MAPS_MEMBERS_MAX, SELF_TEST_TIMEOUT, TICK,
+};
 use crate::maps::{LocalPermissions, Maps};
 use crate::mqtt::Broker;
 use crate::subscriptions::TwinPatterns;
@@ -56,6 +58,7 @@ impl Drivers {
                     if *is_new && let Err(error) = tokio::task::block_in_place(|| agent.file.save_maps(&self.maps)) {
                         tracing::error!(%error, "failed to store the maps");
                     }
+                    self.report_maps().await;
                     agent.gateway.ack_desired(id, version).await
                 }
                 Err(error) => {
@@ -66,6 +69,20 @@ impl Drivers {
                 tracing::warn!(%error, "failed to queue the answer to the maps");
             }
             agent.health.set("maps", applied.map(drop));
+        }
+    }
+
+    /// Reports the maps that run. Only that ends the rejection of a property which was not set again.
+    async fn report_maps(&self) {
+        let maps = Value::from(self.maps.clone());
+        let fits = maps.to_string().len() <= REPORTED_MAPS_BYTES_MAX && members(&maps) <= REPORTED_MAPS_MEMBERS_MAX;
+        let running = if fits { self.maps.clone() } else { Object::new() };
+        let cleared = ["modbus", "mqtt"].into_iter().map(|name| (name.to_owned(), Value::Null)).collect();
+        let reports = [cleared, running].into_iter().filter(|patch| !patch.is_empty());
+        if let Err(error) =
+            self.agent.report(reports.map(|patch| (self.agent.own_id.clone(), patch)).collect(), None).await
+        {
+            tracing::warn!(%error, "failed to report the maps");
         }
     }
 
@@ -91,14 +108,39 @@ impl Drivers {
     }
 }
 
+fn members(value: &Value) -> usize {
+    match value {
+        Value::Object(object) => object.values().map(|member| 1 + members(member)).sum(),
+        Value::Array(array) => array.iter().map(|element| 1 + members(element)).sum(),
+        _ => 0,
+    }
+}
+
+/// Names the latest messages that the node refused for good. A twin's local `reported` may hold their values, so it is dropped.
+fn note_dead_letters(agent: &Agent, new: u64) {
+    for letter in agent.gateway.dead_letters().iter().rev().take(usize::try_from(new).unwrap_or(usize::MAX)) {
+        agent.health.unreadable(letter.twin.as_str(), &format!("refused by the node: {}", letter.message));
+        let mut twins = agent.twins.lock();
+        if let Some(twin) = twins.by_id.get_mut(&letter.twin).filter(|_| letter.class == twin_gateway::Class::State) {
+            twin.reported.clear();
+            twins.unsaved.insert(letter.twin.clone());
+        }
+    }
+}
+
 /// Runs the checks of the disk and the node, and reports the self-test after the start and whenever it changes. Never returns.
 pub(crate) async fn report_health(agent: Arc<Agent>, state_dir: &Path) {
     let (started, mut ticks) = (Instant::now(), interval(TICK / 4));
     let (mut last, mut reported_at) = (Value::Null, started);
+    let mut dead_letters = agent.gateway.status().dead_letters;
     agent.health.expect("node");
     loop {
         ticks.tick().await;
         let status = agent.gateway.status();
+        if status.dead_letters > dead_letters {
+            note_dead_letters(&agent, status.dead_letters - dead_letters);
+        }
+        dead_letters = status.dead_letters;
         agent.health.set("disk", status.disk_failure.clone().map_or_else(|| check_space(state_dir), Err));
         if status.connected {
             let is_unknown = agent.gateway.link(&agent.own_id) == twin_gateway::TwinLink::NotRegistered;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use twin_gateway::{Credentials, Gateway, Lan, Options, TwinId};
@@ -11,6 +11,7 @@ use crate::agent::Agent;
 use crate::cli::RunArgs;
 use crate::limits::TICK;
 use crate::maps::LocalPermissions;
+use crate::modbus::LinkSettings;
 use crate::mqtt::Broker;
 use crate::own_twin::{Drivers, report_health};
 use crate::twin_file::TwinFile;
@@ -24,13 +25,21 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     };
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let broker = broker.as_deref().filter(|url| !url.is_empty()).map(Broker::parse).transpose()?;
+    let has_port = |node: &str| {
+        node.trim().rsplit_once(':').is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok())
+    };
+    ensure!(nodes.split(',').all(has_port), "--nodes takes HOST:PORT, separated by commas, not {nodes:?}");
+    for bus in buses.iter().map(|bus| bus.trim()).filter(|bus| !bus.is_empty()) {
+        LinkSettings::parse(bus).map_err(|error| anyhow!("--buses {bus}: {error}"))?;
+    }
     let credentials = Credentials::load(credentials)?;
     let own_id = TwinId::new(&format!("{}@{}", credentials.name, credentials.site))
         .context("the gateway's name and site are too long for a twin id")?;
     let mut options = Options::new(nodes, credentials.clone(), &local.state_dir);
     options.lan = lan.filter(|lan| !lan.is_empty()).map(Lan::new);
     concat!("twin-agent/", env!("CARGO_PKG_VERSION")).clone_into(&mut options.agent);
-    // First, since it locks the state directory against a second agent.
+    TwinFile::check_owner(&local.state_dir, &credentials)?;
+    // Before the file is written, since it locks the state directory against a second agent.
     let gateway = Gateway::open(options)?;
     let (file, twins) = TwinFile::open(&local.state_dir, &credentials)?;
     let agent = Agent::new(gateway, credentials.site, own_id, file, twins)?;

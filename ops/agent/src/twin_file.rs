@@ -18,13 +18,31 @@ const CACHE_BYTES: usize = 256 << 10;
 
 pub(crate) struct TwinFile(Database);
 
+fn owner(credentials: &Credentials) -> String {
+    format!("{} {} {}", credentials.product_key, credentials.site, credentials.name)
+}
+
 impl TwinFile {
-    /// Opens the file and reads the twins. Those of another cluster, site or gateway are deleted.
+    /// Opens the file and reads the twins. Those of another cluster are deleted.
     pub(crate) fn open(state_dir: &Path, credentials: &Credentials) -> anyhow::Result<(Self, LocalTwins)> {
         let path = state_dir.join("twins.redb");
-        let owner = format!("{} {} {}", credentials.product_key, credentials.site, credentials.name);
-        Self::open_as(&path, owner.as_bytes())
+        Self::open_as(&path, owner(credentials).as_bytes())
             .with_context(|| format!("cannot open {} (it only holds copies, and may be deleted)", path.display()))
+    }
+
+    /// Refuses the state directory of a gateway with another site or name, whose backlog would become dead letters.
+    pub(crate) fn check_owner(state_dir: &Path, credentials: &Credentials) -> anyhow::Result<()> {
+        let file = Database::builder().set_cache_size(CACHE_BYTES).open(state_dir.join("twins.redb")).ok();
+        let stored =
+            file.and_then(|file| Self(file).meta("owner").ok()?).and_then(|owner| String::from_utf8(owner).ok());
+        let Some((_, gateway)) = stored.as_ref().and_then(|stored| stored.split_once(' ')) else { return Ok(()) };
+        ensure!(
+            owner(credentials).ends_with(&format!(" {gateway}")),
+            "{} belongs to gateway {}: use its credentials, or an empty state directory",
+            state_dir.display(),
+            gateway.replace(' ', "/")
+        );
+        Ok(())
     }
 
     fn open_as(path: &Path, owner: &[u8]) -> anyhow::Result<(Self, LocalTwins)> {

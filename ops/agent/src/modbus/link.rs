@@ -37,7 +37,7 @@ pub(crate) struct LinkSettings {
 }
 
 impl LinkSettings {
-    pub(super) fn parse(url: &str) -> Result<Self, String> {
+    pub(crate) fn parse(url: &str) -> Result<Self, String> {
         let (address, options) = url.split_once('?').unwrap_or((url, ""));
         let with_port = |host: &str| {
             if host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {

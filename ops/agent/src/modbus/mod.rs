@@ -12,5 +12,5 @@ mod serial;
 mod unit;
 
 pub(crate) use driver::drive;
-pub(crate) use link::Link;
+pub(crate) use link::{Link, LinkSettings};
 pub(crate) use map::{Bus, Unit, parse_maps};

@@ -38,12 +38,15 @@ struct MapBody {
 pub(crate) fn parse_map(name: &str, body: Value, site: &str) -> Result<Vec<Rule>, String> {
     let place = format!("mqtt.{name}");
     let mut body: Object = member(&place, body)?;
+    let is_preset = body.contains_key("preset");
     let bodies = match body.remove("preset") {
         None => vec![body],
         Some(preset) => expand(&preset, &body).map_err(|error| format!("{place}: {error}"))?,
     };
     let rule = |(index, body): (usize, Object)| {
-        rule(name, index, member(&place, body.into())?, site).map_err(|error| format!("{place}: {error}"))
+        let rule =
+            rule(name, index, member(&place, body.into())?, site).map_err(|error| format!("{place}: {error}"))?;
+        Ok(Rule { is_preset, ..rule })
     };
     bodies.into_iter().enumerate().map(rule).collect()
 }
@@ -114,6 +117,7 @@ fn rule(map: &str, index: usize, body: MapBody, site: &str) -> Result<Rule, Stri
         commands,
         values,
         takes_text: text,
+        is_preset: false,
     })
 }
 

@@ -32,6 +32,8 @@ pub(crate) struct Rule {
     pub(super) values: BTreeMap<String, Value>,
     /// Is a payload that is not JSON a string, rather than unreadable?
     pub(super) takes_text: bool,
+    /// A preset's topics also carry messages that it has no use for.
+    pub(super) is_preset: bool,
 }
 
 /// What a message says about a twin.
@@ -135,6 +137,10 @@ impl Rule {
                     reported.extend(value.and_then(|value| self.convert(value)).map(|value| (name_of(name), value)));
                 }
             }
+        }
+        let pointers = || self.reported.values().chain(self.events.values());
+        if !self.is_preset && pointers().all(|pointer| payload.pointer(pointer).is_none()) {
+            return Err(format!("the payload has none of {}", pointers().cloned().collect::<Vec<_>>().join(", ")));
         }
         // A retained message is not news, and Zigbee2MQTT clears its action with an empty string.
         let event = |(name, pointer): (&String, &String)| {

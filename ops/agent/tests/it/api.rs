@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use twin_client::{AlarmFilter, ConvergenceState};
 use twin_testkit::blocking::{until, wait_for};
 
-use crate::store::{BOX, Store, TIMEOUT};
+use crate::store::{AGENT, BOX, Store};
 
 /// The data of the next event that is accepted.
 fn event(stream: &mut impl BufRead, accept: impl Fn(&Value) -> bool) -> Value {
@@ -102,5 +102,32 @@ fn bad_requests_are_refused_and_every_described_route_exists() {
             let request = format!("{} {}{query}", method.to_uppercase(), path.replace(['{', '}'], ""));
             assert_ne!(store.ask(&request, "").1["code"], "no-route", "{request}");
         }
+    }
+}
+
+#[test]
+fn corrected_maps_count_as_applied_and_a_refused_report_is_named() {
+    let mut store = Store::start(&["--broker", "mqtt://127.0.0.1:1"]);
+    let map = json!({"topic": "doors/{name}", "twin": "{name}", "reported": {"open": "contact"}});
+    store.desire(BOX, json!({"mqtt": {"doors": map}}));
+    store.until_state(BOX, "/mqtt/doors/topic", ConvergenceState::Rejected);
+    store.desire(BOX, json!({"mqtt": {"doors": {"reported": {"open": "/contact"}}}}));
+    store.until_state(BOX, "/mqtt/doors/topic", ConvergenceState::Applied);
+
+    for part in 0..5 {
+        let patch = json!({format!("part-{part}"): "x".repeat(8000)});
+        assert_eq!(store.ask("PATCH /v1/twins/fat/reported", &patch.to_string()).0, 202);
+    }
+    store.until_reported(BOX, |reported| reported["unreadable"].to_string().contains("fat: refused"));
+
+    std::fs::write(store.dir.path().join("bs-2.json"), store.client().add_gateway("s1", "bs-2").unwrap()).unwrap();
+    store.stop_agent();
+    for (flags, error) in
+        [(["--nodes", "127.0.0.1"], "HOST:PORT"), (["--nodes", "127.0.0.1:1"], "belongs to gateway s1/bs-1")]
+    {
+        let mut agent = std::process::Command::new(AGENT);
+        let ran = agent.args(flags).args(["--credentials", "bs-2.json", "--state-dir", "state"]);
+        let ran = ran.current_dir(store.dir.path()).output().unwrap();
+        assert!(ran.status.code() == Some(2) && String::from_utf8_lossy(&ran.stderr).contains(error), "{ran:?}");
     }
 }

@@ -76,9 +76,13 @@ impl Store {
         self.runtime.block_on(self.node.take().unwrap().shutdown());
     }
 
-    /// Kills the agent, if it runs, and starts it.
-    pub(crate) fn restart_agent(&mut self) {
+    /// Kills the agent, if it runs.
+    pub(crate) fn stop_agent(&mut self) {
         self.agent = None;
+    }
+
+    pub(crate) fn restart_agent(&mut self) {
+        self.stop_agent();
         let mut command = Command::new(AGENT);
         command.args(["--credentials", "bs-1.json", "--state-dir", "state", "--nodes", &self.quic.to_string()]);
         let mut agent = Process::start(command.args(&self.flags).current_dir(self.dir.path()).env("RUST_LOG", "error"));
