@@ -48,7 +48,7 @@ async fn list_cell(request: &HttpRequest, rest: &RestState, top: usize) -> Resul
 async fn list_all_cells(request: &HttpRequest, rest: &RestState, top: usize) -> Result<Vec<Value>, HttpProblem> {
     let target = format!("/devices?top={top}");
     let asked = CellRequest { target, body: None, headers: Vec::new(), is_stale: false, is_download: false };
-    let (parts, _) = ask_each(rest, request, &asked).await?;
+    let (parts, ..) = ask_each(rest, request, &asked).await?;
     let mut devices = Vec::new();
     for (cell, part) in parts {
         let part: Vec<Value> =
