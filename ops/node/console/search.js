@@ -78,7 +78,7 @@ export function search(form) {
   };
   const lookForGateways = async () => {
     const text = field.value.trim();
-    const holders = text ? await summary(path`/sites:summary?gatewayTitle=${text}`, () => text === field.value.trim()) : null;
+    const holders = text ? await summary(path`/sites:summary?partial=true&gatewayTitle=${text}`, () => text === field.value.trim()) : null;
     if (!holders?.length || text !== field.value.trim() || document.activeElement !== field) return;
     gateways = holders.flatMap(site => (site.gatewaysFound ?? []).map(({ name, title }) =>
       /** @type {Entry} */ (['Gateway', [title, `, ${name} in `, site.title ?? site.id], to('store', site.id)])));
@@ -97,7 +97,7 @@ export function search(form) {
     typing = setTimeout(() => Promise.all([lookForGateways(), lookForDevice()]), TYPING_MS);
   });
   field.addEventListener('focus', async () => {
-    sites = await summary('/sites:summary') ?? sites;
+    sites = await summary('/sites:summary?partial=true') ?? sites;
     if (document.activeElement === field) look();
   });
   field.addEventListener('focus', async () => {

@@ -17,13 +17,17 @@ export const stores = {
   // The node computes it anew every ten seconds, and shows the devices once they are counted.
   every: data => (data?.countedAt === null ? 1_000 : 10_000),
   async load() {
-    const [summary, alarms] = await Promise.all([loadSummary(), loadOpenAlarms('')]);
-    return { ...summary, alarms };
+    const summary = await loadSummary();
+    // The list of all alarms needs every cell.
+    return { ...summary, alarms: summary.missingCells ? [] : await loadOpenAlarms('') };
   },
-  draw({ data: { sites: all, at, countedAt, alarms }, query }) {
+  draw({ data: { sites: all, at, countedAt, alarms, missingCells = [] }, query }) {
     // Every cluster has `default` from the beginning.
     const sites = all.filter(site => site.id !== 'default' || site.gateways || site.twins?.total).sort((a, b) => byName.compare(name(a), name(b)));
-    if (!sites.length) {
+    const unknown = missingCells.reduce((sum, cell) => sum + cell.sites, 0);
+    const missing = missingCells.length > 0 && notice(`Unavailable: ${missingCells.map(cell => `cell ${cell.name}`).join(', ')}`,
+      'Its stores are not listed below, and alarms raised by rules show only on each store’s page. ', link(to('cluster'), 'Check the cluster'));
+    if (!sites.length && !missing) {
       return [h('h1', 'No stores yet'), notice('Create the first store', h('code', 'twinctl site set store-1 --enrolment open'),
         'Then add its gateways with twinctl gateway add. To explore with sample data, run twind demo.')];
     }
@@ -46,8 +50,9 @@ export const stores = {
       first.since ? when(first.since) : '–',
     ]);
     return [
-      h('h1', sites.length === 1 ? `The store ${troubled.length ? 'needs attention' : 'is healthy'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} attention` : `All ${count(sites.length)} stores are healthy`),
+      h('h1', missing ? `Status unknown for ${many(unknown, 'store')}` : sites.length === 1 ? `The store ${troubled.length ? 'needs attention' : 'is healthy'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} attention` : `All ${count(sites.length)} stores are healthy`),
       h('p', { class: 'lead' }, countedAt === null ? 'Counting devices… ' : devices ? `${percent(complete, devices)} of ${many(devices, 'device')} in sync. ` : 'No devices yet. ', `Updated ${when(at)}.`),
+      missing,
       h('ul', { class: 'legend' }, Object.entries(kinds).map(([kind, { name }]) => {
         const n = having(kind).length;
         return n > 0 && h('li', mark(kind), link(`#/stores?why=${kind}`, `${count(n)} ${name}`));

@@ -33,7 +33,7 @@ let titlesAskedAt = 0;
 /** Asks for the summary of all stores, and keeps their titles. @returns {Promise<import('./types.d.ts').Summary>} */
 export async function loadSummary() {
   titlesAskedAt = Date.now();
-  const summary = await get('/sites:summary');
+  const summary = await get('/sites:summary?partial=true');
   titles = new Map(summary.sites.map((/** @type {SiteSummary} */ site) => [site.id, site.title]));
   return summary;
 }

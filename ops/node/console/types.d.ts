@@ -12,7 +12,7 @@ export type SiteSummary = {
   id: string; title?: string | null; gateways: number; connected: number; awaySince: string | null;
   backlogMessages: number; oldestMessageMs: number; twins: TwinCounts | null; gatewaysFound?: { name: string; title: string }[];
 };
-export type Summary = { at: string; countedAt: string | null; sites: SiteSummary[] };
+export type Summary = { at: string; countedAt: string | null; sites: SiteSummary[]; missingCells?: { name: string; sites: number }[] };
 
 /** Something wrong with a store. `size` orders troubles of one kind; `href` lists the devices that `says` counts, and `device` is one of them. */
 export type Trouble = { kind: string; since?: string | number | null; size: number; says: string; todo: string; href?: string; device?: string | null };

@@ -26,7 +26,7 @@ const LYON_IS_LATE: &str = "
     const { fetch } = window;
     window.fetch = async (address, options) => {
         const answer = await fetch(address, options);
-        if (!answer.ok || !address.endsWith('/sites:summary')) return answer;
+        if (!answer.ok || !address.endsWith('/sites:summary?partial=true')) return answer;
         const summary = await answer.json(), lyon = summary.sites.find(site => site.id === 'lyon');
         lyon.twins = { ...lyon.twins, total: 3, unapplied: 3, late: 3 };
         return Response.json(summary);
