@@ -19,7 +19,7 @@ export const stores = {
   async load() {
     const summary = await loadSummary();
     // The list of all alarms needs every cell.
-    return { ...summary, alarms: summary.missingCells ? [] : await loadOpenAlarms('') };
+    return { ...summary, alarms: summary.missingCells ? { items: [], isComplete: false } : await loadOpenAlarms('') };
   },
   draw({ data: { sites: all, at, countedAt, alarms, missingCells = [] }, query }) {
     // Every cluster has `default` from the beginning.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use twin_client::{AlarmFilter, ConvergenceState};
 use twin_testkit::blocking::{until, wait_for};
 
-use crate::store::{AGENT, BOX, Store};
+use crate::store::{AGENT, BOX, Store, TIMEOUT};
 
 /// The data of the next event that is accepted.
 fn event(stream: &mut impl BufRead, accept: impl Fn(&Value) -> bool) -> Value {

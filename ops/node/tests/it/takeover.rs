@@ -254,7 +254,9 @@ async fn a_gateway_that_is_back_first_after_an_outage_costs_the_other_no_report(
     example(&g1, &moved, 1.0).await;
     sessions(2);
 
-    lines.iter().for_each(|line| line.cut(node, PartitionKind::BothWays));
+    for line in &lines {
+        line.cut(node, PartitionKind::BothWays);
+    }
     until(|| [&g1, &g2].map(|gateway| gateway.status().connected), |connected| *connected == [false; 2]);
     g2.attach(&stayed).unwrap();
     g2.report(&stayed, &json!({"price": 0})).await.unwrap();

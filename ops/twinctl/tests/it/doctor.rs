@@ -243,7 +243,12 @@ fn a_cluster_without_a_leader_is_looked_at_by_the_copy_of_a_node() {
         &ran,
         "WRONG",
         "cluster",
-        &["no leader is reachable from here: no response from n2, n3", "46 s old", "may have a leader", "twind recover"],
+        &[
+            "no leader is reachable from here: no response from n2, n3",
+            "46 s old",
+            "may have a leader",
+            "twind recover",
+        ],
     );
 }
 

@@ -53,13 +53,14 @@ pub(crate) fn branch_twins(site: &str) -> Vec<Value> {
 
 /// The import lines that tag the main store's devices.
 pub(crate) fn main_store_twins(devices: usize) -> Vec<Value> {
-    let twins = layout(devices, 1).into_iter().enumerate().map(|(index, device)| {
-        let tags = match device.kind {
-            Kind::Label => label_tags(index, MAIN_STORE_FIRST_SKU),
-            Kind::Fridge => json!({"kind": "fridge", "title": FRIDGES[0]}),
-            kind => json!({"kind": kind.name()}),
-        };
-        json!({"id": device.id.as_str(), "site": SITE, "tags": tags})
-    });
+    let twins =
+        layout(&twin_sim::store::IdPrefix::default(), devices, 1).into_iter().enumerate().map(|(index, device)| {
+            let tags = match device.kind {
+                Kind::Label => label_tags(index, MAIN_STORE_FIRST_SKU),
+                Kind::Fridge => json!({"kind": "fridge", "title": FRIDGES[0]}),
+                kind => json!({"kind": kind.name()}),
+            };
+            json!({"id": device.id.as_str(), "site": SITE, "tags": tags})
+        });
     twins.collect()
 }

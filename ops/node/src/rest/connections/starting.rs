@@ -38,8 +38,7 @@ pub(crate) async fn answering<T>(
     let server = server
         .await
         .inspect_err(|error| {
-            tracing::warn!(%error, "failed to start the temporary REST server; requests are not \
-        served until startup completes")
+            tracing::warn!(%error, "failed to start the temporary REST server; requests are not served until startup completes");
         })
         .ok();
     if let Some(pressure) = budgets.disk_pressure() {

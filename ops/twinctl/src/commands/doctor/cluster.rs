@@ -69,7 +69,8 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
                       network between them, and their disks";
         return findings.add(FindingSeverity::Wrong, "cluster", &found, remedy);
     }
-    let found = format!("no leader is reachable from here: no response from {} (the newest replica is {age})", away.join(", "));
+    let found =
+        format!("no leader is reachable from here: no response from {} (the newest replica is {age})", away.join(", "));
     let remedy = if answering > voters.len() / 2 {
         "retry in a few seconds, as an election may be under way. If this persists, a node that does not answer may be the leader: check the \
          network between the nodes (UDP, the addresses of --peer), and run doctor with all their addresses in --url"
