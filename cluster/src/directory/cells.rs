@@ -109,7 +109,7 @@ impl Directory {
         }
         if let Some((_, node)) = nodes.iter().find(|(_, node)| !node.supports(ClusterFeature::CELLS)) {
             return refuse(format!(
-                "node {} runs a release that does not support further cells: upgrade it first",
+                "node {} runs a release that supports only one cell: upgrade it first",
                 node.name
             ));
         }

@@ -260,7 +260,7 @@ impl GroupLog {
 }
 
 fn hole(cell: CellId, index: u64) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the log of group {cell} has no entry {index}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("entry {index} is missing from the Raft log of cell {cell}"))
 }
 
 impl LogView {

@@ -112,7 +112,7 @@ impl SiteView {
         let pinned = uplink
             .proxy
             .as_deref()
-            .map_or_else(String::new, |name| format!("; with --uplink one it is pinned to {}", printable(name)));
+            .map_or_else(String::new, |name| format!("; with `--uplink one`, the proxy would be {}", printable(name)));
         format!("  each gateway has its own uplink{pinned}")
     }
 

@@ -35,7 +35,7 @@ const CASES: [(&str, &str, &str, &str); 7] = [
         "--proxy g4",
         r#""proxy":"g4""#,
         r#""mode":"each","proxy":"g4""#,
-        "  each gateway has its own uplink; with --uplink one it is pinned to g4",
+        "  each gateway has its own uplink; with `--uplink one`, the proxy would be g4",
     ),
 ];
 

@@ -120,7 +120,7 @@ pub(super) async fn carried_by(
     };
     match timeout(CARRIED_CONNECT_TIMEOUT, linking).await {
         Ok(Ok((link, through))) => {
-            tracing::info!(through = %through.name, address = %through.address, "connected to the node through another gateway");
+            tracing::info!(through = %through.name, address = %through.address, "this gateway is connected to the node through another gateway");
             Ok(FreshLink::carried(link, through, Arc::clone(shown), begun))
         }
         Ok(Err(error)) => {
