@@ -1,4 +1,4 @@
-//! All that the SDK's functions take and give, by the names under which a program gets it that depends on the SDK alone.
+//! Checks that the SDK exports every type in its functions' signatures, for programs that depend only on the SDK.
 
 pub use twin_gateway::redb;
 pub use twin_gateway::{
@@ -13,7 +13,7 @@ pub use twin_gateway::{
     Version, Versioned, ViewError, WaitingDevice, WallTime,
 };
 
-/// A secret that was kept elsewhere.
+/// Loads a secret that was stored elsewhere.
 pub fn secret(bytes: &[u8]) -> Result<GatewaySecret, SecretError> {
     GatewaySecret::from_bytes(bytes)
 }

@@ -4,7 +4,7 @@
 CARGO_DENY_VERSION=0.20.2
 # Holds venvs, npm packages and released programs between runs.
 CACHE="${XDG_CACHE_HOME:-$HOME/.cache}"
-# A C compiler for the linker and ring, the commands of the manual, and what fuzzing, the S3 server, the MQTT clients and the browser need.
+# A C compiler for linking and ring, and the tools for the manual, fuzzing, packaging and the integration tests.
 DEBIAN_PACKAGES=(gcc libc6-dev curl openssl g++ python3-venv mosquitto-clients chromium chromium-driver debootstrap lintian
     prometheus-alertmanager influxdb mosquitto nats-server mbpoll nginx)
 

@@ -1,29 +1,29 @@
-"""What schemathesis cannot know of this REST."""
+"""Schemathesis hooks for behaviour that the OpenAPI description cannot express."""
 
 import json
 
 import schemathesis
 
 
-# Streams of lines: a request has one line, which is what the description has a schema of.
+# An NDJSON request gets one line, since the schema describes a single line.
 @schemathesis.serializer("application/x-ndjson")
 def one_line(_context, value):
     return value if isinstance(value, bytes) else json.dumps(value).encode() + b"\n"
 
 
-# Of an answer each line is JSON, and the first is held against the schema.
+# Each line of a response must be JSON, and the first is validated against the schema.
 @schemathesis.deserializer("application/x-ndjson")
 def first_line(_context, response):
     return [json.loads(line) for line in response.content.splitlines()][0]
 
 
-# A backup is no JSON. It is read to its end, and that is all.
+# A backup is not JSON, so it is only read to its end.
 @schemathesis.deserializer("application/vnd.twinmesh.backup")
 def bytes_of_a_backup(_context, response):
     return [0] if response.content else []
 
 
-# No device follows here, so whoever waits for one waits to the end: let that be a second, and not each time.
+# No device is connected, so every wait times out. Shorten the timeout to a second, and wait only in every 16th such request.
 @schemathesis.hook
 def before_call(_context, case, _kwargs):
     global waits

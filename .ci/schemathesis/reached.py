@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
-"""How far runs came by what they wrote down as they went, and whether they found anything: reached REPORT...
+"""Prints the coverage and findings of schemathesis runs, from their reports: reached REPORT...
 
-A run that is cut off says nothing of what it had found; its report does. Ends with 1 where there is a finding.
+An interrupted run's exit status does not show its findings, but its report does. Exits with 1 if there is a finding.
 """
 
 import collections
 import json
 import sys
 
-# The phases that go through the operations one by one, in their order.
+# The phases that test each operation, in the order in which they run.
 PHASES = ["coverage", "fuzzing"]
 
 
@@ -18,7 +18,7 @@ def events(path):
             try:
                 [(kind, event)] = json.loads(line).items()
             except ValueError:
-                # Where it was killed as it wrote.
+                # The run was killed while writing this line.
                 return
             yield kind, event
 

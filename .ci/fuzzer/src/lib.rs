@@ -1,7 +1,7 @@
-//! A program for each crate that has fuzz targets: a target's program holds little more than what it runs, as libFuzzer looks through all of it
+//! Each crate with fuzz targets has its own binary. This keeps the binaries small, which matters because libFuzzer scans all coverage counters
 //! after each input.
 
-/// Takes any bytes.
+/// A fuzz target, which accepts arbitrary bytes.
 pub type Body = fn(&[u8]);
 
 /// The target that `FUZZ_TARGET` names.
