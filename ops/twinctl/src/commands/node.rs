@@ -219,8 +219,8 @@ impl ClusterListing {
             None if self.nodes.iter().all(|node| node.state.is_none()) => return None,
             None => "the cluster has no leader",
             Some(0) => "writes will stop if one voting node fails",
-            Some(1) => "writes continue if any one node fails",
-            Some(_) => "writes continue if any two nodes fail",
+            Some(1) => "writes continue after the loss of any one node",
+            Some(_) => "writes continue after the loss of any two nodes",
         };
         Some(outlook.to_owned())
     }
