@@ -108,10 +108,7 @@ impl Directory {
             return refuse(format!("cell {name} already exists"));
         }
         if let Some((_, node)) = nodes.iter().find(|(_, node)| !node.supports(ClusterFeature::CELLS)) {
-            return refuse(format!(
-                "node {} runs a release that supports only one cell: upgrade it first",
-                node.name
-            ));
+            return refuse(format!("node {} runs a release that supports only one cell: upgrade it first", node.name));
         }
         if cells.len() >= nodes.len() {
             return refuse(format!(

@@ -140,7 +140,7 @@ async fn all_that_waits_for_a_twin_that_cannot_be_read_is_refused_and_others_go_
         for _ in 0..2 * READINGS {
             match answers.recv().await.unwrap() {
                 (at, Err(Refusal::Unavailable { message, .. })) if at.is_multiple_of(2) => {
-                    assert!(message.contains("corrupt"), "{message}");
+                    assert!(message.contains("damaged cannot be read"), "{message}");
                 }
                 (at, Ok(_)) if !at.is_multiple_of(2) => {}
                 other => panic!("{other:?}"),

@@ -230,7 +230,10 @@ impl PriceList {
             }
         }
         if self.key_in_sheet(row).map(str::len).sum::<usize>() > KEY_BYTES_MAX {
-            return Err(ListProblem::new("too-large", format!("the line's id or tags exceed {KEY_BYTES_MAX} bytes in total")));
+            return Err(ListProblem::new(
+                "too-large",
+                format!("the line's id or tags exceed {KEY_BYTES_MAX} bytes in total"),
+            ));
         } else if self.values_in_sheet(row).map(|cell| cell.text.len()).sum::<usize>() > ROW_BYTES_MAX {
             return Err(ListProblem::new("too-large", format!("the values have more than {ROW_BYTES_MAX} bytes")));
         }

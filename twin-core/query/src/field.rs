@@ -297,7 +297,10 @@ impl TwinField {
             Self::AuthenticationType => &["sas", "selfSigned", "certificateAuthority", "none"],
             Self::Convergence(_) => &["pending", "delivered", "applied", "rejected", "superseded"],
             Self::Job(JobField::Type) => &["scheduleUpdateTwin", "scheduleDeviceMethod"],
-            Self::Job(JobField::Status) => &["pending", "scheduled", "running", "completed", "failed", "cancelled"],
+            // Azure's port has the spelling `canceled`.
+            Self::Job(JobField::Status) => {
+                &["pending", "scheduled", "running", "completed", "failed", "cancelled", "canceled"]
+            }
             _ => return None,
         })
     }

@@ -243,6 +243,8 @@ async fn an_observer_that_hardly_reads_is_told_how_much_it_missed_and_can_have_i
     /// More than an observer may be behind (8,192), and than the buffers of both sides hold, with events of so many bytes.
     const EVENTS: usize = 16_000;
     const EVENT_BYTES: usize = 500;
+    // The observer's window stays closed while the events are made, and the node allows that for only 30 s.
+    let alone = crate::exclusive::ExclusiveCpu::acquire();
     let world = World::start().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
@@ -274,6 +276,7 @@ async fn an_observer_that_hardly_reads_is_told_how_much_it_missed_and_can_have_i
         // One of 500: of who reads nothing the node closes the connection after a while.
         hear();
     }
+    drop(alone);
     while hear() < EVENTS as u64 {}
     println!("{told} told, {missed} missed");
     let (heard, gap) = before_the_gap.expect("it was told of a gap");

@@ -120,8 +120,8 @@ async fn a_key_goes_with_its_twin_and_the_description_says_so() {
     let anew = put().expect(201);
     assert!(!is_replayed(&anew) && anew.json()["incarnation"].as_u64() > Some(1), "another life");
     let described = twin_node::openapi_json();
-    assert!(described.contains("a PUT that is sent again after one makes the twin anew"), "of the header");
-    assert!(described.contains("it makes the twin anew"), "of an import's items");
+    assert!(described.contains("a PUT that is retried after a DELETE recreates the twin"), "of the header");
+    assert!(described.contains("item that is retried after a DELETE recreates the twin"), "of an import's items");
     world.node.shutdown().await;
 }
 

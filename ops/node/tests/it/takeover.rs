@@ -271,7 +271,7 @@ async fn a_gateway_that_is_back_first_after_an_outage_costs_the_other_no_report(
     receipts.push(g2.report(&moved, &json!({"price": 21})).await.unwrap());
     g2.attach(&stayed).unwrap();
     shop.pass(Duration::from_secs(10));
-    assert!(why(&g2, &moved).contains("reports from an outage"), "{:?}", g2.status().waiting);
+    until(|| why(&g2, &moved), |why| why.contains("reports from an outage"));
 
     lines[0].heal();
     for receipt in receipts {

@@ -107,7 +107,10 @@ async fn a_row_that_no_restore_would_take_ends_backup_and_export_and_is_named() 
     spoil(&data.path().join("state.redb"), "label-017");
     let node = start(&data).await;
     let ran = run(&operator, &node, &["backup", "backups"]);
-    assert!(ran.code != 0 && ran.stderr.contains("label-017") && ran.stderr.contains("restored"), "{ran:?}");
+    assert!(
+        ran.code != 0 && ran.stderr.contains("label-017") && ran.stderr.contains("impossible to restore"),
+        "{ran:?}"
+    );
     no_backup_is_left(&operator);
     let ran = run(&operator, &node, &["export", "--out", "exported.ndjson"]);
     assert!(ran.code != 0 && ran.stderr.contains("label-017"), "{ran:?}");

@@ -238,7 +238,7 @@ fn a_cluster_without_a_leader_is_looked_at_by_the_copy_of_a_node() {
         answer("200 OK", "Twinmesh-Staleness-Ms: 45001\r\n", nodes),
     ]);
     let ran = Operator::new().run(&server.url(), &["doctor"]);
-    says(&ran, "ok", "token", &["taken"]);
+    says(&ran, "ok", "token", &["accepted"]);
     says(
         &ran,
         "WRONG",
@@ -336,7 +336,7 @@ fn neither_a_node_of_another_cluster_nor_a_proxy_speaks_for_the_cluster() {
     let member = Server::start([vec![json("200 OK", nodes)], well(), lists.to_vec()].concat());
     let ran = Operator::new().run(&[stranger.url(), proxy.url(), member.url()].join(","), &["doctor"]);
     says(&ran, "ok", "reachable", &[&format!("{} is responding", member.url())]);
-    says(&ran, "ok", "token", &["taken"]);
+    says(&ran, "ok", "token", &["accepted"]);
     says(&ran, "WRONG", "cluster", &["node n1 is not responding: a node of another cluster is at its address"]);
 
     // Nor while the cluster has no leader.

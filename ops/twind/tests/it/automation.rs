@@ -73,7 +73,7 @@ const WARM: &str = r#"{"when": "properties.reported.temperature > 8", "alarm": {
 fn twinctl_defines_lists_and_tests_and_doctor_names_a_failing_sink() {
     let fridge = WarmFridge::start();
     let sink = json!({"format": "webhook", "url": format!("http://{}/", fridge.receiver.addr)}).to_string();
-    fridge.says("sink put ops", Some(&sink), 0, "shown only once: whsec_");
+    fridge.says("sink put ops", Some(&sink), 0, "(shown only once): whsec_");
     fridge.says("sink test ops", None, 0, "accepted");
     fridge.receiver.answer_with(503);
     fridge.says("sink test ops", None, 1, "status 503");

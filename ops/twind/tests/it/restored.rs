@@ -103,10 +103,11 @@ impl Loaded {
     }
 
     fn follow(&self) -> impl Future<Output = ()> + use<> {
-        let (gateway, changes) = (self.gateway.clone(), self.gateway.desired());
+        let (gateway, changes, devices) = (self.gateway.clone(), self.gateway.desired(), self.devices.clone());
         async move {
             while let Some(change) = changes.recv().await {
-                if gateway.ack_desired(&change.twin, change.version).await.is_err() {
+                // An acknowledgement for a device that has roamed would count as hearing it, and take it back.
+                if devices.contains(&change.twin) && gateway.ack_desired(&change.twin, change.version).await.is_err() {
                     // Shut down meanwhile.
                     return;
                 }

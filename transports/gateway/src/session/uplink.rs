@@ -218,7 +218,9 @@ async fn read(
             Ok(Some(other)) => {
                 tracing::warn!(kind = other.kind_name(), "ignoring unexpected frame from the node");
             }
-            Ok(None) => return SessionEnd::Failed("the node stopped acknowledging messages; they will be resent".into()),
+            Ok(None) => {
+                return SessionEnd::Failed("the node stopped acknowledging messages; they will be resent".into());
+            }
             Err(error) => return error.into(),
         }
     }

@@ -116,7 +116,9 @@ impl Sink {
             SinkFormat::Alertmanager if sends_more => Some(("send", "an alertmanager sink sends only alarms")),
             SinkFormat::Chat if !readings.is_empty() => Some(("readings", "a chat sink sends no readings")),
             _ if send.is_empty() && readings.is_empty() => Some(("send", "a sink needs send or readings")),
-            _ if time.is_some() && readings.is_empty() => Some(("time", "the option \"time\" applies only to sinks that send readings")),
+            _ if time.is_some() && readings.is_empty() => {
+                Some(("time", "the option \"time\" applies only to sinks that send readings"))
+            }
             _ if format != SinkFormat::Mqtt && body.get("topic").is_some() => {
                 Some(("topic", "only an mqtt sink has a topic"))
             }

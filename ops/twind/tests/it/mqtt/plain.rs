@@ -216,7 +216,7 @@ fn an_event_may_fill_a_packet_of_272_kib() {
     let event = events.find(|event| event["name"] == "log").unwrap();
     assert_eq!(event["payload"].as_str().map(str::len), Some(room));
     client.publish(topic, &json!("x".repeat(room + 1)).to_string());
-    node.is_told("the limit is 278528");
+    node.is_told("exceeds the limit of 278528");
 }
 
 #[test]
