@@ -76,8 +76,6 @@ pub(crate) struct DeviceStays {
     link: AttachState,
     /// The node forgot the attachment since the last message that it took.
     forgotten: bool,
-    /// A session has ended since the device was last asked for.
-    was_offline: bool,
     contest: DeviceContention,
 }
 
@@ -249,9 +247,6 @@ impl DeviceStays {
     /// The attach of this stay goes out. Gives the attachment number to ask with.
     pub(crate) fn attaching(&mut self, stay: Stay, now: Duration) -> AttachmentNo {
         self.link = AttachState::Attaching(stay);
-        if std::mem::take(&mut self.was_offline) {
-            self.contest.reconnected(now);
-        }
         self.named = if stay.boot == self.boot { self.contest.names(self.saw, now) } else { self.saw };
         self.named
     }
@@ -330,9 +325,13 @@ impl DeviceStays {
         StayOutcome::Abandon(stay, refusal)
     }
 
+    /// A session begins, and is not the first of this boot.
+    pub(crate) fn reconnected(&mut self, now: Duration) {
+        self.contest.reconnected(now);
+    }
+
     /// The session is over. What waits goes on waiting: a reconnect is no hearing of the device.
     pub(crate) fn disconnected(&mut self) {
-        self.was_offline = true;
         if matches!(self.link, AttachState::Attaching(_) | AttachState::Attached(_)) {
             self.link = AttachState::Idle;
         }

@@ -354,6 +354,9 @@ impl GatewayCore {
         self.owner = session.owner;
         self.counters.sessions += 1;
         for index in 0..self.twins.len() as TwinIndex {
+            if self.counters.sessions > 1 {
+                self.twin_mut(index).stays.reconnected(now);
+            }
             self.refresh(index, now);
         }
         self.wakes.control = true;
