@@ -48,7 +48,7 @@ pub(crate) struct RunArgs {
     pub(crate) credentials: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) local: LocalArgs,
-    /// The store's MQTT broker: mqtt://[USER:PASSWORD@]HOST[:PORT].
+    /// The store's MQTT broker: `mqtt://[USER:PASSWORD@]HOST[:PORT]`.
     #[arg(long, env = "TWIN_AGENT_BROKER", value_name = "URL", hide_env_values = true)]
     pub(crate) broker: Option<String>,
     /// Modbus buses that maps may use, such as tcp://meter.lan:502,rtu:ttyUSB0. None by default.
