@@ -1,9 +1,14 @@
-//! Recognises dates and times, and the serial numbers that spreadsheets save in their place.
+//! Recognises dates and times, the serial numbers that spreadsheets save in their place, and numbers that a spreadsheet took for dates.
 
+use calamine::{ExcelDateTime, ExcelDateTimeType};
 use twin_core::value::{Number, Value};
 use twin_table_file::DecimalSeparator;
 
 use crate::sheet::{Cell, CellKind};
+
+/// The abbreviations of months in English, German, French, Spanish, Italian and Dutch.
+const MONTHS: &str = "jan janv ene gen feb févr mar mär mrz märz mars mrt apr avr abr may mai mag mei jun juni juin giu jul juli juil lug \
+    aug août ago sep sept set oct okt ott nov dec dez déc dic";
 
 /// Is this a time of day, or a date such as `2027-01-05`, `5.1.2027` or `1/5/27`, with or without a time?
 pub(crate) fn is_date_or_time(text: &str) -> bool {
@@ -32,4 +37,25 @@ pub(crate) fn is_serial_number(cell: Cell<'_>) -> bool {
         _ => false,
     };
     cell.kind != CellKind::Literal && (is_serial(DecimalSeparator::Point) || is_serial(DecimalSeparator::Comma))
+}
+
+/// Is this a month with a day or a year, as a spreadsheet shows `1.05` or `1.99` after taking it for a date: `01. Mai`, `1-May`, `Jan 99`?
+pub(crate) fn is_short_date(text: &str) -> bool {
+    let mut parts = text.split(['.', '-', '/', ' ']).filter(|part| !part.is_empty());
+    let (Some(first), Some(second), None) = (parts.next(), parts.next(), parts.next()) else { return false };
+    [(first, second), (second, first)].into_iter().any(|(number, month)| {
+        number.len() <= 2 && number.parse::<u8>().is_ok() && {
+            let month = month.to_lowercase();
+            MONTHS.split(' ').any(|known| known == month)
+        }
+    })
+}
+
+/// Could this be the serial number of such a date? `1.05` becomes a day of the current year, taken to be from 2020 to 2049.
+/// `1.99` becomes the first day of a month from 1930 to 2049.
+pub(crate) fn is_serial_of_short_date(number: f64) -> bool {
+    number.fract() == 0.0 && (10_959.0..54_789.0).contains(&number) && {
+        let (year, _, day, ..) = ExcelDateTime::new(number, ExcelDateTimeType::DateTime, false).to_ymd_hms_milli();
+        year >= 2020 || day == 1
+    }
 }

@@ -5,7 +5,8 @@ use twin_core::value::Value;
 use twin_core::view::Scalar;
 
 use crate::columns::ListField;
-use crate::dates::is_date_or_time;
+use crate::dates::{is_date_or_time, is_short_date};
+use crate::magnitude::{Magnitude, numeric_value};
 
 /// Shorter names differ by one letter too often to call that a typo.
 const TYPO_NAME_BYTES_MIN: usize = 5;
@@ -53,6 +54,9 @@ pub struct HeldValues {
     pub(crate) similar: Option<Vec<Box<str>>>,
     /// A twin that holds or reports a date or a time, as text.
     pub(crate) dated_twin: Option<String>,
+    /// The size of the numbers, including those held as text.
+    #[serde(default)]
+    pub(crate) magnitude: Magnitude,
 }
 
 impl HeldValues {
@@ -79,14 +83,14 @@ impl HeldValues {
                 }
                 if let Some(reported) = reported.filter(|_| !field.is_tag) {
                     note(&mut self.reported, HeldType::of(reported), twin);
-                    self.note_date(reported, twin);
+                    self.note_value(reported, twin);
                 }
                 return;
             };
             value = member;
         }
         note(&mut self.stored, HeldType::of(value.into()), twin);
-        self.note_date(value.into(), twin);
+        self.note_value(value.into(), twin);
     }
 
     /// Adds the summary of other twins.
@@ -99,6 +103,7 @@ impl HeldValues {
         self.other_case = self.other_case.take().or(other.other_case);
         self.similar = self.similar.take().or(other.similar);
         self.dated_twin = self.dated_twin.take().or(other.dated_twin);
+        self.magnitude = self.magnitude.merged(other.magnitude);
     }
 
     /// Does no twin have the property?
@@ -111,8 +116,13 @@ impl HeldValues {
         if self.stored.is_empty() { &self.reported } else { &self.stored }
     }
 
-    fn note_date(&mut self, value: Scalar<'_>, twin: &str) {
-        if self.dated_twin.is_none() && matches!(value, Scalar::Text(text) if is_date_or_time(text)) {
+    fn note_value(&mut self, value: Scalar<'_>, twin: &str) {
+        if let Some(number) = numeric_value(value) {
+            self.magnitude = self.magnitude.with(number);
+        }
+        if self.dated_twin.is_none()
+            && matches!(value, Scalar::Text(text) if is_date_or_time(text) || is_short_date(text))
+        {
             self.dated_twin = Some(twin.to_owned());
         }
     }

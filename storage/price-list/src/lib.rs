@@ -15,6 +15,7 @@ mod encoding;
 mod held;
 pub mod limits;
 mod list;
+mod magnitude;
 mod options;
 mod problem;
 mod sheet;

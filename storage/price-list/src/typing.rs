@@ -1,11 +1,13 @@
 //! Gives a column one type and one number format, or says why that cannot be done.
 
 use twin_core::value::Value;
+use twin_core::view::Scalar;
 use twin_table_file::{DecimalSeparator, NumberSpelling};
 
 use crate::columns::{Column, ColumnRole, ListField};
-use crate::dates::is_serial_number;
+use crate::dates::{is_date_or_time, is_serial_number, is_serial_of_short_date, is_short_date};
 use crate::held::{HeldType, HeldValues};
+use crate::magnitude::{Magnitude, numeric_value};
 use crate::options::ColumnType;
 use crate::problem::{ListProblem, quoted};
 use crate::sheet::{Cell, CellKind};
@@ -85,10 +87,50 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
                 return Err(self.problem("type-conflict", first_line, detail, &["number", "text", "ignore"]));
             }
         };
-        Ok(match column_type {
-            ColumnType::Number(None) => (ColumnType::Number(self.decimal_mark()?), source),
-            other => (other, source),
-        })
+        let column_type = match column_type {
+            ColumnType::Number(None) => ColumnType::Number(self.decimal_mark()?),
+            other => other,
+        };
+        self.check_converted_numbers(column_type)?;
+        Ok((column_type, source))
+    }
+
+    /// Refuses a number that a spreadsheet has turned into a date, whether it was saved as a date or as its serial number.
+    fn check_converted_numbers(&self, column_type: ColumnType) -> Result<(), ListProblem> {
+        if self.column.given_type.is_some() || self.held.dated_twin.is_some() {
+            return Ok(());
+        }
+        let number = |cell: Cell<'_>| match column_type {
+            ColumnType::Number(mark) => numeric_value((&cell.number(mark)?).into()),
+            _ => numeric_value(Scalar::Text(cell.text)),
+        };
+        let is_word =
+            |cell: Cell<'_>| number(cell).is_none() && !is_short_date(cell.text) && !is_date_or_time(cell.text);
+        // A column of names may well have `Mars 12`.
+        if column_type == ColumnType::Text
+            && 2 * self.all_cells.clone().filter(|(_, cell)| is_word(*cell)).count() >= self.all_cells.clone().count()
+        {
+            return Ok(());
+        }
+        let numbers = self.all_cells.clone().filter_map(|(_, cell)| number(cell));
+        let usual =
+            numbers.filter(|number| !is_serial_of_short_date(*number)).fold(self.held.magnitude, Magnitude::with);
+        // In a column of another type, a date is a fault of its line.
+        let is_date = |text| {
+            column_type == ColumnType::Text && (is_short_date(text) || usual.has_fraction && is_date_or_time(text))
+        };
+        let is_serial = |number| usual.is_outlier(number) && is_serial_of_short_date(number);
+        let mut cells = self.all_cells.clone().filter(|(_, cell)| cell.kind != CellKind::Literal);
+        let Some((line, cell)) = cells.find(|(_, cell)| is_date(cell.text) || number(*cell).is_some_and(is_serial))
+        else {
+            return Ok(());
+        };
+        let detail = format!(
+            "{} may be a number such as 1.05 that a spreadsheet converted to a date: correct the cell, or set the column's type if the \
+             value is right",
+            quoted(cell.text)
+        );
+        Err(self.problem("number-as-date", line, detail, &[column_type.name()]))
     }
 
     /// Refuses a column of site ids: as a value, it would give one store's prices to all stores.

@@ -143,3 +143,37 @@ fn a_serial_number_in_place_of_a_date_holds_the_list() {
         assert_eq!(read("id;x\na;46392", &format!(r#"{{"x": "{other}"}}"#), ""), r#"a {"x":"46392"}"#, "{other}");
     }
 }
+
+#[test]
+fn a_number_that_a_spreadsheet_took_for_a_date_holds_the_list() {
+    for (twins, cells) in [
+        (r#"{"x": 1.09}"#, &["46143", "36161", "46.143,00"][..]),
+        (r#"{"x": "1.09"}"#, &["46143", "01. Mai", "1-May", "Jan 99", "01.05.2026", "2026-05-01"]),
+        ("{}", &["01. Mai", "MÄR 49", "janv.-99"]),
+    ] {
+        for cell in cells {
+            assert_eq!(read(format!("id;x\na;{cell}"), twins, ""), "held: number-as-date 2 x", "{cell} for {twins}");
+        }
+    }
+    assert_eq!(read("id;x\na;0.99\nb;46143", "{}", ""), "held: number-as-date 3 x");
+}
+
+#[test]
+fn large_numbers_and_real_dates_pass() {
+    for (twins, cell, options, value) in [
+        (r#"{"x": 1.09}"#, "46143", "column x=number", "46143"),
+        (r#"{"x": 1.09}"#, "30000", "", "30000"),
+        (r#"{"x": 1.09}|{"x": 39999}"#, "46143", "", "46143"),
+        (r#"{"x": 500}"#, "46143", "", "46143"),
+        (r#"{"x": "24. Dez"}"#, "01. Mai", "", r#""01. Mai""#),
+        ("{}", "2026-05-01", "", r#""2026-05-01""#),
+        ("{}", "Aisle 12", "", r#""Aisle 12""#),
+    ] {
+        assert_eq!(read(format!("id;x\na;{cell}"), twins, options), format!(r#"a {{"x":{value}}}"#));
+    }
+}
+
+#[test]
+fn a_name_that_looks_like_a_date_passes_among_other_names() {
+    assert_eq!(read("id;x\na;Mars 12\nb;Milk", "{}", ""), r#"a {"x":"Mars 12"}; b {"x":"Milk"}"#);
+}
