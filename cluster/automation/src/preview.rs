@@ -7,11 +7,14 @@ use serde::{Deserialize, Serialize};
 use twin_automation::store::EditPolicy;
 use twin_automation::{DefinitionKind, DefinitionSet, Definitions, Rule, StoredDefinition, TwinFields};
 use twin_consensus::refusals::owner_changed;
-use twin_core::ids::{DefinitionName, SiteId};
+use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::path::Path;
 use twin_core::refusal::Refusal;
+use twin_core::section::SectionKind;
 use twin_core::value::Value;
 use twin_core::view::StoredTwin;
-use twin_storage::families::{Family, RowType};
+use twin_storage::GroupReader;
+use twin_storage::families::{Family, RowType, twin_head};
 
 use crate::feature::{Automation, Request, Response};
 use crate::jobs::Leader;
@@ -35,6 +38,9 @@ pub struct RulePreview {
     /// Some properties that a store rule writes and that a site of its twins may not edit, each as `/fan in store-17`.
     #[serde(default)]
     pub not_editable: Vec<String>,
+    /// Some twins for which a store rule would not run, because no agent serves them.
+    #[serde(default)]
+    pub without_agent: Vec<String>,
 }
 
 impl Automation {
@@ -52,11 +58,12 @@ impl Automation {
             all.examples.extend(part.examples);
             all.conflicts.extend(part.conflicts);
             all.not_editable.extend(part.not_editable);
+            all.without_agent.extend(part.without_agent);
         }
-        all.examples.sort_unstable();
-        all.examples.truncate(EXAMPLES_MAX);
-        all.not_editable.sort_unstable();
-        all.not_editable.truncate(EXAMPLES_MAX);
+        for examples in [&mut all.examples, &mut all.not_editable, &mut all.without_agent] {
+            examples.sort_unstable();
+            examples.truncate(EXAMPLES_MAX);
+        }
         Ok(all)
     }
 
@@ -100,6 +107,9 @@ fn scan(Leader { cell, runtime }: &Leader, rule: &Rule) -> Result<RulePreview, R
                 let lacking = rule.writes().filter(|path| !policy.is_editable(path));
                 preview.not_editable.extend(lacking.map(|path| format!("{path} in {site}")));
             }
+            if rule.runs_in_store && preview.without_agent.len() < EXAMPLES_MAX && !has_agent(cell.reader(), stored)? {
+                preview.without_agent.push(id.to_string());
+            }
             preview.conflicts.extend(rivals.iter().filter(|rival| rival.selects(twin)).map(|rival| rival.name.clone()));
             let heard_at = || stored.heard_at().ok().flatten().unwrap_or_default();
             match rule.holds(twin, || now.get().saturating_sub(heard_at().get()).max(0).cast_unsigned()) {
@@ -118,4 +128,15 @@ fn scan(Leader { cell, runtime }: &Leader, rule: &Rule) -> Result<RulePreview, R
             return Ok(preview);
         }
     }
+}
+
+/// Is the twin's latest gateway an agent? An agent reports its version in its box's twin. Blocks.
+fn has_agent(reader: &GroupReader, twin: StoredTwin<'_>) -> Result<bool, Refusal> {
+    let gateway = twin.last_gateway().map_err(broken)?;
+    let Some(id) = gateway.and_then(|(site, name)| TwinId::new(&format!("{name}@{site}")).ok()) else {
+        return Ok(false);
+    };
+    let rows = reader.join_keys(&[Family::TwinHead, Family::TwinHot], &[twin_head::key(&id)]).map_err(broken)?;
+    let own = StoredTwin { head: rows[0].value(0), hot: rows[0].value(1), desired: None };
+    Ok(own.head.is_some() && own.scalar(SectionKind::Reported, &Path::from_keys(["agent"])).map_err(broken)?.is_some())
 }

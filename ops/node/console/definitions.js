@@ -78,11 +78,12 @@ function listing(collection, all, address, reload) {
 }
 
 /** Says what a rule would do now. @param {any} test @returns {Child[]} */
-const testResult = ({ matches, holdsNow, unknown, examples, conflicts, notEditable }) => [
+const testResult = ({ matches, holdsNow, unknown, examples, conflicts, notEditable, withoutAgent }) => [
   `The rule selects ${many(matches, 'device')}. Its condition is currently true for ${count(holdsNow)}`,
   examples.map((/** @type {string} */ id, /** @type {number} */ at) => [at ? ', ' : ': ', link(to('device', id), id)]), '. ',
   unknown > 0 && `On ${many(unknown, 'device')}, a value is missing or has a different type. `, conflicts.length > 0 && `These rules write the same properties: ${conflicts.join(', ')}. `,
-  notEditable && `Not editable: ${notEditable.join(', ')}.`];
+  notEditable && `Not editable: ${notEditable.join(', ')}. `,
+  withoutAgent && `The rule will not run for devices that twin-agent does not serve, such as ${withoutAgent.join(', ')}.`];
 
 /** @param {string} collection @param {Definition | undefined} edited @param {() => void} reload */
 function editor(collection, edited, reload) {

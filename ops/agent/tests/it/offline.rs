@@ -151,7 +151,9 @@ fn the_fan_rule_runs_offline_after_a_restart_and_fires_once() {
     assert_eq!(store.ask("PUT /v1/twins/fridge", "").0, 204);
     store.desire("fridge", json!({"fan": false}));
     let rule = json!({"run": "store", "when": "properties.reported.temperature > 8", "for": "PT1S", "desired": {"fan": true}, "alarm": {}});
-    assert_eq!(store.client().test_rule("warm", &rule).unwrap().not_editable, ["/fan in s1"]);
+    rest(&store, Method::PUT, "twins/unserved", json!({"site": "s1"}));
+    let test = store.client().test_rule("warm", &rule).unwrap();
+    assert_eq!([test.not_editable, test.without_agent], [["/fan in s1"], ["unserved"]]);
     rest(&store, Method::PATCH, "sites/s1/edit-policy", json!({"editable": ["/fan"]}));
     rest(&store, Method::PUT, "rules/warm", rule);
     // A new session syncs at once.

@@ -109,6 +109,9 @@ pub struct RuleTest {
     /// Some properties that a store rule writes and that a site of its twins may not edit, such as `/fan in store-17`.
     #[serde(default)]
     pub not_editable: Vec<String>,
+    /// Some twins for which a store rule would not run, because no `twin-agent` serves them.
+    #[serde(default)]
+    pub without_agent: Vec<String>,
 }
 
 /// The outcome of sending a sample to a sink.

@@ -53,6 +53,9 @@ pub(in crate::commands) fn rule(
     if !test.not_editable.is_empty() {
         table.row(["not editable".to_owned(), String::new(), test.not_editable.join(", ")]);
     }
+    if !test.without_agent.is_empty() {
+        table.row(["will not run: not served by twin-agent".to_owned(), String::new(), test.without_agent.join(", ")]);
+    }
     if !test.conflicts.is_empty() {
         table.row([
             "rules that write the same properties".to_owned(),

@@ -32,6 +32,9 @@ pub(crate) struct RuleTestBody<'a> {
     /// Up to ten properties that a store rule writes and that a site of its twins may not edit, such as `/fan in store-17`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     not_editable: Vec<&'a str>,
+    /// Up to ten twins for which a store rule would not run, because their gateway is not `twin-agent`, or they have none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    without_agent: Vec<&'a str>,
 }
 
 #[utoipa::path(
@@ -55,6 +58,7 @@ pub(crate) async fn post(
         examples: &preview.examples,
         conflicts: preview.conflicts.iter().map(DefinitionName::as_str).collect(),
         not_editable: preview.not_editable.iter().map(String::as_str).collect(),
+        without_agent: preview.without_agent.iter().map(String::as_str).collect(),
     };
     json(StatusCode::OK, &body)
 }
