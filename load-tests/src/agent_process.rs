@@ -1,7 +1,7 @@
 //! `twin-agent` in a process of its own, and its local API. The program must be built beside this one.
 
 use std::fs::OpenOptions;
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -60,6 +60,11 @@ impl AgentSpec {
 
     /// Starts the agent with these environment variables, and waits until it answers. It is killed when the calling thread ends.
     pub(crate) fn start(&self, environment: &[(&str, &str)]) -> anyhow::Result<AgentProcess> {
+        self.start_until(environment, "/v1/status")
+    }
+
+    /// Starts the agent likewise, and waits until it serves this path.
+    pub(crate) fn start_until(&self, environment: &[(&str, &str)], path: &str) -> anyhow::Result<AgentProcess> {
         let program = std::env::current_exe()?.with_file_name("twin-agent");
         ensure!(program.exists(), "{} is not built", program.display());
         let log = self.state_dir.with_extension("log");
@@ -73,7 +78,7 @@ impl AgentSpec {
         let api = self.api();
         wait_for(&format!("the start of the agent in {}", self.state_dir.display()), || {
             if process.child.try_wait()?.is_none() {
-                api.get("/v1/status")?;
+                api.get(path)?;
             }
             Ok(())
         })?;
@@ -158,6 +163,18 @@ impl AgentApi {
     /// Reads a local twin.
     pub(crate) fn twin(&self, id: &str) -> anyhow::Result<Value> {
         self.get(&format!("/v1/twins/{id}"))
+    }
+
+    /// Reads the event stream until it has sent `desired` this many times.
+    pub(crate) fn read_desired(&self, twins: usize) -> anyhow::Result<()> {
+        let mut stream = UnixStream::connect(&self.socket)?;
+        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+        stream.write_all(b"GET /v1/events HTTP/1.0\r\n\r\n")?;
+        // The agent sends a comment once it has nothing else to send.
+        let lines = BufReader::new(stream).lines().map_while(Result::ok).take_while(|line| line != ":");
+        let sent = lines.filter(|line| line.starts_with("data: ")).take(twins).count();
+        ensure!(sent == twins, "the agent sent {sent} of {twins} twins");
+        Ok(())
     }
 
     /// Serves a device. Returns once all local twins are saved.

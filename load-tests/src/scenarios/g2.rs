@@ -42,15 +42,18 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let backlog = api.get("/v1/status")?["backlog"].take();
     drop(process);
 
-    let mut starts_ms = Vec::new();
+    let (mut starts_ms, mut loads_ms) = (Vec::new(), Vec::new());
     for _ in 0..bench.plan.starts {
         let begun = Instant::now();
-        let _process = agent.start(&[])?;
-        ensure_served(&api, TWINS - 1)?;
+        let _process = agent.start_until(&[], "/v1/twins/t0")?;
+        api.read_desired(TWINS as usize)?;
         starts_ms.push(begun.elapsed().as_secs_f64() * 1e3);
+        api.get("/v1/status")?;
+        loads_ms.push(begun.elapsed().as_secs_f64() * 1e3);
     }
     let name = format!("start until {TWINS} twins are served, with {backlog} messages in a full outbox");
     bench.figures.push(MeasuredFigure::new("G2", name, "ms", starts_ms).target(FigureTarget::AtMost(100.0)));
+    bench.figures.push(MeasuredFigure::new("G2", "start until the outbox is loaded", "ms", loads_ms));
     Ok(())
 }
 

@@ -17,8 +17,9 @@ use crate::contents::Contents;
 use crate::edits::{self, EditSignals};
 use crate::health::{Health, shortened};
 use crate::limits::{SAVE_REPORTED_EVERY, TICK, UNREGISTERED_MAX};
-use crate::subscriptions::{Subscriber, Subscriptions, TwinPatterns};
+use crate::subscriptions::Subscriptions;
 use crate::twin_file::TwinFile;
+use crate::twin_reader::TwinReader;
 use crate::twins::{LocalTwins, Object, ReportPatch, twin_value};
 
 /// Desired changes that are stored in one commit.
@@ -31,7 +32,8 @@ pub(crate) struct Agent {
     pub(crate) site: SiteId,
     /// The box's own twin.
     pub(crate) own_id: TwinId,
-    pub(crate) twins: Mutex<LocalTwins>,
+    pub(crate) twins: Arc<Mutex<LocalTwins>>,
+    pub(crate) reader: TwinReader,
     pub(crate) file: Arc<TwinFile>,
     pub(crate) behaviours: Behaviours,
     pub(crate) subscriptions: Arc<Subscriptions>,
@@ -50,19 +52,20 @@ impl Agent {
         gateway: Gateway,
         contents: Contents,
         site: SiteId,
-        own_id: TwinId,
         file: TwinFile,
-        mut twins: LocalTwins,
+        reader: TwinReader,
     ) -> anyhow::Result<Arc<Self>> {
-        twins.served(&own_id);
-        twins.by_id.iter().filter(|(_, twin)| !twin.is_deleted()).try_for_each(|(id, _)| gateway.attach(id))?;
-        for (id, twin) in &mut twins.by_id {
+        let TwinReader { own_id, twins, subscriptions } = reader.clone();
+        for (id, twin) in &mut twins.lock().by_id {
+            if !twin.is_deleted() {
+                gateway.attach(id)?;
+            }
             edits::refresh(&gateway, id, twin);
             if !twin.is_withheld {
                 contents.cache.follow(id, &twin_value(&twin.desired));
             }
         }
-        let subscriptions = Arc::new(Subscriptions::new(gateway.status().boot.get() << 32));
+        subscriptions.number_calls_from(gateway.status().boot.get() << 32);
         let callee = Arc::clone(&subscriptions);
         gateway.on_other_methods(move |call| callee.call(call));
         let (health, saving, queued, has_queued) = Default::default();
@@ -71,7 +74,8 @@ impl Agent {
             contents,
             site,
             own_id,
-            twins: Mutex::new(twins),
+            twins,
+            reader,
             behaviours: Behaviours::new(CodeCache::load(&file)?),
             file: Arc::new(file),
             subscriptions,
@@ -81,18 +85,6 @@ impl Agent {
             queued,
             has_queued,
         }))
-    }
-
-    /// Subscribes to `desired`, beginning with the current state of all matching twins.
-    pub(crate) fn subscribe(&self, patterns: TwinPatterns, takes_calls: bool) -> Arc<Subscriber> {
-        let subscriber = self.subscriptions.add(patterns, takes_calls);
-        self.twins.lock().by_id.keys().for_each(|id| subscriber.notify(id));
-        subscriber
-    }
-
-    /// A twin's `desired` with its edits, and its revision, if the device should follow it.
-    pub(crate) fn desired(&self, id: &TwinId) -> Option<(Object, u64)> {
-        self.twins.lock().by_id.get(id).and_then(|twin| Some((twin.current_desired()?.clone(), twin.revision())))
     }
 
     /// Serves a device, also after restarts.

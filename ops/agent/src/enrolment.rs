@@ -74,7 +74,8 @@ impl InvitedBox {
         loop {
             ticks.tick().await;
             if agent.gateway.status().refusal.is_some_and(|(code, _)| code == "bad-credential") {
-                KeptMaps::in_dir(&self.state_dir).begin(agent.desired(&agent.own_id).map_or(0, |(_, version)| version));
+                KeptMaps::in_dir(&self.state_dir)
+                    .begin(agent.reader.desired(&agent.own_id).map_or(0, |(_, version)| version));
                 // The key and the name stay, so the stored credentials work again at the SDK's next attempt.
                 self.until_accepted(Some(&credentials)).await;
                 ticks.reset_after(ENROL_PAUSE_MAX);

@@ -1,6 +1,6 @@
 //! `twin-agent`: a ready-made gateway for a store's box, built on the public API of the gateway SDK.
 //!
-//! - `agent` joins the SDK with the local copies of the served twins (`twins`, stored by `twin_file`);
+//! - `agent` joins the SDK with the local copies of the served twins (`twins`, stored by `twin_file`, read by `twin_reader`);
 //! - `api` serves local programs, and `modbus` and `mqtt` are the drivers. All three learn of desired changes through `subscriptions`;
 //! - `edits` shows edits and runs store rules, and `cell_link` has the cell judge them;
 //! - `behaviours` runs the code that `behaviour_code` fetches, in a child process of this program;
@@ -33,6 +33,7 @@ mod systemd;
 mod trial;
 mod tunnels;
 mod twin_file;
+mod twin_reader;
 mod twins;
 
 use std::process::ExitCode;

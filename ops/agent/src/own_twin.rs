@@ -46,13 +46,13 @@ impl Drivers {
     /// Applies or rejects each new version of the maps. Returns only if a driver has crashed.
     pub(crate) async fn follow_maps(mut self, kept: KeptMaps) {
         let agent = Arc::clone(&self.agent);
-        let subscriber = agent.subscribe(TwinPatterns(vec![agent.own_id.to_string()]), false);
+        let subscriber = agent.reader.subscribe(TwinPatterns(vec![agent.own_id.to_string()]), false);
         loop {
             tokio::select! {
                 _ = subscriber.next() => {}
                 Some(_) = self.tasks.join_next() => return,
             }
-            let Some((maps, version)) = agent.desired(&agent.own_id) else { continue };
+            let Some((maps, version)) = agent.reader.desired(&agent.own_id) else { continue };
             if kept.overrides(maps.is_empty(), version) {
                 self.report_maps().await;
                 continue;

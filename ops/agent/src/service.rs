@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
 use twin_gateway::{Credentials, Gateway, Lan, Options, TwinId};
 
@@ -17,6 +18,7 @@ use crate::modbus::LinkSettings;
 use crate::mqtt::Broker;
 use crate::own_twin::{Drivers, report_health};
 use crate::twin_file::TwinFile;
+use crate::twin_reader::TwinReader;
 use crate::{api, behaviours, cell_link, deletions, edits, remote, systemd, tunnels};
 
 pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
@@ -60,17 +62,18 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     options.lan = lan.filter(|lan| !lan.is_empty()).map(Lan::new);
     concat!("twin-agent/", env!("CARGO_PKG_VERSION")).clone_into(&mut options.agent);
     let content = ContentSettings::parse(&content, &options)?;
-    TwinFile::check_owner(&local.state_dir, &credentials)?;
-    // Before the file is written, since it locks the state directory against a second agent.
-    let gateway = Gateway::open(options)?;
     let (file, twins) = TwinFile::open(&local.state_dir, &credentials)?;
-    let contents = content.open(&gateway)?;
-    let agent = Agent::new(gateway, contents, credentials.site.clone(), own_id, file, twins)?;
     let (socket, state_dir) = (local.socket(), local.state_dir);
     let listener = api::listen(&socket).with_context(|| format!("cannot listen on {}", socket.display()))?;
-    let permissions = LocalPermissions { buses, command_topics, has_broker: broker.is_some() };
-
+    let (reader, started) = (TwinReader::new(own_id, twins), Arc::new(SetOnce::new()));
     let mut tasks = JoinSet::new();
+    tasks.spawn(api::serve(reader.clone(), Arc::clone(&started), listener));
+
+    // Reads the whole backlog, while the runtime's workers already serve the twins.
+    let gateway = Gateway::open(options)?;
+    let contents = content.open(&gateway)?;
+    let agent = Agent::new(gateway, contents, credentials.site.clone(), file, reader)?;
+    let permissions = LocalPermissions { buses, command_topics, has_broker: broker.is_some() };
     tasks.spawn(remote::serve(&agent, targets));
     if let Some(invited) = invited {
         if let Some(devices) = inherited {
@@ -81,7 +84,7 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     tasks.spawn(
         Drivers::start(Arc::clone(&agent), permissions, broker).await?.follow_maps(KeptMaps::in_dir(&state_dir)),
     );
-    tasks.spawn(api::serve(Arc::clone(&agent), listener));
+    drop(started.set(Arc::clone(&agent)));
     tasks.spawn(Arc::clone(&agent).follow_desired());
     tasks.spawn(Arc::clone(&agent).flush_queued());
     tasks.spawn(Arc::clone(&agent).maintain());

@@ -77,8 +77,8 @@ pub(crate) struct Subscriptions {
 
 impl Subscriptions {
     /// Call ids begin above `first_call`, so that a late answer from before a restart fits no new call.
-    pub(crate) fn new(first_call: u64) -> Self {
-        Self { calls: Mutex::new((first_call, HashMap::new())), ..Self::default() }
+    pub(crate) fn number_calls_from(&self, first_call: u64) {
+        self.calls.lock().0 = first_call;
     }
 
     /// Adds a subscriber, until it is dropped.

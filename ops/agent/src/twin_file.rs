@@ -4,11 +4,14 @@
 //! The table `code`, which may be absent, has the code of behaviours.
 
 use std::collections::HashMap;
+use std::io::ErrorKind;
 use std::path::Path;
 
-use anyhow::{Context as _, ensure};
-use twin_gateway::redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
-use twin_gateway::{Credentials, SystemEntropy, TwinId};
+use anyhow::{Context as _, bail, ensure};
+use twin_gateway::redb::{
+    Database, DatabaseError, ReadableDatabase as _, ReadableTable as _, StorageError, TableDefinition,
+};
+use twin_gateway::{Credentials, DirectoryDisk, OutboxDisk as _, SystemEntropy, TwinId};
 use twin_runner::Code;
 use twin_transports::entropy::random_array;
 
@@ -28,22 +31,34 @@ fn owner(credentials: &Credentials) -> String {
 }
 
 impl TwinFile {
-    /// Opens the file and reads the twins. Those of another cluster are deleted.
+    /// Opens the file, which locks it against a second agent, and reads the twins. Those of another cluster are deleted.
     pub(crate) fn open(state_dir: &Path, credentials: &Credentials) -> anyhow::Result<(Self, LocalTwins)> {
         let path = state_dir.join("twins.redb");
-        Self::open_as(&path, owner(credentials).as_bytes()).with_context(|| {
+        let failed = || {
             format!(
                 "cannot open {} (it may be deleted, which loses only pending edits and blocked tokens)",
                 path.display()
             )
-        })
+        };
+        DirectoryDisk::new(state_dir)
+            .prepare()
+            .with_context(|| format!("cannot create the state directory {}", state_dir.display()))?;
+        let file = match Database::builder().set_cache_size(CACHE_BYTES).create(&path) {
+            Err(DatabaseError::DatabaseAlreadyOpen) => {
+                bail!("another agent is using {}: stop that process first", state_dir.display())
+            }
+            Err(DatabaseError::Storage(StorageError::Io(error))) if error.kind() == ErrorKind::PermissionDenied => {
+                bail!("cannot open {}: {error}; run the agent as the owner of the state directory", path.display())
+            }
+            opened => Self(opened.with_context(failed)?),
+        };
+        file.check_owner(state_dir, credentials)?;
+        Self::load(file, owner(credentials).as_bytes()).with_context(failed)
     }
 
     /// Refuses the state directory of a gateway with another site or name, whose backlog would become dead letters.
-    pub(crate) fn check_owner(state_dir: &Path, credentials: &Credentials) -> anyhow::Result<()> {
-        let file = Database::builder().set_cache_size(CACHE_BYTES).open(state_dir.join("twins.redb")).ok();
-        let stored =
-            file.and_then(|file| Self(file).meta("owner").ok()?).and_then(|owner| String::from_utf8(owner).ok());
+    fn check_owner(&self, state_dir: &Path, credentials: &Credentials) -> anyhow::Result<()> {
+        let stored = self.meta("owner").ok().flatten().and_then(|owner| String::from_utf8(owner).ok());
         let Some((_, gateway)) = stored.as_ref().and_then(|stored| stored.split_once(' ')) else { return Ok(()) };
         ensure!(
             owner(credentials).ends_with(&format!(" {gateway}")),
@@ -54,8 +69,7 @@ impl TwinFile {
         Ok(())
     }
 
-    fn open_as(path: &Path, owner: &[u8]) -> anyhow::Result<(Self, LocalTwins)> {
-        let file = Self(Database::builder().set_cache_size(CACHE_BYTES).create(path)?);
+    fn load(file: Self, owner: &[u8]) -> anyhow::Result<(Self, LocalTwins)> {
         let format = file.meta("format")?;
         ensure!(format.as_deref().is_none_or(|format| format == FORMAT), "the file was written by a newer release");
         if file.meta("owner")?.as_deref() != Some(owner) {

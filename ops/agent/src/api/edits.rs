@@ -18,11 +18,12 @@ use crate::agent::Agent;
 use crate::cell_link::sync_now;
 use crate::edits::track_revocation;
 use crate::limits::{EDIT_BODY_BYTES_MAX, PENDING_EDITS_MAX, REQUEST_TIMEOUT, VERDICT_WAIT};
+use crate::twin_reader::TwinReader;
 use crate::twins::{LocalTwins, twin_value};
 
 /// The box's copy of a twin, with its edits and rules.
-pub(super) fn local_twin(agent: &Agent, id: &TwinId) -> Result<Value, Problem> {
-    let (connected, twins) = (agent.gateway.status().connected, agent.twins.lock());
+pub(super) fn local_twin(reader: &TwinReader, id: &TwinId, connected: bool) -> Result<Value, Problem> {
+    let twins = reader.twins.lock();
     let twin = twins.by_id.get(id).ok_or_else(|| not_served(id))?;
     let pointers = |paths: &[Path]| paths.iter().map(ToString::to_string).collect::<Vec<_>>();
     let edits: Vec<Value> = twin.store.queue.all().map(edit_body).collect();

@@ -134,7 +134,7 @@ async fn handle(agent: &Arc<Agent>, request: Request<Incoming>) -> Result<Respon
         ("GET", ["handheld.js"]) => file("text/javascript", include_str!("handheld.js")),
         ("GET", ["v1", "twins", id]) => {
             authenticate(agent, &head.headers).await?;
-            Ok(ok(&edits::local_twin(agent, &device(agent, id).await?)?))
+            Ok(ok(&edits::local_twin(&agent.reader, &device(agent, id).await?, agent.gateway.status().connected)?))
         }
         ("PATCH", ["v1", "twins", id, "desired"]) => {
             let author = authenticate(agent, &head.headers).await?;

@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SetOnce};
 use tokio::time::timeout;
 use twin_automation::store::{DeviceAnswer, EditAuthor};
 use twin_gateway::{MethodAnswer, Path, Severity, SourcePosition, TwinId, TwinLink};
@@ -21,10 +21,13 @@ use crate::agent::Agent;
 use crate::edits::{send_answer, take_answer};
 use crate::limits::{BODY_BYTES_MAX, PATTERNS_MAX, REQUEST_TIMEOUT, STREAMS_MAX};
 use crate::subscriptions::TwinPatterns;
+use crate::twin_reader::TwinReader;
 use crate::twins::Object;
 
 pub(super) struct Api {
-    pub(super) agent: Arc<Agent>,
+    pub(super) reader: TwinReader,
+    /// Set once the outbox is open. Until then, only local twins are read, and other requests wait.
+    pub(super) agent: Arc<SetOnce<Arc<Agent>>>,
     pub(super) streams: Arc<Semaphore>,
 }
 
@@ -75,22 +78,29 @@ impl Api {
             head.uri.path().split('/').skip(1).map(|segment| percent_decode_str(segment).decode_utf8_lossy()).collect();
         let segments: Vec<&str> = decoded.iter().map(AsRef::as_ref).collect();
         let query = |known: &[&str]| parse_query(head.uri.query().unwrap_or_default(), known);
-        let (agent, gateway) = (&self.agent, &self.agent.gateway);
         match (head.method.as_str(), &segments[..]) {
             ("GET", ["v1", "events"]) => return self.events(&query(&["twins", "calls"])?),
             ("GET", ["v1", "twins", id]) => {
                 return self.read_twin(&twin_id(id)?, flag(&query(&["fresh"])?, "fresh")?).await;
             }
             ("GET" | "HEAD", ["v1", "content", hash] | ["v1", "content", hash, _]) => {
-                return super::content::get(&agent.contents, hash, query(&["verify"])?.get("verify"), &head).await;
+                return super::content::get(
+                    &self.agent.wait().await.contents,
+                    hash,
+                    query(&["verify"])?.get("verify"),
+                    &head,
+                )
+                .await;
             }
             ("PATCH", ["v1", "twins", id, "reported"]) => {
                 let source = source_position(&query(&["source", "position"])?)?;
-                agent.report(vec![(self.device(id)?, read(body).await?)], source).await?;
+                self.agent.wait().await.report(vec![(self.device(id)?, read(body).await?)], source).await?;
                 return Ok(empty(StatusCode::ACCEPTED));
             }
             _ => query(&[])?,
         };
+        let agent = self.agent.wait().await;
+        let gateway = &agent.gateway;
         match (head.method.as_str(), &segments[..]) {
             ("GET", ["openapi.json"]) => {
                 return Ok(response(StatusCode::OK, "application/json", include_str!("openapi.json")));
@@ -122,7 +132,7 @@ impl Api {
                 return edits::patch(agent, &self.device(id)?, EditAuthor::Program, &head.headers, body).await;
             }
             (method @ ("PUT" | "DELETE"), ["v1", "blocked-tokens", name]) => {
-                return self.block_token(name, method == "PUT").await;
+                return block_token(agent, name, method == "PUT").await;
             }
             ("POST", ["v1", "calls", id]) => {
                 let AnswerBody { status, payload } = read(body).await?;
@@ -158,12 +168,12 @@ impl Api {
             }
             ("POST", ["v1", "twins", id, "applied"]) => {
                 let (id, AppliedBody { revision }) = (self.device(id)?, read(body).await?);
-                self.answer(&id, revision, DeviceAnswer::Applied).await?;
+                answer(agent, &id, revision, DeviceAnswer::Applied).await?;
             }
             ("POST", ["v1", "twins", id, "rejected"]) => {
                 let (id, RejectedBody { revision, path, reason }) = (self.device(id)?, read(body).await?);
                 let path = Path::from_pointer(&path).map_err(Problem::bad_request)?;
-                self.answer(&id, revision, DeviceAnswer::Rejected(path, reason)).await?;
+                answer(agent, &id, revision, DeviceAnswer::Rejected(path, reason)).await?;
             }
             (method, _) => {
                 return Err(Problem::new(
@@ -193,50 +203,27 @@ impl Api {
                 format!("the limit of {STREAMS_MAX} open event streams is reached; close a stream and retry"),
             )
         })?;
-        Ok(super::stream::events(
-            Arc::clone(&self.agent),
-            self.agent.subscribe(patterns, flag(query, "calls")?),
-            permit,
-        ))
+        Ok(super::stream::events(self.reader.clone(), self.reader.subscribe(patterns, flag(query, "calls")?), permit))
     }
 
     async fn read_twin(&self, id: &TwinId, is_fresh: bool) -> Result<Response, Problem> {
-        let (connected, link) = (self.agent.gateway.status().connected, self.link(id));
+        let (online, link) = (self.agent.get().filter(|agent| agent.gateway.status().connected), self.link(id));
         let mut twin = if is_fresh {
-            if !connected {
-                return Err(twin_gateway::GetError::NotConnected.into());
-            }
-            let view = self.agent.gateway.get(id).await?;
+            let view = online.ok_or(twin_gateway::GetError::NotConnected)?.gateway.get(id).await?;
             let parts = || Ok((json!(view.desired()?), view.desired_version()?.get(), json!(view.reported()?)));
             let (desired, version, reported) = parts().map_err(|error: twin_gateway::ViewError| {
                 Problem::new(StatusCode::BAD_GATEWAY, "unavailable", error)
             })?;
             json!({"desired": desired, "version": version, "revision": version, "reported": reported, "stale": false, "connected": true})
         } else {
-            edits::local_twin(&self.agent, id)?
+            edits::local_twin(&self.reader, id, online.is_some())?
         };
         twin["link"] = link.into();
         Ok(ok(&twin))
     }
 
-    async fn block_token(&self, name: &str, is_blocked: bool) -> Result<Response, Problem> {
-        if !self.agent.twins.lock().site.block(name, is_blocked) {
-            return Err(Problem::new(
-                StatusCode::NOT_FOUND,
-                "token-not-found",
-                format!("token {name} is not known to this box"),
-            ));
-        }
-        self.agent.twins.lock().is_site_unsaved = true;
-        self.agent
-            .save(false)
-            .await
-            .map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error))?;
-        Ok(ok(&json!({"blocked": is_blocked})))
-    }
-
     fn link(&self, id: &TwinId) -> &'static str {
-        match self.agent.gateway.link(id) {
+        match self.agent.get().map_or(TwinLink::Pending, |agent| agent.gateway.link(id)) {
             TwinLink::Attached(_) => "attached",
             TwinLink::Pending => "pending",
             TwinLink::Conflict { .. } => "other-gateway",
@@ -254,26 +241,37 @@ impl Api {
                 "this twin represents the agent itself, and local programs cannot write to it",
             )
         };
-        Some(twin_id(id)?).filter(|id| *id != self.agent.own_id).ok_or_else(own)
+        Some(twin_id(id)?).filter(|id| *id != self.reader.own_id).ok_or_else(own)
     }
+}
 
-    /// Refuses a revision that was never handed out: acknowledging it would mark values as applied that the device has not seen.
-    async fn answer(&self, id: &TwinId, revision: u64, answer: DeviceAnswer) -> Result<(), Problem> {
-        let latest = self.agent.twins.lock().by_id.get(id).ok_or_else(|| not_served(id))?.revision();
-        if !(1..=latest).contains(&revision) {
-            return Err(Problem::new(
-                StatusCode::CONFLICT,
-                "unknown-revision",
-                format!("unknown revision of the desired properties: the twin's latest revision is {latest}"),
-            ));
-        }
-        match take_answer(&self.agent, id, revision, &answer) {
-            Some(version) => Ok(send_answer(&self.agent.gateway, id, answer, version).await?),
-            None => self
-                .agent
-                .save(false)
-                .await
-                .map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error)),
+async fn block_token(agent: &Arc<Agent>, name: &str, is_blocked: bool) -> Result<Response, Problem> {
+    if !agent.twins.lock().site.block(name, is_blocked) {
+        return Err(Problem::new(
+            StatusCode::NOT_FOUND,
+            "token-not-found",
+            format!("token {name} is not known to this box"),
+        ));
+    }
+    agent.twins.lock().is_site_unsaved = true;
+    agent.save(false).await.map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error))?;
+    Ok(ok(&json!({"blocked": is_blocked})))
+}
+
+/// Refuses a revision that was never handed out: acknowledging it would mark values as applied that the device has not seen.
+async fn answer(agent: &Arc<Agent>, id: &TwinId, revision: u64, answer: DeviceAnswer) -> Result<(), Problem> {
+    let latest = agent.twins.lock().by_id.get(id).ok_or_else(|| not_served(id))?.revision();
+    if !(1..=latest).contains(&revision) {
+        return Err(Problem::new(
+            StatusCode::CONFLICT,
+            "unknown-revision",
+            format!("unknown revision of the desired properties: the twin's latest revision is {latest}"),
+        ));
+    }
+    match take_answer(agent, id, revision, &answer) {
+        Some(version) => Ok(send_answer(&agent.gateway, id, answer, version).await?),
+        None => {
+            agent.save(false).await.map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error))
         }
     }
 }

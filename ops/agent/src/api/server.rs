@@ -11,7 +11,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::UnixListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SetOnce};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -19,6 +19,7 @@ use super::problem::Problem;
 use super::routes::Api;
 use crate::agent::Agent;
 use crate::limits::{CONNECTIONS_MAX, STREAMS_MAX, TICK};
+use crate::twin_reader::TwinReader;
 
 /// Binds the socket for the agent's user and group, in place of one that a killed agent has left.
 pub(crate) fn listen(path: &Path) -> io::Result<UnixListener> {
@@ -32,8 +33,8 @@ pub(crate) fn listen(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Never returns.
-pub(crate) async fn serve(agent: Arc<Agent>, listener: UnixListener) {
-    let api = Arc::new(Api { agent, streams: Arc::new(Semaphore::new(STREAMS_MAX)) });
+pub(crate) async fn serve(reader: TwinReader, agent: Arc<SetOnce<Arc<Agent>>>, listener: UnixListener) {
+    let api = Arc::new(Api { reader, agent, streams: Arc::new(Semaphore::new(STREAMS_MAX)) });
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -61,5 +62,35 @@ pub(crate) async fn serve(agent: Arc<Agent>, listener: UnixListener) {
         });
         connections
             .spawn(http1::Builder::new().header_read_timeout(None).serve_connection(TokioIo::new(stream), service));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::UnixStream;
+    use twin_gateway::TwinId;
+
+    use super::*;
+    use crate::twins::LocalTwins;
+
+    #[tokio::test]
+    async fn stored_twins_are_served_before_the_outbox_is_open() {
+        let (dir, mut twins) = (tempfile::tempdir().unwrap(), LocalTwins::default());
+        let label = twins.served(&TwinId::new("label-7").unwrap());
+        label.version = 3;
+        label.desired.insert("price".to_owned(), 1.49.into());
+        let (reader, socket) = (TwinReader::new(TwinId::new("bs-1@s1").unwrap(), twins), dir.path().join("agent.sock"));
+        tokio::spawn(serve(reader, Arc::default(), listen(&socket).unwrap()));
+        for path in ["/v1/twins/label-7", "/v1/events"] {
+            let mut stream = UnixStream::connect(&socket).await.unwrap();
+            stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+            let (mut stream, mut line) = (BufReader::new(stream), String::new());
+            while !line.contains('{') {
+                let read = tokio::time::timeout(60 * TICK, stream.read_line(&mut line)).await;
+                assert!(read.expect(path).unwrap() > 0, "{line}");
+            }
+            assert!(line.contains(r#""desired":{"price":1.49}"#) && line.contains(r#""revision":3"#), "{line}");
+        }
     }
 }

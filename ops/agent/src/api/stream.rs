@@ -11,12 +11,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::problem::Response;
-use crate::agent::Agent;
 use crate::limits::STREAM_PING;
 use crate::subscriptions::{Notice, Subscriber};
+use crate::twin_reader::TwinReader;
 
-pub(super) fn events(agent: Arc<Agent>, subscriber: Arc<Subscriber>, permit: OwnedSemaphorePermit) -> Response {
-    let events = futures_util::stream::unfold((agent, subscriber, permit), async |state| {
+pub(super) fn events(reader: TwinReader, subscriber: Arc<Subscriber>, permit: OwnedSemaphorePermit) -> Response {
+    let events = futures_util::stream::unfold((reader, subscriber, permit), async |state| {
         let event = timeout(STREAM_PING, next_event(&state.0, &state.1)).await.unwrap_or_else(|_| ":\n\n".to_owned());
         Some((Ok(Frame::data(Bytes::from(event))), state))
     });
@@ -25,7 +25,7 @@ pub(super) fn events(agent: Arc<Agent>, subscriber: Arc<Subscriber>, permit: Own
     response
 }
 
-async fn next_event(agent: &Agent, subscriber: &Subscriber) -> String {
+async fn next_event(reader: &TwinReader, subscriber: &Subscriber) -> String {
     let (name, data) = loop {
         match subscriber.next().await {
             Notice::Call(id, call) => {
@@ -35,7 +35,7 @@ async fn next_event(agent: &Agent, subscriber: &Subscriber) -> String {
                 );
             }
             Notice::Desired(id) => {
-                if let Some((desired, version)) = agent.desired(&id).filter(|_| id != agent.own_id) {
+                if let Some((desired, version)) = reader.desired(&id).filter(|_| id != reader.own_id) {
                     break ("desired", json!({"twin": id.as_str(), "revision": version, "desired": desired}));
                 }
             }

@@ -49,7 +49,7 @@ pub(crate) fn drive(agent: Arc<Agent>, bus: Bus) -> impl Future<Output = ()> {
 
 async fn run(agent: Arc<Agent>, mut link: Link, mut units: Vec<PolledUnit>) {
     let subscriber =
-        agent.subscribe(TwinPatterns(units.iter().map(|polled| polled.unit.twin.to_string()).collect()), false);
+        agent.reader.subscribe(TwinPatterns(units.iter().map(|polled| polled.unit.twin.to_string()).collect()), false);
     let is_shared = units.len() > 1;
     loop {
         let Some((due, unit, block)) = next_poll(&units) else { return std::future::pending().await };
@@ -57,7 +57,7 @@ async fn run(agent: Arc<Agent>, mut link: Link, mut units: Vec<PolledUnit>) {
             biased;
             notice = subscriber.next() => {
                 let Notice::Desired(twin) = notice else { continue };
-                let (desired, version) = agent.desired(&twin).unwrap_or_default();
+                let (desired, version) = agent.reader.desired(&twin).unwrap_or_default();
                 for PolledUnit { unit, values, has_writes, .. } in units.iter_mut().filter(|polled| polled.unit.twin == twin) {
                     values.desire(unit.blocks.iter().flat_map(|block| &block.registers), &desired, version);
                     *has_writes = true;

@@ -62,7 +62,7 @@ impl Session<'_> {
         let first = self.connection.receive().await?;
         self.agent.health.set(CHECK, Ok(()));
         self.take(&first).await?;
-        let subscriber = self.agent.subscribe(TwinPatterns::all(), false);
+        let subscriber = self.agent.reader.subscribe(TwinPatterns::all(), false);
         loop {
             tokio::select! {
                 messages = self.connection.receive() => self.take(&messages?).await?,

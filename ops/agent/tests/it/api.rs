@@ -157,6 +157,10 @@ fn corrected_maps_count_as_applied_and_a_refused_report_is_named() {
     store.until_reported(BOX, |reported| reported["unreadable"].to_string().contains("fat: refused"));
 
     std::fs::write(store.dir.path().join("bs-2.json"), store.client().add_gateway("s1", "bs-2").unwrap()).unwrap();
+    let mut second = std::process::Command::new(AGENT);
+    second.args(["--nodes", &store.quic.to_string(), "--credentials", "bs-1.json", "--state-dir", "state"]);
+    let second = second.current_dir(store.dir.path()).output().unwrap();
+    assert!(String::from_utf8_lossy(&second.stderr).contains("another agent is using state"), "{second:?}");
     store.stop_agent();
     for (flags, error) in
         [(["--nodes", "127.0.0.1"], "HOST:PORT"), (["--nodes", "127.0.0.1:1"], "belongs to gateway s1/bs-1")]

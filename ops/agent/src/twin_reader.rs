@@ -1,0 +1,40 @@
+//! Reads of the local twins. They need no outbox, so they work while a long backlog is still being loaded.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use twin_gateway::TwinId;
+
+use crate::subscriptions::{Subscriber, Subscriptions, TwinPatterns};
+use crate::twins::{LocalTwins, Object};
+
+#[derive(Clone)]
+pub(crate) struct TwinReader {
+    /// The box's own twin.
+    pub(crate) own_id: TwinId,
+    pub(crate) twins: Arc<Mutex<LocalTwins>>,
+    pub(crate) subscriptions: Arc<Subscriptions>,
+}
+
+impl TwinReader {
+    /// Takes the stored twins, shows their pending edits, and adds the box's own twin.
+    pub(crate) fn new(own_id: TwinId, mut twins: LocalTwins) -> Self {
+        twins.served(&own_id);
+        for twin in twins.by_id.values_mut() {
+            twin.refresh();
+        }
+        Self { own_id, twins: Arc::new(Mutex::new(twins)), subscriptions: Arc::default() }
+    }
+
+    /// Subscribes to `desired`, beginning with the current state of all matching twins.
+    pub(crate) fn subscribe(&self, patterns: TwinPatterns, takes_calls: bool) -> Arc<Subscriber> {
+        let subscriber = self.subscriptions.add(patterns, takes_calls);
+        self.twins.lock().by_id.keys().for_each(|id| subscriber.notify(id));
+        subscriber
+    }
+
+    /// A twin's `desired` with its edits, and its revision, if the device should follow it.
+    pub(crate) fn desired(&self, id: &TwinId) -> Option<(Object, u64)> {
+        self.twins.lock().by_id.get(id).and_then(|twin| Some((twin.current_desired()?.clone(), twin.revision())))
+    }
+}
