@@ -21,6 +21,7 @@ use crate::subscriptions::Subscriptions;
 use crate::twin_file::TwinFile;
 use crate::twin_reader::TwinReader;
 use crate::twins::{LocalTwins, Object, ReportPatch, twin_value};
+use crate::watchdog::Watchdog;
 
 /// Desired changes that are stored in one commit.
 const CHANGES_AT_ONCE: usize = 1024;
@@ -38,6 +39,7 @@ pub(crate) struct Agent {
     pub(crate) behaviours: Behaviours,
     pub(crate) subscriptions: Arc<Subscriptions>,
     pub(crate) health: Health,
+    pub(crate) watchdog: Watchdog,
     pub(crate) signals: EditSignals,
     /// Held while twins are saved, so that an older state never overwrites a newer one.
     saving: tokio::sync::Mutex<()>,
@@ -80,6 +82,7 @@ impl Agent {
             file: Arc::new(file),
             subscriptions,
             health,
+            watchdog: Watchdog::default(),
             signals: EditSignals::new(),
             saving,
             queued,
@@ -127,6 +130,7 @@ impl Agent {
                 .map_err(|error| Refusal::Invalid { message: error.to_string() })?;
             Ok(Report { source: source.clone(), ..Report::new(id.clone(), patch) })
         };
+        let _writing = self.watchdog.begin("writing to the outbox");
         let taken = self.gateway.report_all(reports.iter().map(report).collect::<Result<_, ReportError>>()?).await;
         // A full outbox stops no rule.
         if taken.as_ref().err().is_none_or(ReportError::is_full) {
@@ -145,6 +149,7 @@ impl Agent {
 
     /// Sends a device's event, which is durable on return.
     pub(crate) async fn event(&self, id: &TwinId, name: &str, payload: &Value) -> Result<(), ReportError> {
+        let _writing = self.watchdog.begin("writing to the outbox");
         self.gateway.event(id, name, payload).await?;
         let is_posted = self.behaviours.post_event(&self.twins.lock(), id, name, payload);
         if !is_posted {
@@ -248,6 +253,7 @@ impl Agent {
         if rows.is_empty() && site.is_none() {
             return Ok(());
         }
+        let _writing = self.watchdog.begin("saving the local twins");
         let this = Arc::clone(self);
         let save = move || (this.file.save(&rows, site.as_deref(), is_revoked), rows);
         let (saved, rows) = tokio::task::spawn_blocking(save).await?;

@@ -23,6 +23,8 @@ pub(crate) const SAVE_REPORTED_EVERY: Duration = Duration::from_secs(600);
 pub(crate) const UNREGISTERED_MAX: u64 = 256;
 /// Interval of the checks that run in the background.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
+/// Time after which a disk write or a blocked driver counts as hung. Worn flash can stall for several seconds.
+pub(crate) const HUNG_AFTER: Duration = Duration::from_secs(30);
 
 /// Interval at which the rules' timers and the session are looked at. A rule fires up to this much after its `for`.
 pub(crate) const RULES_TICK: Duration = Duration::from_millis(250);

@@ -7,7 +7,7 @@
 //! - `contents` caches the files that twins name, and serves them in the LAN;
 //! - `own_twin` runs the drivers by the `maps` in the box's own twin, and reports `health` there;
 //! - `enrolment` gets credentials by an invitation, and `remote` lets operators use `log_tail` and `tunnels`;
-//! - `service` starts and stops all of it, and `trial` is `twin-agent try`.
+//! - `service` starts and stops all of it, `watchdog` detects hangs, and `trial` is `twin-agent try`.
 
 mod agent;
 mod api;
@@ -35,6 +35,7 @@ mod tunnels;
 mod twin_file;
 mod twin_reader;
 mod twins;
+mod watchdog;
 
 use std::process::ExitCode;
 

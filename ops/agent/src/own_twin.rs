@@ -103,10 +103,12 @@ impl Drivers {
         self.agent.health.forget("mqtt ");
         tracing::info!(buses = maps.buses.len(), topics = maps.rules.len(), "starting the Modbus and MQTT drivers");
         for bus in maps.buses {
-            self.tasks.spawn(modbus::drive(Arc::clone(&self.agent), bus));
+            let driver = modbus::drive(Arc::clone(&self.agent), bus);
+            self.tasks.spawn(self.agent.watchdog.clone().watch("the Modbus driver", driver));
         }
         if let Some(broker) = self.broker.clone().filter(|_| !maps.rules.is_empty()) {
-            self.tasks.spawn(mqtt::drive(Arc::clone(&self.agent), broker, maps.rules));
+            let driver = mqtt::drive(Arc::clone(&self.agent), broker, maps.rules);
+            self.tasks.spawn(self.agent.watchdog.clone().watch("the MQTT driver", driver));
         }
         self.maps = desired;
         Ok(true)

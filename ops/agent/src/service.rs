@@ -12,7 +12,7 @@ use crate::agent::Agent;
 use crate::cli::RunArgs;
 use crate::contents::ContentSettings;
 use crate::enrolment::{InvitedBox, KeptMaps};
-use crate::limits::TICK;
+use crate::limits::{HUNG_AFTER, TICK};
 use crate::maps::LocalPermissions;
 use crate::modbus::LinkSettings;
 use crate::mqtt::Broker;
@@ -116,11 +116,20 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
             _ = terminate.recv() => break Ok(()),
             _ = interrupt.recv() => break Ok(()),
             _ = tasks.join_next() => break Err(anyhow!("an internal task of the agent has crashed")),
-            // The watchdog follows the agent's own work, never the line.
-            _ = ticks.tick() => match agent.gateway.status().disk_failure {
-                Some(failure) => break Err(anyhow!("the outbox cannot be written: {failure}")),
-                None => systemd::notify("WATCHDOG=1"),
-            },
+            now = ticks.tick() => {
+                let status = agent.gateway.status();
+                if let Some(failure) = status.disk_failure {
+                    break Err(anyhow!("the outbox cannot be written: {failure}"));
+                }
+                // Writes wait while the disk is full, which a restart would not help.
+                let hung = agent.watchdog.hung(now).filter(|_| !status.disk_full);
+                if let Some(operation) = hung {
+                    agent.health.set("watchdog", Err(format!("{operation} has made no progress for {} s", HUNG_AFTER.as_secs())));
+                } else {
+                    agent.health.forget("watchdog");
+                    systemd::notify("WATCHDOG=1");
+                }
+            }
         }
     };
     systemd::notify("STOPPING=1");
