@@ -89,7 +89,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Checkpoints on {{ $labels.instance }} are falling behind"
-          description: "Once twinmesh_dirty_bytes reaches its limit, commands are refused until a checkpoint completes."
+          description: "Once twinmesh_dirty_bytes reaches its limit, commands are refused until a checkpoint completes. Check whether the disk is slow."
       - alert: TwinmeshCheckpointsStopped
         expr: twinmesh_dirty_bytes > 0 and rate(twinmesh_checkpoints_total[5m]) == 0
         for: 5m
@@ -97,7 +97,7 @@ groups:
           severity: page
         annotations:
           summary: "Node {{ $labels.instance }} has written no checkpoint for five minutes"
-          description: "No data is lost, but the Raft log grows until commands are refused, and a restart takes longer."
+          description: "No data is lost, but the Raft log grows until commands are refused, and a restart takes longer. Check the node's disk and log."
       - alert: TwinmeshSlowCommits
         expr: histogram_quantile(0.99, rate(twinmesh_log_commit_duration_seconds_bucket[5m])) > 0.5
         for: 10m
@@ -152,7 +152,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Node {{ $labels.instance }} is permanently refusing gateway messages"
-          description: "Refused messages become dead letters on their gateway, each with the reason. `twinctl gateway ls --site SITE` shows the counts."
+          description: "Gateways keep refused messages as dead letters, each with the reason. `twinctl gateway ls --site SITE` shows the counts."
       - alert: TwinmeshServerErrors
         expr: sum by (instance, route) (rate(twinmesh_http_requests_total{status=~"5..",status!="503"}[5m])) > 0
         for: 5m

@@ -84,7 +84,7 @@ export const change = {
 function prefetchSection({ id, prefetched = [] }, showsAll) {
   const stores = [...prefetched].sort((a, b) => b.gateways - b.complete - a.gateways + a.complete), shown = showsAll ? stores : stores.slice(0, STORES_SHOWN);
   return stores.length > 0 && section('Prefetch', table('Prefetch by store', [['Store'], ['Prefetched', 'n']], shown.map(one =>
-    [storeLink(one.site), one.gateways ? `${count(one.complete)} of ${many(one.gateways, 'gateway')}` : 'No gateway is fetching'])),
+    [storeLink(one.site), one.gateways ? `${count(one.complete)} of ${many(one.gateways, 'gateway')}` : 'No gateway is downloading'])),
   stores.length > shown.length && h('p', link(`${to('change', id)}?all`, `Show ${count(stores.length - shown.length)} more`)));
 }
 
@@ -212,7 +212,7 @@ function buttons(change, again) {
     !over && h('button', { onclick: () => confirm(`Cancel ${id}?`, ['Devices that already received the change keep it, and no others receive it. A cancelled change cannot be resumed.'], 'Cancel change', () => act('cancel', 'Cancelled.')) }, 'Cancel'),
     change.begunAt && !change.reverts && !change.method && h('button', { class: change.state === 'paused' && 'main', onclick: () => confirm(`Revert ${id}?`, [
       `This restores the previous values${counts.superseded ? `, except on ${many(counts.superseded, 'device')} with newer values` : ''}.`,
-      ...change.withoutPrevious ? [`${many(change.withoutPrevious, 'device')} had no earlier content to return to. The property is removed, and the devices keep their current content.`] : [],
+      ...change.withoutPrevious ? [`${many(change.withoutPrevious, 'device')} had no earlier content file to revert to. The property is removed, and the devices keep their current file.`] : [],
       'The revert runs as a new change, which you can monitor and pause.'], 'Revert change', () => act('revert', `Reverting ${id}.`)) }, 'Revert'),
   ];
 }

@@ -45,7 +45,7 @@ const listed = (names, word = 'and') => names.join(', ').replace(/, (?=[^,]*$)/,
  * @param {import('./types.d.ts').ClusterNode} node @param {import('./types.d.ts').ClusterNode[]} nodes @param {import('./types.d.ts').Cell[]} cells
  */
 function verdict(node, nodes, cells) {
-  if (node.state === 'away' && node.needed) return ['away', 'Offline, and a cell may need this node for a quorum. Start it if it is down; do not stop it if it is running.'];
+  if (node.state === 'away' && node.needed) return ['away', 'Offline, and the cluster may need this node for a quorum. Start it if it is down; do not stop it if it is running.'];
   if (node.state === 'away') return ['away', 'Offline. Start this node to restore fault tolerance.'];
   if (nodes.length === 1) return ['cut', 'The service is unavailable until the node is back. No data is lost.'];
   if (node.needed) return ['cut', 'Writes stop until the node is back, because the other voters have no quorum.'];

@@ -82,7 +82,7 @@ const testResult = ({ matches, holdsNow, unknown, examples, conflicts, notEditab
   `The rule selects ${many(matches, 'device')}. Its condition is currently true for ${count(holdsNow)}`,
   examples.map((/** @type {string} */ id, /** @type {number} */ at) => [at ? ', ' : ': ', link(to('device', id), id)]), '. ',
   unknown > 0 && `On ${many(unknown, 'device')}, a value is missing or has a different type. `, conflicts.length > 0 && `These rules write the same properties: ${conflicts.join(', ')}. `,
-  notEditable && `Not editable: ${notEditable.join(', ')}.`];
+  notEditable && `Not editable in the store: ${notEditable.join(', ')}.`];
 
 /** @param {string} collection @param {Definition | undefined} edited @param {() => void} reload */
 function editor(collection, edited, reload) {

@@ -74,7 +74,7 @@ export const device = {
       h('div', { class: 'even' },
         section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), alarm.name, `, ${alarm.severity}`, alarm.payload != null && h('p', shown(alarm.payload))])) : h('p', { class: 'soft' }, 'None.')),
         data.behaviour.behaviour !== null && section('Behaviour', facts([
-          ['Name', data.behaviour.behaviour], ['Successful turns', String(data.behaviour.turns)], ['State', h('code', {}, JSON.stringify(data.behaviour.state))],
+          ['Name', data.behaviour.behaviour], ['Successful runs', String(data.behaviour.turns)], ['State', h('code', {}, JSON.stringify(data.behaviour.state))],
           ['Last error', data.behaviour.lastErrorAt ? `${data.behaviour.lastError} (${when(data.behaviour.lastErrorAt)})` : 'None'],
         ])),
         data.reminders.length > 0 && section('Reminders', facts(data.reminders.map(({ name, dueAt, every }) => [name, `due ${when(dueAt)}`, every && `, every ${every.replace(/[PT]/g, '').toLowerCase()}`]))),

@@ -16,7 +16,7 @@ const shown = (/** @type {unknown} */ value) => value === null ? 'nothing' : JSO
 
 /** @param {string} site @param {Edit[] | null} edits */
 export function overruledEdits(site, edits) {
-  if (!edits) return h('p', { class: 'soft' }, 'Overruled edits could not be loaded.');
+  if (!edits) return h('p', { class: 'soft' }, 'Could not load the in-store edits that the cluster overruled.');
   const row = (/** @type {Edit} */ edit) => [when(edit.at), link(to('device', edit.deviceId), edit.deviceId), `${edit.by} via ${edit.gateway}`,
     edit.changes.map(change => h('div', `${change.path.slice(1)}: the store set ${shown(change.to)}, the cluster kept ${shown(change.cluster)}`)), edit.detail ?? ''];
   return edits.length > 0 && section('Overruled edits',

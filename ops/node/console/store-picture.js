@@ -21,7 +21,7 @@ export function picture({ id, uplink, gateways, place }, counts) {
     box(cell ? `Cell ${cell.cell}` : 'Cluster', cell?.node && `leader: ${cell.node}`,
       counts && (counts.unapplied ? ['values pending for ', link(devicesOf(id, 'unapplied'), many(counts.unapplied, 'device'))] : 'no pending values')),
     way(isCut, !one ? many(uplink.connections, 'connection') : trip == null ? '' : `${Math.round(trip)} ms`),
-    one && [box(holder ? `Proxy ${holder.name}` : 'No gateway', 'holds the uplink', holder?.title), way(false, '')],
+    one && [box(holder ? `Proxy ${holder.name}` : 'No gateway', 'connects the store', holder?.title), way(false, '')],
     h('ul', { 'aria-label': 'Gateways and their queues' }, gateways.map(gateway => row(id, gateway, most, counts))));
 }
 

@@ -33,7 +33,7 @@ const selection = (site, filter, now) => ({ site, condition: `site = '${site}'`,
 
 /** Why a gateway holds the uplink, as the REST names it. @type {Record<string, string>} */
 const reasons = {
-  free: 'first gateway to request the uplink',
+  free: 'first gateway that offered to be the proxy',
   pinned: 'configured as the preferred proxy',
   'holder-silent': 'the previous proxy stopped responding',
   'reached-by-more': 'reachable by more gateways than the previous proxy',
@@ -110,7 +110,7 @@ export const store = {
           ['Mode', 'each gateway connects directly'], ['Connections', count(uplink.connections)],
         ] : [
           ['Proxy', uplink.holder ? `${uplink.holder}${uplink.since ? `, since ${when(uplink.since)}` : ''}` : 'none'],
-          ['Reason', reasons[uplink.why ?? ''] ?? uplink.why ?? 'no gateway has requested the uplink yet'],
+          ['Reason', reasons[uplink.why ?? ''] ?? uplink.why ?? 'no gateway has offered to be the proxy yet'],
           ['Preferred proxy', uplink.proxy ? `${uplink.proxy}${uplink.proxyLacks ? ` (${lacks[uplink.proxyLacks] ?? uplink.proxyLacks})` : ''}` : 'none'],
           ['Connections', count(uplink.connections)],
         ])),

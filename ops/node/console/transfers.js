@@ -12,8 +12,8 @@ const SHOWN_MAX = 20;
 
 /** @type {Record<string, string>} */
 const STATES = {
-  fetching: 'Downloading', copying: 'Copying', waiting: 'Waiting for the line', paused: 'Paused', 'no-room': 'No room in the cache',
-  missing: 'Not uploaded', 'not-named': 'No longer named by a device', 'disk-failed': 'Disk failure',
+  fetching: 'Downloading', copying: 'Copying', waiting: 'Waiting for another download', paused: 'Paused', 'no-room': 'No room in the cache',
+  missing: 'Not uploaded', 'not-named': 'No longer needed by any device', 'disk-failed': 'Disk failure',
 };
 
 /** Never fails, so that the rest of the page is shown. @param {string} site @returns {Promise<Transfers | null>} */

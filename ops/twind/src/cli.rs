@@ -45,7 +45,7 @@ pub(crate) enum Command {
         /// Output directory
         folder: PathBuf,
     },
-    /// Run the code of behaviours for the node that started this process
+    /// Run user scripts (behaviours) for the node that started this process
     #[command(name = twin_runner::SUBCOMMAND, hide = true)]
     BehaviourRunner,
 }
@@ -130,13 +130,14 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "MIB", env = "TWIND_AUDIT_LOG_MIB", default_value_t = twin_node::limits::AUDIT_BYTES_DEFAULT >> 20)]
     #[arg(value_parser = clap::value_parser!(u64).range(twin_node::limits::AUDIT_MIB))]
     pub(crate) audit_log_mib: u64,
-    /// Quota for all contents together, such as 500GiB or 20MB. By default half of the disk
+    /// Disk quota for all uploaded content files, such as 500GiB or 20MB. By default half of the disk
     #[arg(long, value_name = "SIZE", env = "TWIND_CONTENT_MAX", value_parser = byte_size)]
     pub(crate) content_max: Option<u64>,
-    /// Hosts that sinks may connect to, separated by commas: HOST for the default port of a URL's scheme, or HOST:PORT. None by default
+    /// Hosts that sinks (webhooks and other outputs) may connect to, separated by commas: HOST for the default port of a URL's scheme,
+    /// or HOST:PORT. None by default
     #[arg(long, value_name = "HOSTS", env = "TWIND_SINK_HOSTS", value_delimiter = ',')]
     pub(crate) sink_hosts: Vec<twin_node::AllowedHost>,
-    /// Maximum rate at which this node sends contents to all gateways, such as 16MB/s or 100Mbit/s; 0 pauses
+    /// Maximum rate at which this node sends content files to all gateways, such as 16MB/s or 100Mbit/s; 0 pauses
     #[arg(long, value_name = "RATE", env = "TWIND_CONTENT_RATE", default_value = "32MB/s", value_parser = twin_core::rate_text::parse)]
     pub(crate) content_rate: u64,
     /// Listen address of the admin REST API. Non-loopback addresses use TLS

@@ -18,7 +18,7 @@ const FILE_BYTES_MAX: u64 = 4096;
 /// Sealing what is on the disk.
 #[derive(Debug, Args)]
 pub(crate) struct StateKeyArgs {
-    /// Encrypt (seal) all twin values and the log on disk, not just the CA's key. Must be set from the data directory's first start. Ids of
+    /// Encrypt all twin values and the log on disk, not just the CA's key. Must be set from the data directory's first start. Ids of
     /// twins, sites and gateways stay unencrypted. Requires a state key
     #[arg(long)]
     pub(crate) encrypt_state: bool,
@@ -26,7 +26,7 @@ pub(crate) struct StateKeyArgs {
     /// rand -hex 32`. Must be readable only by its owner. Alternatively, set TWIND_STATE_KEY or provide the systemd credential `state.key`
     #[arg(long, value_name = "FILE", env = "TWIND_STATE_KEY_FILE")]
     state_key_file: Option<PathBuf>,
-    /// The key itself. Not as an option: other processes see those.
+    /// The state key from the environment. There is no flag for it, because other processes can read command lines.
     #[arg(skip = std::env::var("TWIND_STATE_KEY").ok().map(StateKeySecret))]
     state_key: Option<StateKeySecret>,
 }

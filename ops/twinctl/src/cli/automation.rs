@@ -48,7 +48,7 @@ pub(crate) enum RuleCommand {
 pub(crate) enum SeriesCommand {
     #[command(flatten)]
     Definition(DefinitionCommand),
-    /// Show the data points of a twin's series.
+    /// Show the data points of a twin's time series.
     Show {
         /// The twin's id.
         twin: String,
@@ -93,7 +93,7 @@ pub(crate) enum AlarmCommand {
         /// Show only unacknowledged alarms.
         #[arg(long)]
         unacknowledged: bool,
-        /// Leave out cells that are unavailable, and name them on standard error.
+        /// Leave out cells (parts of the cluster) that are unavailable, and name them on standard error.
         #[arg(long)]
         partial: bool,
     },

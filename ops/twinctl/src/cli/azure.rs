@@ -35,7 +35,7 @@ pub(crate) enum AzureCommand {
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// Rotate the derived keys of all devices, for example after a leak.
+    /// Rotate all device keys that are derived from the cluster's master key, for example after a leak.
     ///
     /// Devices with their own keys or a certificate are not affected. `twinctl device ID` prints a device's new connection string.
     RotateKeys {

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 pub(crate) enum BehaviourCommand {
     /// Run a script or module on a copy of a twin, and print its output. Changes nothing.
     Test(BehaviourTestArgs),
-    /// Create or update a behaviour. An option that is left out keeps its stored value.
+    /// Create or update a behaviour (user script). An option that is left out keeps its stored value.
     Put {
         /// The behaviour's name.
         name: String,
@@ -18,14 +18,15 @@ pub(crate) enum BehaviourCommand {
         /// Select twins by deviceId, site and tags. Required for a new behaviour.
         #[arg(long = "where", value_name = "CONDITION")]
         selector: Option<String>,
-        /// The triggers of the code; reported, message and reminder by default.
+        /// The kinds of input that run the code; reported, message and reminder by default.
         #[arg(long, value_name = "CAUSES", value_delimiter = ',')]
         #[arg(value_parser = ["reported", "desired", "tags", "event", "reminder", "message"])]
         on: Vec<String>,
-        /// Accept messages from these other sites, from all with '*', or from none with ''.
+        /// Other sites whose twins may send messages to this behaviour: a list, '*' for all, or '' for none.
         #[arg(long, value_name = "SITES", value_delimiter = ',')]
         from_sites: Vec<String>,
-        /// Run in the cluster (the default), or on the box that serves each twin. On a box, --on allows only reported (the default) and event.
+        /// Where the code runs: in the cluster (the default), or in the store, on each twin's gateway. In the store, --on allows only
+        /// reported (the default) and event.
         #[arg(long, value_name = "PLACE", value_parser = ["cluster", "store"])]
         run: Option<String>,
     },
@@ -37,7 +38,7 @@ pub(crate) enum BehaviourCommand {
         /// The behaviour's name.
         #[arg(required_unless_present = "twin", conflicts_with = "twin")]
         name: Option<String>,
-        /// Show this twin's behaviour.
+        /// Show the behaviour (user script) that runs on this twin.
         #[arg(long, value_name = "ID")]
         twin: Option<String>,
     },
@@ -46,7 +47,7 @@ pub(crate) enum BehaviourCommand {
         /// The behaviour's name.
         name: String,
     },
-    /// Restore the version before the last put. The twins keep their state.
+    /// Restore a behaviour's previous version. The twins keep their state.
     Rollback {
         /// The behaviour's name.
         name: String,
@@ -57,7 +58,7 @@ pub(crate) enum BehaviourCommand {
         /// The behaviour's name.
         name: String,
     },
-    /// Send a message to a twin's behaviour.
+    /// Send a message to a twin's behaviour (user script).
     Send {
         /// The twin's id.
         twin: String,
@@ -79,19 +80,19 @@ pub(crate) struct BehaviourTestArgs {
     /// The twin whose tags, properties and state the code sees.
     #[arg(long, value_name = "ID")]
     pub(crate) twin: String,
-    /// Run on this report, a merge patch. By default the code runs on an empty report.
+    /// Test the code with this update of reported properties, a JSON merge patch. Empty by default.
     #[arg(long, value_name = "JSON", group = "cause")]
     pub(crate) reported: Option<String>,
-    /// Run on this message, with name, payload and from.
+    /// Test the code with this message: a JSON object with `name`, `payload` and `from`.
     #[arg(long, value_name = "JSON", group = "cause")]
     pub(crate) message: Option<String>,
-    /// Run on this event, with name and payload.
+    /// Test the code with this event: a JSON object with `name` and `payload`.
     #[arg(long, value_name = "JSON", group = "cause")]
     pub(crate) event: Option<String>,
-    /// Run on this reminder, with name and payload.
+    /// Test the code with this reminder (timer): a JSON object with `name` and `payload`.
     #[arg(long, value_name = "JSON", group = "cause")]
     pub(crate) reminder: Option<String>,
-    /// Use this state instead of the twin's.
+    /// Give the code this JSON as its saved state, instead of the state stored in the twin.
     #[arg(long, value_name = "JSON")]
     pub(crate) state: Option<String>,
 }

@@ -118,13 +118,13 @@ pub(crate) struct ChangeStartArgs {
     /// Pause the change if more than this percentage of the responding devices reject it.
     #[arg(long, value_name = "PERCENT")]
     pub(crate) halt: Option<f64>,
-    /// Number of a wave's devices that must respond before --next or --halt is evaluated; all of them in a smaller wave.
+    /// Number of devices in a rollout wave that must respond before --next or --halt is evaluated. In a smaller wave, all must respond.
     #[arg(long, value_name = "N")]
     pub(crate) at_least: Option<u64>,
     /// How long to wait for a wave's devices to respond, such as 90s, 30m or 12h.
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) settle: Option<u64>,
-    /// Send the content that --desired references to each wave's gateways first, and wait for them at most this long, such as 6h.
+    /// Before each wave, let its gateways download the files that --desired references. Wait at most this long, such as 6h.
     #[arg(long, value_name = "TIME", value_parser = seconds, conflicts_with_all = ["method", "from"])]
     pub(crate) prefetch: Option<u64>,
     /// Count a twin as applied only while it matches this condition, such as `properties.reported.version = '2.1'`.
@@ -138,8 +138,8 @@ pub(crate) struct ChangeStartArgs {
 /// The decimal separator.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum DecimalMark {
-    /// As in 1,234.5
+    /// Decimal point, as in 1,234.5
     Point,
-    /// As in 1.234,5
+    /// Decimal comma, as in 1.234,5
     Comma,
 }

@@ -10,7 +10,7 @@ use twin_core::content::{ContentId, names_in};
 pub(crate) enum ContentCommand {
     /// Upload a file, and print the reference to use in a twin's desired properties. Safe to repeat.
     Put(ContentPutArgs),
-    /// Download a content to a new file, and verify it.
+    /// Download a content file, and verify its checksum.
     Get {
         /// The reference that `put` printed (content/SHA256), or the SHA-256.
         #[arg(value_parser = content_id)]
@@ -18,19 +18,19 @@ pub(crate) enum ContentCommand {
         /// The file to create.
         file: PathBuf,
     },
-    /// List contents.
+    /// List the uploaded content files.
     Ls {
-        /// Include contents that are about to be garbage-collected.
+        /// Include content files that are about to be garbage-collected.
         #[arg(long)]
         hidden: bool,
     },
-    /// Show a content's settings and signature, and the nodes that have it.
+    /// Show a content file's settings and signature, and the nodes that have it.
     Show {
         /// The reference that `put` printed (content/SHA256), or the SHA-256.
         #[arg(value_parser = content_id)]
         content: ContentId,
     },
-    /// Delete a content. Refused while a twin, a rule or a change references it.
+    /// Delete a content file. Refused while a twin, a rule or a change references it.
     Rm {
         /// The reference that `put` printed (content/SHA256), or the SHA-256.
         #[arg(value_parser = content_id)]

@@ -34,13 +34,14 @@ pub(crate) struct AcceptArgs {
     /// The gateway's name within the site.
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Accept only the box with this key, as `gateway waiting` shows it.
+    /// Accept only the box with this public key, as `gateway waiting` shows it.
     #[arg(long)]
     pub(crate) key: Option<String>,
     /// Accept all boxes of a CSV file with the columns serial, site, name and optionally key; - reads standard input.
     #[arg(long, conflicts_with_all = ["serial", "site", "name", "key"])]
     pub(crate) file: Option<String>,
-    /// Let the box take over an existing gateway with its configuration and devices. The old box's key is revoked immediately.
+    /// Let a replacement box (store computer) take over an existing gateway with its configuration and devices. The old box's key is
+    /// revoked immediately.
     #[arg(long)]
     pub(crate) replace: bool,
 }
@@ -67,10 +68,10 @@ pub(crate) enum GatewayCommand {
     },
     /// Create an enrolment invitation, a file to put in the boxes' disk image. It cannot be retrieved later.
     Invite {
-        /// How many boxes may enrol with it.
+        /// How many boxes (store computers) may enrol with the invitation.
         #[arg(long, value_name = "N", default_value_t = 1)]
         count: u32,
-        /// How long it is valid, such as 12h or 90d.
+        /// How long the invitation is valid, such as 12h or 90d.
         #[arg(long, value_name = "TIME", default_value = "90d", value_parser = seconds)]
         expires_in: u64,
         /// Revoke all earlier invitations. Boxes that have enrolled are unaffected.
@@ -80,15 +81,15 @@ pub(crate) enum GatewayCommand {
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// List the boxes that wait to be accepted, with their keys and self-tests.
+    /// List the boxes (store computers) that are waiting to be accepted as gateways, with their keys and self-test results.
     Waiting {
         /// Print a CSV file for `gateway accept --file`.
         #[arg(long)]
         csv: bool,
     },
-    /// Accept boxes by their serial numbers, before or after they boot.
+    /// Accept boxes (store computers) as gateways by serial number, before or after they boot.
     Accept(AcceptArgs),
-    /// Print the latest lines of the log of a box's agent.
+    /// Print the latest log lines of twin-agent on a gateway.
     Logs {
         /// The gateway's site.
         #[arg(long)]
@@ -96,11 +97,11 @@ pub(crate) enum GatewayCommand {
         /// The gateway's name within the site.
         #[arg(long)]
         name: String,
-        /// How many lines; the agent keeps 1000.
+        /// Number of log lines to print; the agent keeps the last 1000.
         #[arg(long, value_name = "N", default_value_t = 100)]
         lines: u16,
     },
-    /// Forward local TCP connections to a target in a box's --tunnels setting, until interrupted.
+    /// Forward local TCP connections through a gateway to a target in its --tunnels setting, until interrupted.
     Forward {
         /// The target's name in the agent's --tunnels, such as ssh.
         target: String,

@@ -9,7 +9,7 @@ use super::time::seconds;
 pub(crate) enum SiteCommand {
     /// List the sites.
     Ls {
-        /// Leave out cells that are unavailable, and name them on standard error.
+        /// Leave out cells (parts of the cluster) that are unavailable, and name them on standard error.
         #[arg(long)]
         partial: bool,
     },
@@ -40,29 +40,30 @@ pub(crate) enum SiteCommand {
         /// Remove the preferred proxy, so that any gateway may become the proxy.
         #[arg(long, conflicts_with = "proxy")]
         any_proxy: bool,
-        /// The cell that stores the site. List cells with `twinctl cell ls`.
+        /// The cell (group of nodes) that stores the site. List cells with `twinctl cell ls`.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
-        /// Maximum rate at which the site receives contents, such as 2Mbit/s; 0 pauses. `auto`, as in a new site, uses spare bandwidth.
+        /// Bandwidth limit for the site's file downloads, such as 2Mbit/s; 0 pauses them. `auto`, the initial setting, uses spare
+        /// bandwidth.
         #[arg(long, value_name = "RATE", value_parser = content_rate)]
         content_rate: Option<ContentRate>,
         #[command(flatten)]
         edits: EditPolicyArgs,
     },
-    /// Show the content transfers to a site's gateways.
+    /// Show the downloads of content files by a site's gateways.
     Content {
         /// The site's id.
         id: String,
     },
-    /// List the latest edits that were made in a store, the newest first.
+    /// List the latest changes of desired properties that were made locally in a store, newest first.
     Edits {
         /// The site's id.
         id: String,
-        /// List only the edits that the cluster has overruled.
+        /// List only the local edits that the cluster refused and undid.
         #[arg(long)]
         overruled: bool,
     },
-    /// Move a site to another cell, with its twins and gateways.
+    /// Move a site to another cell (group of nodes), with its twins and gateways.
     Move(SiteMoveArgs),
     /// Explain which cell stores a site and why, with the round-trip time to each cell.
     Explain {
@@ -101,13 +102,14 @@ fn content_rate(text: &str) -> Result<ContentRate, String> {
 // The edit policy in `twinctl site set`. A doc comment would replace that command's description.
 #[derive(Debug, Args)]
 pub(crate) struct EditPolicyArgs {
-    /// The desired properties that the store may edit on its boxes, such as /price,/fan; "" for none, as in a new site.
+    /// The desired properties that may be edited locally on the store's gateways, such as /price,/fan; "" for none, the initial
+    /// setting.
     #[arg(long, value_name = "POINTERS")]
     pub(crate) editable: Option<String>,
-    /// Overrule a person's edit if one of these desired properties has changed meanwhile; /sku in a new site.
+    /// Discard a person's local edit if one of these desired properties changed before the edit reached the cluster. Initially /sku.
     #[arg(long, value_name = "POINTERS")]
     pub(crate) edit_guards: Option<String>,
-    /// How long a box accepts handhelds' tokens while offline, from 1h to 7d; 7d in a new site.
+    /// How long an offline gateway keeps accepting the tokens of handheld terminals, from 1h to 7d. Initially 7d.
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) offline_for: Option<u64>,
 }
@@ -136,7 +138,7 @@ pub(crate) struct SiteMoveArgs {
 /// The enrolment policy of a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum EnrolmentMode {
-    /// Any device; it is registered when it first attaches.
+    /// Any device; it is registered when it first connects through a gateway.
     Open,
     /// Only devices that were registered with `twin put`.
     Registered,

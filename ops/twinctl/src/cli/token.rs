@@ -14,7 +14,7 @@ pub(crate) enum TokenCommand {
     Add {
         /// The token's name, shown in listings and the audit log.
         name: String,
-        /// The token's permissions. With --site, defaults to `steer`.
+        /// The token's permissions. With --site, defaults to `steer` (read and update twins).
         #[arg(long, required_unless_present = "site")]
         scope: Option<TokenScope>,
         /// Restrict the token to this site's twins. Deleting the site revokes the token.
@@ -42,11 +42,11 @@ pub(crate) enum TokenCommand {
 pub(crate) enum TokenScope {
     /// Read twins and sites.
     Read,
-    /// Also update twins and call device methods.
+    /// Read and update twins, and call device methods.
     Steer,
-    /// Also manage sites, gateways and tokens, and view nodes and the audit log.
+    /// Full access: also manage sites, gateways and tokens, and view nodes and the audit log.
     Operate,
-    /// For a handheld: edit twins on the boxes of --site, also offline. Nodes refuse the token.
+    /// For handheld terminals: edit twins locally on the gateways of --site, even offline. Not valid for the cluster's API.
     Edit,
 }
 

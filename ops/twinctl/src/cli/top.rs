@@ -124,7 +124,7 @@ pub(crate) enum Command {
         /// Print CSV with a header row. Text that a spreadsheet would read as a formula is prefixed with an apostrophe.
         #[arg(long, conflicts_with = "json")]
         csv: bool,
-        /// Leave out cells that are unavailable, and name them on standard error.
+        /// Leave out cells (parts of the cluster) that are unavailable, and name them on standard error.
         #[arg(long)]
         partial: bool,
     },
@@ -145,7 +145,7 @@ pub(crate) enum Command {
     Import {
         /// The input file, or - for standard input.
         file: PathBuf,
-        /// Send all items to this cell. By default each item goes to its twin's cell.
+        /// Send all items to this cell (group of nodes). By default each item goes to the cell that stores its twin.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
     },
@@ -161,7 +161,7 @@ pub(crate) enum Command {
         /// that byte if the file does not have one item per line.
         #[arg(long, value_name = "NAME:POSITION")]
         run: Option<ApplyRunId>,
-        /// Send all items to this cell. By default each item goes to its twin's cell.
+        /// Send all items to this cell (group of nodes). By default each item goes to the cell that stores its twin.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
     },
@@ -214,11 +214,11 @@ pub(crate) struct ExportArgs {
 pub(crate) enum CellCommand {
     /// List the cells and their leaders.
     Ls,
-    /// Add a cell on three nodes. Afterwards, earlier releases cannot open any node's data files.
+    /// Add a cell, a group of three nodes that stores sites. Afterwards, earlier releases cannot open any node's data files.
     Add {
         /// The cell's name.
         name: String,
-        /// The cell's initial leader, which also sets its zone. Defaults to a node that leads no other cell.
+        /// The node that initially leads the cell, and whose zone becomes the cell's zone. Defaults to a node that leads no other cell.
         #[arg(long, value_name = "NODE")]
         near: Option<String>,
         /// Keep all of the cell's replicas on nodes in this zone, such as eu/de. The zone must have at least three nodes.

@@ -63,7 +63,7 @@ pub(crate) enum TwinCommand {
         /// Watch all twins whose id starts with this prefix.
         #[arg(long)]
         prefix: Option<String>,
-        /// Show only events from this cell, instead of all cells.
+        /// Show only events from this cell (group of nodes), instead of all cells.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
         /// Show only events that affect this path, such as `desired/price` or `reported`.
@@ -86,7 +86,7 @@ pub(crate) enum TwinCommand {
         /// Maximum number of twins to list.
         #[arg(long, value_name = "N")]
         limit: Option<u64>,
-        /// Leave out cells that are unavailable, and name them on standard error.
+        /// Leave out cells (parts of the cluster) that are unavailable, and name them on standard error.
         #[arg(long)]
         partial: bool,
     },

@@ -41,7 +41,7 @@ fn put(client: &Client, output: ResultPrinter, arguments: &ContentPutArgs) -> Re
     let file = open_regular(path).map_err(|error| unusable(path, error))?;
     let size_bytes = file.metadata().map_err(|error| unusable(path, error))?.len();
     if size_bytes > CONTENT_BYTES_MAX {
-        return Err(unusable(path, "a content may have at most 4 GiB"));
+        return Err(unusable(path, "a content file may have at most 4 GiB"));
     }
     let id = copy_hashing(progress_bar("hashing", size_bytes).wrap_read(file), io::sink())
         .map_err(|error| unusable(path, error))?;

@@ -64,7 +64,7 @@ pub(super) fn back_up(client: &Client, target: &BackupLocation, manifest: &Backu
     if has_contents && outcome.is_ok() {
         bar.finish_and_clear();
         eprintln!(
-            "twinctl: the contents are in the folder `{FOLDER}` beside the backup; copy that folder along with it"
+            "twinctl: the content files are in the folder `{FOLDER}` beside the backup; copy that folder along with it"
         );
     }
     outcome
@@ -119,6 +119,6 @@ fn upload(
 fn not_copied(id: ContentId, error: &io::Error) -> CommandError {
     CommandError::Store {
         url: format!("{FOLDER}/{id}"),
-        reason: format!("{error}; the backup lacks this content: repeat the command"),
+        reason: format!("{error}; the backup lacks this content file: repeat the command"),
     }
 }

@@ -226,7 +226,7 @@ impl ClusterListing {
             let unheard: Vec<String> = self.nodes.iter().filter(is_unheard).map(|node| printable(&node.name)).collect();
             let lead = match self.nodes.iter().find(|node| node.state.as_deref() == Some("active")) {
                 Some(active) => format!(
-                    "{} claims to be the leader, but the queried node does not follow it",
+                    "{} claims to be the leader, but the queried node does not recognize it as leader",
                     printable(&active.name)
                 ),
                 None if unheard.is_empty() => "NO LEADER, so writes are blocked".to_owned(),

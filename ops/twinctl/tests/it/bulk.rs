@@ -418,7 +418,10 @@ fn twins_of_other_services_are_sent_as_they_are_and_what_is_left_out_is_said_onc
     let ran = operator.run(&server.url(), &["import", "hub"]);
     let said = "2 of 2 twins imported, 2 of them new, 1 of them cannot sign in\n";
     assert_eq!((ran.code, ran.stdout.as_str()), (0, said), "{ran:?}");
-    assert_eq!(ran.stderr, "line 2: b: cannot sign in: it is disabled\nignored fields: eTag, reported\n", "{ran:?}");
+    assert_eq!(
+        ran.stderr, "line 2: b: the device cannot sign in: it is disabled\nignored fields: eTag, reported\n",
+        "{ran:?}"
+    );
     assert_eq!(server.asked().body.lines().count(), 2);
     let ran = operator.run(&server.url(), &["--json", "import", "hub"]);
     let told: Vec<Value> = ran.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();

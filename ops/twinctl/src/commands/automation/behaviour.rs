@@ -69,7 +69,8 @@ pub(in crate::commands) fn run(
         BehaviourCommand::Logs { name } => {
             if stored(client, path(&name)?)?.is_some_and(|definition| definition["run"] == "store") {
                 eprintln!(
-                    "behaviour {name} runs in the store and logs on each box: read those lines with `twinctl gateway logs`"
+                    "behaviour {name} runs in the store and logs on each gateway: read those logs with `twinctl \
+                     gateway logs`"
                 );
             }
             let path = path(&name)?.segment("logs")?;

@@ -51,7 +51,7 @@ pub(in crate::commands) fn rule(
     table.row(["condition holds now".to_owned(), test.holds_now.to_string(), test.examples.join(", ")]);
     table.row(["value missing or of another type".to_owned(), test.unknown.to_string()]);
     if !test.not_editable.is_empty() {
-        table.row(["not editable".to_owned(), String::new(), test.not_editable.join(", ")]);
+        table.row(["not editable in the store".to_owned(), String::new(), test.not_editable.join(", ")]);
     }
     if !test.conflicts.is_empty() {
         table.row([

@@ -230,7 +230,7 @@ impl<'a> BulkFileSender<'a> {
             self.ignored.extend(outcome.ignored);
             if let Some(why) = &outcome.locked_out {
                 self.locked_out += 1;
-                self.show(&item, &result, &format!("cannot sign in: {why}"), progress)?;
+                self.show(&item, &result, &format!("the device cannot sign in: {why}"), progress)?;
             }
             match outcome.status {
                 201 => self.created += 1,

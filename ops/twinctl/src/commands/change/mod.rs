@@ -38,7 +38,8 @@ fn steer(client: &Client, output: ResultPrinter, id: &str, what: &str) -> Result
     let change: ChangeView = answer.read()?;
     if let Some(twins) = change.without_previous {
         eprintln!(
-            "warning: {} had no earlier content to return to; the property is removed, and the devices keep their current content",
+            "warning: {} had no earlier content file to revert to; the property is removed, and the devices keep \
+             their current file",
             counted(twins, "twin")
         );
     }

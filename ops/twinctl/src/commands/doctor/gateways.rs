@@ -142,9 +142,11 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
             "check the gateway and its WAN link; remove a decommissioned gateway with `twinctl gateway rm`",
         ),
         (
-            "not reporting, after connecting to a later lineage of this cluster, such as a test restore of a backup",
+            "not reporting, after connecting to a restored copy (a later lineage) of this cluster, such as a test \
+             restore of a backup",
             &|gateway: &GatewayHealth| gateway.left_for_later_lineage,
-            "see `Trying out a backup` in the manual: give the gateway an empty data directory, or recover this cluster with a higher lineage",
+            "see `Trying out a backup` in the manual: give the gateway an empty data directory, or recover this \
+             cluster with a higher --lineage",
         ),
         (
             "reconnected within the last minute without having restarted",

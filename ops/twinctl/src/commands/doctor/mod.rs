@@ -167,7 +167,9 @@ fn ready(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandEr
 fn remedy_for(problem: &Problem) -> Option<&'static str> {
     match problem.code.as_deref()? {
         "disk-full" => Some(MAKE_ROOM),
-        "address-conflict" => Some("devices are told to retry until the address conflict is resolved"),
+        "address-conflict" => Some(
+            "if this node lost its disk, rejoin it to its cluster with --join; otherwise change its --peer address",
+        ),
         "storage-failed" => {
             Some("the node is stopping after a storage failure: fix the cause named in the error, then restart it")
         }
