@@ -37,8 +37,8 @@ use crate::rows::{RowError, decode, encode};
 pub enum RecoveryError {
     /// The new lineage is not above the backup's.
     #[error(
-        "lineage {to} cannot follow the backup's lineage {from}: choose a lineage from {} to {} that is higher than \
-         any ever restored from this or an older backup",
+        "lineage {to} cannot follow the backup's lineage {from} (a number that each restore must increase): \
+         choose a lineage from {} to {} that is higher than any ever restored from this or an older backup",
         from + 1,
         from + LINEAGES_PASSED_MAX
     )]
@@ -49,7 +49,10 @@ pub enum RecoveryError {
         to: u64,
     },
     /// A cell of another lineage than the backup says it is of.
-    #[error("the backup declares lineage {expected}, but its cell {cell} has lineage {found}: use another backup")]
+    #[error(
+        "the backup is inconsistent: it declares lineage (restore count) {expected}, but its cell {cell} has lineage \
+        {found}: use another backup"
+    )]
     Mixed {
         /// The cell whose row disagrees.
         cell: CellId,
@@ -59,7 +62,7 @@ pub enum RecoveryError {
         found: u64,
     },
     /// The rows name a further cell, which those of a whole cluster never do.
-    #[error("the data covers only one of several cells: use a backup of the whole cluster")]
+    #[error("the data covers only one of several cells (parts of the cluster): use a backup of the whole cluster")]
     SeveralCells,
     /// Cells that have sites are on none of the disks.
     #[error(

@@ -82,7 +82,7 @@ pub enum EntryError {
         size_bytes: u64,
     },
     /// A key is empty or too long.
-    #[error("a row key must have 1 to {KEY_BYTES_MAX} bytes, but a key in family {family} has {length}")]
+    #[error("a row key must have 1 to {KEY_BYTES_MAX} bytes, but a key of record type {family} has {length}")]
     Key {
         /// The family of the row.
         family: Family,

@@ -185,7 +185,8 @@ pub enum OpenError {
     },
     /// Sealed with another key.
     #[error(
-        "{path} is sealed with a different key than the one given: provide the original state key, without which the file cannot be read"
+        "{path} is encrypted with a different key than the one given: provide the original state key, without \
+         which the file cannot be read"
     )]
     KeyWrong {
         /// The file.

@@ -95,9 +95,9 @@ pub enum Refusal {
     /// The gateway's boot number is not greater than the committed one: its disk was rolled back, or two gateways share
     /// an identity.
     #[error(
-        "boot number {boot} is not above {committed}, the last one committed for this outbox, or another outbox has \
-         replaced it: the gateway's disk was rolled back or copied, or a second process uses the same credentials; \
-         run one process per gateway, give any other process its own credentials, and continue with a new outbox"
+        "the gateway's outbox is outdated or was replaced (boot number {boot}, last recorded {committed}): the \
+         gateway's disk was rolled back or copied, or a second process uses the same credentials; run one process \
+         per gateway, give any other process its own credentials, and continue with a new outbox"
     )]
     StaleBoot {
         /// The boot in the hello.
@@ -118,7 +118,7 @@ pub enum Refusal {
     #[error("the device is not attached to this gateway: attach it first")]
     NotAttached,
     /// A newer stay or another gateway's attachment took over: this content will never be applied.
-    #[error("superseded: the device has since been attached again, by this or another gateway")]
+    #[error("superseded: the device has since reconnected, through this or another gateway")]
     Superseded,
     /// Earlier sequence numbers are missing: resend from `next`.
     #[error("gap in sequence numbers: resend from {next}")]
@@ -128,7 +128,8 @@ pub enum Refusal {
     },
     /// A newer attachment exists than the gateway knew of: attach again after hearing the device again.
     #[error(
-        "the device has since been attached to a gateway again (attachment {last}): retry when this gateway next receives data from the device"
+        "the device has a newer connection to a gateway (number {last}): retry when this gateway next receives \
+         data from the device"
     )]
     Conflict {
         /// The current attachment.
@@ -158,9 +159,9 @@ pub enum Refusal {
     )]
     OutcomeUnknown,
     /// A resource budget is exhausted.
-    #[error("busy: {what} is exhausted; try again in {retry_after_ms} ms")]
+    #[error("busy: {what}; try again in {retry_after_ms} ms")]
     Busy {
-        /// Names the exhausted budget.
+        /// The cause as a clause, such as "too many downloads are in progress".
         what: String,
         /// How long to wait before retrying, in milliseconds.
         retry_after_ms: u64,

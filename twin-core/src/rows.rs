@@ -257,8 +257,8 @@ pub enum RowError {
     },
     /// Rows of different lives.
     #[error(
-        "the twin's home row has incarnation {home}, but its head row has {head}: restore a backup with `twind \
-         restore --from FILE --data-dir DIR`"
+        "the twin's stored rows are inconsistent (from creations {home} and {head} of its id): restore a backup \
+         with `twind restore --from FILE --data-dir DIR`"
     )]
     Torn {
         /// The incarnation in the home row.

@@ -174,9 +174,11 @@ pub(crate) fn check_ops_unbounded(ops: &[Op], kind: SectionKind) -> Result<(), R
     ops.iter().try_for_each(|op| {
         let depth = op.path().keys().len();
         at_path(op.path().keys(), &JsonPointerStack::section(kind), &mut |here| match op {
-            Op::Remove { path } if path.is_root() => {
-                Err(here.broken("not-an-object", "a section cannot be removed: replace it with {}".to_owned(), None))
-            }
+            Op::Remove { path } if path.is_root() => Err(here.broken(
+                "not-an-object",
+                "a whole section (tags, desired or reported) cannot be removed: replace it with {}".to_owned(),
+                None,
+            )),
             Op::Remove { .. } => check_depth(depth, DEPTH_MAX, here),
             Op::Set { value: Value::Null, .. } => Err(here.broken(
                 "null",

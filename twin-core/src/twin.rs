@@ -252,8 +252,9 @@ impl Twin {
             | TwinCommand::FleetStep(_)
             | TwinCommand::Once(_)
             | TwinCommand::By(_) => Err(Refusal::Invalid {
-                message: "a delete, or a change with an idempotency key, cannot be nested in another command"
-                    .to_owned(),
+                message:
+                    "internal error: a delete, or a change with an idempotency key, cannot be nested in another command"
+                        .to_owned(),
             }),
             TwinCommand::InSite { site, command } => self.effect_of(self.unwrap_in_site(&site, *command)?, context),
             TwinCommand::Hook(_) => {

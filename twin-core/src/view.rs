@@ -125,7 +125,7 @@ impl TwinView {
     fn parts(&self) -> Result<ViewParts<'_>, ViewError> {
         let mut reader = MsgpackReader::new(&self.packed);
         if reader.array()? < 9 {
-            return Err(MalformedMsgpack::Expected("a view of 9 fields or more").into());
+            return Err(MalformedMsgpack::Expected("an encoded twin of 9 fields or more").into());
         }
         Ok(ViewParts {
             incarnation: reader.unsigned()?,
@@ -291,7 +291,7 @@ impl<'a> ViewParts<'a> {
                 }
                 Ok(Some((from, StoredSection::read(binary(&mut reader)?, StoredSectionKind::Tags)?)))
             }
-            _ => Err(MalformedMsgpack::Expected("the back-office fields of a view").into()),
+            _ => Err(MalformedMsgpack::Expected("the tags and metadata of an encoded twin").into()),
         }
     }
 }

@@ -180,7 +180,7 @@ impl Automation {
         let Some(policy) = policy.cloned() else {
             let verdict = overruled(Overruling::new(
                 "not-editable",
-                "editing on the site's boxes is not enabled: the site has no edit policy",
+                "local edits are not enabled for this site: enable them with `twinctl site set --editable`",
             ));
             self.audit_edit(gateway, twin, edit, &verdict);
             return Ok(verdict);

@@ -100,7 +100,7 @@ impl Feature for Automation {
             loop {
                 pause(DEFINITIONS_POLL).await;
                 if let Err(refusal) = leader.runtime.refresh() {
-                    tracing::error!(%refusal, "failed to load new rules, filters, series and sinks");
+                    tracing::error!(%refusal, "failed to load updated automation definitions (rules, filters, time series and sinks)");
                 }
             }
         };

@@ -27,9 +27,9 @@ pub fn disk_full() -> Refusal {
 /// The answer to a change of rows for which the storage has no room.
 pub fn out_of(pressure: &Backpressure) -> Refusal {
     let what = match pressure {
-        Backpressure::Dirty { .. } => "the memory budget for writes awaiting a checkpoint",
-        Backpressure::Log { .. } => "the size budget of the Raft log",
-        Backpressure::Disk { .. } => "the node's disk space",
+        Backpressure::Dirty { .. } => "too many writes are waiting for a checkpoint to disk",
+        Backpressure::Log { .. } => "the Raft log has reached its size limit",
+        Backpressure::Disk { .. } => "the node's disk space is exhausted",
     };
     Refusal::Busy { what: what.into(), retry_after_ms: pressure.retry_after().as_millis() as u64 }
 }

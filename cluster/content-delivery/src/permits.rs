@@ -101,8 +101,8 @@ impl ContentDelivery {
                     // A twin may have named the content since that scan, and a device takes a denial as final.
                     let retry_after_ms = scan.next_at.saturating_sub(began).as_millis() as u64;
                     return Err(Refusal::Busy {
-                        what: "a download needs a check that one of the site's twins references the content, and the rate limit for these \
-                            checks".to_owned(),
+                        what: "the site has requested too many content files that its twins are not known to reference"
+                            .to_owned(),
                         retry_after_ms,
                     });
                 }

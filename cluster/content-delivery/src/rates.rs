@@ -103,8 +103,10 @@ impl ContentDelivery {
 
     /// Charges a piece to the site's and the node's rate, or to neither. Returns how long the piece must wait.
     pub(crate) fn reserve_rate(&self, site: &SiteDelivery, bytes: u64) -> Result<Duration, Refusal> {
-        let busy =
-            || Refusal::Busy { what: "the bandwidth limit for content downloads".to_owned(), retry_after_ms: 1000 };
+        let busy = || Refusal::Busy {
+            what: "content downloads are at their bandwidth limit".to_owned(),
+            retry_after_ms: 1000,
+        };
         let (settings, now) = (self.cell.settings::<DeliverySettings>(), self.now());
         let mut table = site.table.lock();
         let mut pacer = table.pacer;

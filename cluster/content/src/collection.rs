@@ -67,7 +67,7 @@ impl Contents {
                     Some(scans) if scans == info.unnamed_scans => {}
                     Some(unnamed_scans) => rows.push(ContentInfo { unnamed_scans, ..info }.row()),
                     None => {
-                        tracing::info!(content = %info.id, "deleting unreferenced content");
+                        tracing::info!(content = %info.id, "deleting an uploaded file that is no longer referenced");
                         rows.push(totals.remove(&info));
                     }
                 }

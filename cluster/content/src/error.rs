@@ -23,7 +23,7 @@ pub enum ContentError {
     #[error("the upload's SHA-256 is {0}, which differs from the one in the request; nothing was stored")]
     HashMismatch(ContentId),
     /// The quota or a disk has no room.
-    #[error("no room for the content: {0}")]
+    #[error("no room for the content file: {0}")]
     Full(String),
     /// A twin, a rule or a change names the content.
     #[error("content {0} is still referenced by a twin, a rule or a change; remove the reference first")]

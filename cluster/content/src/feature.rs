@@ -90,7 +90,7 @@ impl Feature for Contents {
     async fn lead(self, _: LeaderHandle) {
         while self.own_cell.id() == FIRST_CELL && self.cell.pause(SCAN_TIMER_STEP).await {
             if let Err(error) = self.advance_scan_timer(SCAN_TIMER_STEP).await {
-                tracing::warn!(%error, "failed to scan for unreferenced content; retrying within a day");
+                tracing::warn!(%error, "failed to scan for unreferenced content files; retrying within a day");
             }
         }
     }

@@ -116,7 +116,7 @@ impl ContentSettings {
             Some((_, free)) if free < bytes.saturating_add(reserve) => Err(io::Error::new(
                 io::ErrorKind::StorageFull,
                 format!(
-                    "it needs {bytes} bytes, and the disk has {free} free, of which {reserve} are reserved for twins"
+                    "the file needs {bytes} bytes, and the disk has {free} free, of which {reserve} are reserved for twins"
                 ),
             )),
             _ => Ok(()),

@@ -30,7 +30,7 @@ impl Contents {
         self.catch_up().await?;
         let moving = || {
             ContentError::from(unavailable(
-                "cannot check which contents are in use while a site is moving to another cell; retry later",
+                "cannot check which content files are in use while a site is moving to other nodes; retry later",
             ))
         };
         let placement = self.cell.proven_placement().await?.ok_or_else(moving)?;

@@ -56,7 +56,8 @@ impl Contents {
             )))
         } else if used.saturating_add(size_bytes) > quota {
             Err(ContentError::Full(format!(
-                "it has {size_bytes} bytes, and {used} bytes of the quota of {quota} are used; delete contents, or raise --content-max"
+                "the file has {size_bytes} bytes, and {used} bytes of the quota of {quota} are used; delete \
+                 content files, or raise --content-max"
             )))
         } else {
             Ok(())

@@ -34,7 +34,7 @@ impl Contents {
             if is_damaged || revision != seen || self.now() >= due {
                 let repaired = self.repair(&mut pause).await;
                 if let Err(error) = &repaired {
-                    tracing::warn!(%error, "failed to fetch all missing content; retrying");
+                    tracing::warn!(%error, "failed to copy missing content files from other nodes; retrying");
                 }
                 (seen, due) =
                     (revision, self.now() + if repaired.is_ok() { REPAIR_INTERVAL } else { REPAIR_RETRY_INTERVAL });

@@ -56,7 +56,7 @@ impl Contents {
         }
         options.name.as_deref().map(check_name).transpose()?;
         let permit = self.state.uploads.clone().try_acquire_owned().map_err(|_| Refusal::Busy {
-            what: format!("the limit of {UPLOADS_MAX} concurrent uploads"),
+            what: format!("the limit of {UPLOADS_MAX} concurrent uploads is reached"),
             retry_after_ms: RETRY_AFTER_MS,
         })?;
         self.catch_up().await?;
@@ -176,8 +176,8 @@ fn check_name(name: &str) -> Result<(), ContentError> {
         return Ok(());
     }
     Err(invalid(format!(
-        "a content's name must have 1 to {NAME_BYTES_MAX} ASCII letters, digits and characters of `._-+`, and must not be `.`, `..`, \
-         `signature`, `status` or `stored`"
+        "a content file's name must have 1 to {NAME_BYTES_MAX} ASCII letters, digits and characters of `._-+`, \
+         and must not be `.`, `..`, `signature`, `status` or `stored`"
     )))
 }
 

@@ -75,7 +75,8 @@ impl World {
         loop {
             match self.cluster.call(&twin(id), command.clone(), 10).await {
                 Err(Refusal::Busy { what, retry_after_ms })
-                    if what == "the limit on active twins" && begun.elapsed() < std::time::Duration::from_secs(60) =>
+                    if what == "too many twins are in use at once"
+                        && begun.elapsed() < std::time::Duration::from_secs(60) =>
                 {
                     tokio::time::sleep(std::time::Duration::from_millis(retry_after_ms)).await;
                 }

@@ -64,7 +64,7 @@ impl Process {
             Ok(Some(status)) => status.to_string(),
             Err(error) => error.to_string(),
         };
-        tracing::warn!(pid, %cause, "an idle behaviour runner process ended; starting another");
+        tracing::warn!(pid, %cause, "an idle process for running user scripts exited; starting another");
         false
     }
 

@@ -51,7 +51,7 @@ pub(crate) fn open([tag, length @ ..]: Header, payload_bytes_max: usize) -> io::
 }
 
 pub(crate) fn malformed() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "malformed frame")
+    io::Error::new(io::ErrorKind::InvalidData, "malformed frame on the pipe to the script runner")
 }
 
 /// Builds a [`FAILED`] frame: the kind, the line or 0, and the message.

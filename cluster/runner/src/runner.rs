@@ -73,14 +73,14 @@ impl Runner {
                     let pid = process.pid();
                     let fault = process.end(error).await;
                     let (script, cause) = (code.name(), &fault.message);
-                    tracing::warn!(pid, script, %cause, "a behaviour runner process ended while running code");
+                    tracing::warn!(pid, script, %cause, "a process exited while running a user script (behaviour)");
                     Err(fault)
                 }
             }
         };
         timeout(REPLY_TIMEOUT, call).await.unwrap_or_else(|_| {
             let message = format!("the runner process did not answer within {} s", REPLY_TIMEOUT.as_secs());
-            tracing::warn!(script = code.name(), "{message}; killing it");
+            tracing::warn!(script = code.name(), "{message}; killing the process");
             Err(Fault::new(FailureKind::Unavailable, message))
         })
     }

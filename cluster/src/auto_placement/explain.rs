@@ -178,7 +178,10 @@ impl AutoPlacement {
             }
             (PlacementDecision::Stay, _) => {
                 let (ms, percent) = (NEARER_MARGIN.0.as_millis(), NEARER_MARGIN.1);
-                (PlacementReason::Nearest, format!("no other cell is nearer by at least {ms} ms and {percent} %"))
+                (
+                    PlacementReason::Nearest,
+                    format!("no other cell's round-trip time is lower by at least {ms} ms and {percent} %"),
+                )
             }
             (PlacementDecision::Unmeasured, Some(held)) => {
                 (PlacementReason::Held, format!("round-trip time measurement restarted because {held}"))

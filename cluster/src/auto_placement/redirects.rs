@@ -70,7 +70,7 @@ impl AutoPlacement {
             let is_new = self.site_standing(seen.as_ref()) == PlacementHistory::New && site != SiteId::default_site();
             let is_connected = connected.get(&site).is_some_and(|names| names.iter().any(|name| Some(name) != mqtt));
             let to = streak.reachable_cell(&leaders).filter(|_| is_new && !is_connected)?;
-            let reason = format!("its gateways could not reach {}", self.cell.node().this_node().quic);
+            let reason = format!("the site's gateways could not reach {}", self.cell.node().this_node().quic);
             Some(AutoMoveRequest { site, seen, from: self.cell.id, to, reason })
         })
     }

@@ -326,10 +326,10 @@ impl Cell {
         }
         .map_err(|pressure| out_of(&pressure))?;
         if claim == BudgetClass::Events && !self.load().takes_events() {
-            let what = "the memory and log budget for events".into();
+            let what = "the node is too heavily loaded to accept events".into();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
         }
-        let busy = || Refusal::Busy { what: "the memory for in-flight commands".into(), retry_after_ms: RETRY_BUSY_MS };
+        let busy = || Refusal::Busy { what: "too many commands are in progress".into(), retry_after_ms: RETRY_BUSY_MS };
         let admitted =
             if claim == BudgetClass::Alarms { self.admission.admit_alarms(bytes) } else { self.admission.admit(bytes) };
         admitted.ok_or_else(busy)
@@ -393,12 +393,14 @@ impl Cell {
         let scan = self
             .reader
             .scan(Family::HomeSlot, &[], None, slots)
-            .map_err(|error| unreadable("the version floors", error))?;
+            .map_err(|error| unreadable("the last versions of deleted twins", error))?;
         scan.rows
             .iter()
             .map(|(key, value)| {
-                let slot = home_slot::decode(key).map_err(|error| unreadable("a floor", error))?;
-                let row: HomeSlotRow = decode("home slot", value).map_err(|error| unreadable("a floor", error))?;
+                let slot =
+                    home_slot::decode(key).map_err(|error| unreadable("a deleted twin's last version", error))?;
+                let row: HomeSlotRow =
+                    decode("home slot", value).map_err(|error| unreadable("a deleted twin's last version", error))?;
                 Ok((slot, row))
             })
             .collect()

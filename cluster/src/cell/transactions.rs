@@ -55,8 +55,7 @@ impl Cell {
                 loads += 1;
                 load_refusal = self.load_twins(&leadership, unloaded, read, admission.clone()).await;
             } else {
-                let what = "other requests are using the transaction's twins, and the time allowed for locking them"
-                    .to_owned();
+                let what = "timed out locking the transaction's twins, which other requests are using".to_owned();
                 let busy = Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS };
                 return Err(load_refusal.filter(|_| !unloaded.is_empty()).unwrap_or(busy).into());
             }

@@ -34,7 +34,7 @@ pub struct WillPage {
 
 /// The row of a will as another cell is to keep it: from before all of that cell's terms.
 pub(crate) fn left_by_other_cell(row: &Bytes) -> Result<Bytes, Refusal> {
-    let row: WillRow = decode("will", row).map_err(|error| unreadable("a will", error))?;
+    let row: WillRow = decode("will", row).map_err(|error| unreadable("an MQTT will message", error))?;
     Ok(encode(&WillRow { term: 0, ..row }))
 }
 

@@ -46,7 +46,7 @@ impl SiteGates {
         self.sealed.check(site)?;
         let gate = gates.entry(site.clone()).or_default();
         if gate.is_closed {
-            let what = format!("site {site} is about to be deleted or moved, so its capacity for new requests");
+            let what = format!("site {site} is about to be deleted or moved");
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_GATE_MS });
         }
         gate.inside += 1;

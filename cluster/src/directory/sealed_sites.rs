@@ -73,9 +73,7 @@ fn closed_since(site: &SiteId, since: Instant) -> Refusal {
 /// The answer while a site is between two cells. Gateways of all releases wait and send again.
 pub(crate) fn moves(site: &SiteId) -> Refusal {
     Refusal::Busy {
-        what: format!(
-            "site {site} is moving to another cell (group of nodes), and until the move ends its capacity for requests"
-        ),
+        what: format!("site {site} is moving to another cell (group of nodes)"),
         retry_after_ms: RETRY_MOVE_MS,
     }
 }

@@ -319,11 +319,14 @@ impl TokenStore<'_> {
     ) -> Result<NewToken, TokenError> {
         let TokenRequest { name, scope, lives_for, policy_site, site } = wanted;
         if site.is_some() && (scope == TokenScope::Operate || policy_site.is_some()) {
-            let message = "a site token must have scope read or steer, and cannot be a shared access policy".to_owned();
+            let message = "a site token must have scope read or steer (update twins), and cannot be an Azure shared access policy".to_owned();
             return Err(Refusal::Invalid { message }.into());
         }
         if site.is_none() && scope == TokenScope::Edit {
-            return Err(Refusal::Invalid { message: "a token of scope edit needs a site".to_owned() }.into());
+            return Err(Refusal::Invalid {
+                message: "a token of scope edit must be limited to a site: specify the site".to_owned(),
+            }
+            .into());
         }
         let writing = self.directory.writing().await?;
         let (spent, counts) = newest(&writing, self.room_for(writing.lead(), &name, site.as_ref(), once)).await?;

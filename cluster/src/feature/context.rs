@@ -164,7 +164,7 @@ impl FeatureContext {
     pub async fn scan_permit(&self) -> Result<OwnedSemaphorePermit, Refusal> {
         let permit = timeout(QUESTION_WAIT, self.cell.node.scans.clone().acquire_owned()).await;
         permit.ok().and_then(Result::ok).ok_or_else(|| Refusal::Busy {
-            what: format!("the limit of {SCANS_MAX} concurrent scans of all twins"),
+            what: format!("the limit of {SCANS_MAX} concurrent scans of all twins is reached"),
             retry_after_ms: RETRY_SCAN_MS,
         })
     }

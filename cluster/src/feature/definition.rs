@@ -71,8 +71,7 @@ pub trait Feature: Sized + Send + 'static {
     fn answer_gateway(self, _gateway: GatewayId, _body: Bytes) -> impl Future<Output = Result<Bytes, Refusal>> + Send {
         async {
             Err(Refusal::Invalid {
-                message: "the gateway sent a request to a server feature that does not accept gateway requests; check \
-                that the gateway and the node run compatible releases"
+                message: "this node cannot handle the gateway's request; check that both run compatible releases"
                     .to_owned(),
             })
         }

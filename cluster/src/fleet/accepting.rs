@@ -117,7 +117,7 @@ impl Fleet {
             violation(
                 "too-long",
                 "/name",
-                format!("NAME@SITE is too long for the box's twin id; shorten the gateway name: {error}"),
+                format!("the gateway's own twin id, NAME@SITE, would be too long; shorten the gateway name: {error}"),
             )
         })?;
         let this: Self = self.context.feature();
@@ -145,8 +145,7 @@ impl Fleet {
                 let writing = self.writing().await?;
                 // A box may have bound the serial number meanwhile.
                 if self.row::<SerialRow>(&enrolment::serial(serial))? != before {
-                    let what =
-                        format!("another request is enrolling box {serial}, so the limit of one enrolment at a time");
+                    let what = format!("another request is enrolling box {serial}");
                     return Err(Refusal::Busy { what, retry_after_ms: 100 }.into());
                 }
                 writing

@@ -28,8 +28,8 @@ impl CellHandle {
             Some(owner) if sender.is_some() => Err(Refusal::OtherSite { site: owner.site }),
             Some(owner) if owner.site == *site => {
                 let message = format!(
-                    "twin {twin} holds the configuration of gateway {owner}: to change it or call its methods, use a token that is not \
-                     limited to a site"
+                    "twin {twin} holds the configuration of gateway {owner}: to change the twin or call its \
+                     methods, use a token that is not limited to a site"
                 );
                 Err(violation("box-twin", "", message))
             }

@@ -54,7 +54,8 @@ impl WaitReason {
                  directory, or accept it under its previous name"
             }
             Self::Revoked => {
-                "the gateway's credentials were revoked: run `twinctl gateway accept --replace --key` to undo that"
+                "the gateway's credentials were revoked: run `twinctl gateway accept --replace --key` to accept \
+                 this box again"
             }
             Self::Replaced => {
                 "another box is accepted as this gateway: switch this box off, or run `twinctl gateway accept --replace --key` to use it instead"

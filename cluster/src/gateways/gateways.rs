@@ -191,7 +191,7 @@ impl CellGateways {
         // Of one whose twins are being deleted the row says so.
         let Some((name, _)) = removed.find(|(_, row)| !row.loses_twins) else {
             let what =
-                "removed gateways count until their twins have been deleted, so the site's gateway quota".to_owned();
+                "the site is at its gateway limit until the twins of removed gateways have been deleted".to_owned();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_UNAVAILABLE_MS });
         };
         let evicted = gateway_family::key(&GatewayId { site: gateway.site.clone(), name });

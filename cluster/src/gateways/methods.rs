@@ -157,5 +157,5 @@ impl MethodCalls {
 }
 
 fn too_many() -> Refusal {
-    Refusal::Busy { what: "the limit on concurrent method calls".into(), retry_after_ms: RETRY_BUSY_MS }
+    Refusal::Busy { what: "too many method calls are in progress".into(), retry_after_ms: RETRY_BUSY_MS }
 }

@@ -252,7 +252,7 @@ impl<O: GrainOwner> GrainTable<O> {
             self.active.fetch_sub(1, Ordering::Relaxed);
         }
         if shard.grains.len() >= self.shard_grains_max && !self.make_room(shard, owner) {
-            let what = "the limit on active twins".into();
+            let what = "too many twins are in use at once".into();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
         }
         ClusterCounters::count(&self.counters.activations);

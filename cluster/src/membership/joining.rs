@@ -169,13 +169,12 @@ impl JoinHandler {
     fn misfit(&self, membership: &Membership, request: &JoinRequest) -> Option<String> {
         if self.seals && !request.seals {
             return Some(
-                "the cluster encrypts (seals) its secrets: start the node with a state key (--state-key-file FILE)"
-                    .into(),
+                "the cluster encrypts its secrets: start the node with a state key (--state-key-file FILE)".into(),
             );
         }
         if self.encrypts && request.encrypts == Some(false) {
             return Some(
-                "the cluster encrypts (seals) all stored data: remove the node's data directory, and start the node with \
+                "the cluster encrypts all stored data: remove the node's data directory, and start the node with \
                  --encrypt-state as well"
                     .into(),
             );

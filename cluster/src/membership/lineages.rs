@@ -28,9 +28,9 @@ use crate::limits::{LINEAGE_ASK_INTERVAL, VOTERS_MAX};
 pub enum LineageMismatch {
     /// This node's cluster was recovered without it.
     #[error(
-        "the cluster was recovered without this node: the node at {peer} has lineage {theirs}, but this disk has \
-         lineage {own}. Move this data directory aside, and invite the node again with an empty directory (`twinctl \
-         node invite`)"
+        "the cluster was recovered without this node: the node at {peer} has lineage (restore count) {theirs}, \
+         but this disk has lineage {own}. Move this data directory aside, and invite the node again with an empty \
+         directory (`twinctl node invite`)"
     )]
     Later {
         /// The node that reported the later lineage.
@@ -129,7 +129,7 @@ pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Resul
             Ok(Some(verdict)) => return verdict.map(|()| true),
             Ok(None) => {}
             Err(error) => {
-                tracing::debug!(%error, peer, "failed to ask a peer node whether the cluster was restored or recovered (its lineage)");
+                tracing::debug!(%error, peer, "failed to ask a peer node whether the cluster was restored or recovered");
                 all_said = false;
             }
         }

@@ -173,6 +173,6 @@ impl SiteMoves {
 
 /// The answer to a task of a move that is over, or was cancelled.
 pub(super) fn outdated(site: &SiteId) -> impl FnOnce(StaleMoveRequest) -> Refusal {
-    let message = format!("this move of site {site} has finished, or was cancelled");
+    let message = format!("the request belongs to a move of site {site} that has already finished, or was cancelled");
     move |StaleMoveRequest| Refusal::Invalid { message }
 }

@@ -170,7 +170,7 @@ impl DeviceCells {
         let not_led = || {
             io::Error::new(
                 io::ErrorKind::NotConnected,
-                "cannot forward the MQTT connection: this node knows of no other node that leads the device's cell",
+                "cannot forward the MQTT connection: the leader of the nodes that store the device's twin is unknown",
             )
         };
         let Some(leader) = leader(self.own.node(), cell) else { return Err(not_led()) };

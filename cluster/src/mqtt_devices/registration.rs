@@ -150,7 +150,9 @@ impl MqttDevices {
             Err(Refusal::PreconditionFailed { .. }) => {
                 let CommandAnswer::Document { document, .. } = self.cell.call(device, TwinCommand::Read, 0).await?
                 else {
-                    return Err(Refusal::Invalid { message: format!("twin {device} has no document") });
+                    return Err(Refusal::Invalid {
+                        message: format!("internal error: reading twin {device} returned no data"),
+                    });
                 };
                 if document.site != *site {
                     return Err(Refusal::OtherSite { site: document.site });

@@ -102,10 +102,10 @@ impl NodeHandle {
             && !self.first_cell().is_alone().await
             && let Err(refusal) = self.first_cell().hand_over().await
         {
-            tracing::info!(%refusal, "failed to transfer leadership of the first cell before stopping");
+            tracing::info!(%refusal, "failed to transfer leadership of the main Raft group before stopping");
         }
         if let Err(refusal) = self.hand_over_further_cells(SuccessorRequirement::Voter).await {
-            tracing::info!(%refusal, "failed to transfer leadership of a cell before stopping");
+            tracing::info!(%refusal, "failed to transfer leadership of a cell (Raft group) before stopping");
         }
     }
 }

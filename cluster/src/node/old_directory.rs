@@ -89,6 +89,6 @@ async fn copy(old: &GroupReader, directory: &Directory) -> Result<(), Refusal> {
         directory.commit(vec![RowChange::put(Family::Cluster, key, cluster)]).await?;
         directory.learn_lineage();
     }
-    tracing::info!(rows, "migrated cluster metadata into the first cell's Raft group");
+    tracing::info!(rows, "migrated cluster metadata from an earlier release's storage layout");
     Ok(())
 }

@@ -73,10 +73,14 @@ impl NodeHandle {
         }
         match node.membership.hand_over_to(&raft, SuccessorRequirement::Is(voter)).await {
             Ok(()) => {
-                tracing::info!(cell = row.name, zone = row.zone, "transferred cell leadership back to the cell's zone");
+                tracing::info!(
+                    cell = row.name,
+                    zone = row.zone,
+                    "transferred leadership of a cell (Raft group) back to a node in its preferred zone"
+                );
             }
             Err(refusal) => {
-                tracing::info!(cell = row.name, %refusal, "failed to transfer cell leadership back to the cell's zone; retrying later");
+                tracing::info!(cell = row.name, %refusal, "failed to transfer leadership of a cell (Raft group) back to its preferred zone; retrying later");
             }
         }
     }

@@ -50,7 +50,7 @@ impl ClaimQueue {
         let mut state = self.0.lock();
         if state.count >= CLAIMS_WAITING_MAX {
             drop(state);
-            let what = "the queue of requests waiting to reserve a new twin id".to_owned();
+            let what = "too many new twins are waiting for their ids to be reserved".to_owned();
             given.reply.send(Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS }));
             return false;
         }

@@ -392,8 +392,9 @@ impl CellHandle {
     fn may_free(&self, twin: &TwinId) -> Result<Floor, Refusal> {
         if self.directory.device_credentials(twin)? != DeviceCredentials::default() {
             let message = format!(
-                "device id {twin} is still reserved by a site in another cell, where the device is disabled or has its own credentials. \
-                 To release the id, create the twin in that site, enable the device or reset it to its derived key, and delete the twin again"
+                "device id {twin} is still reserved by another site, where the device is disabled or has its own \
+                 credentials. To release the id, create the twin in that site, enable the device or reset it to \
+                 its derived key, and delete the twin again"
             );
             return Err(Refusal::Invalid { message });
         }
@@ -405,10 +406,7 @@ impl CellHandle {
 pub(crate) type FreedIdFloors = Vec<Result<Floor, Refusal>>;
 
 pub(crate) fn is_being_granted(twin: &TwinId) -> Refusal {
-    Refusal::Busy {
-        what: format!("another site is registering twin id {twin}, so the limit of one registration at a time"),
-        retry_after_ms: RETRY_BUSY_MS,
-    }
+    Refusal::Busy { what: format!("another site is registering twin id {twin}"), retry_after_ms: RETRY_BUSY_MS }
 }
 
 /// Ids that are being granted, until this is dropped.

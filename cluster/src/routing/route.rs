@@ -98,7 +98,7 @@ impl LeaderRoute {
         let (Some(peers), NodeRole::Standby { active: Some(active) }) = (&self.peers, self.role()) else {
             return Err(io::Error::new(
                 io::ErrorKind::NotConnected,
-                "cannot forward the connection: this node knows of no active node to forward it to",
+                "cannot forward the connection: no active node (leader) is known",
             ));
         };
         let stream = peers.links().open_device(active.replica, client).await?;

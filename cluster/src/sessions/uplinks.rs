@@ -131,7 +131,7 @@ impl GatewayBackend {
                 }
             }
             Err(refusal) => {
-                tracing::debug!(%site, %refusal, "failed to tell the site's gateways which gateway holds the shared uplink");
+                tracing::debug!(%site, %refusal, "failed to tell a site's gateways which of them is their proxy to the cluster");
             }
         }
     }
@@ -169,7 +169,7 @@ impl GatewayBackend {
                     }
                 }
                 Err(refusal) => {
-                    tracing::info!(%gateway, %refusal, "failed to assign the site's shared uplink to a gateway");
+                    tracing::info!(%gateway, %refusal, "failed to make a gateway its site's proxy to the cluster");
                 }
             }
         });
@@ -192,8 +192,7 @@ impl GatewayBackend {
         let mut ruling = rule(&row.uplink.to_frame(), &gateway.name, &claim);
         if let (ClaimDecision::AskHolder, Some(holder)) = (ruling, row.uplink.holder) {
             if !self.cell.uplinks.may_change(site, is_pinned, time.now) {
-                tracing::info!(%gateway, "the site's shared uplink moved between gateways too often; keeping it on the current \
-                     gateway for now");
+                tracing::info!(%gateway, "the site's proxy gateway has changed too often; keeping the current proxy for now");
                 return Ok(false);
             }
             let holder = GatewayId { site: site.clone(), name: holder };
@@ -216,7 +215,7 @@ impl GatewayBackend {
         let shown = if is_successor { HOLDER_LEFT } else { why.as_str() };
         let passed = self.cell.directory.pass_uplink(site, claim.epoch, holder, shown).await?;
         if passed {
-            tracing::info!(%gateway, epoch = claim.epoch + 1, why = shown, "gateway is now the proxy for its site's shared uplink");
+            tracing::info!(%gateway, epoch = claim.epoch + 1, why = shown, "gateway is now the proxy that connects its site to the cluster");
             // Nobody holds it only where the operator wanted that, or the holder has stopped.
             if why != GrantReason::Free {
                 self.cell.uplinks.changed(site, is_pinned, time.now);
@@ -250,7 +249,7 @@ impl GatewayBackend {
             match freed.and_then(|()| this.uplink(&gateway.site)) {
                 Ok((uplink, _)) => this.cell.sessions.tell_uplink(&gateway, uplink),
                 Err(refusal) => {
-                    tracing::info!(%gateway, %refusal, "failed to unassign the site's shared uplink from a gateway");
+                    tracing::info!(%gateway, %refusal, "failed to end a gateway's role as its site's proxy to the cluster");
                 }
             }
         });

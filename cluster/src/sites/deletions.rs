@@ -91,7 +91,7 @@ impl Sites {
                 () = this.cell.stop.cancelled() => {}
                 () = this.cell.directory.is_over(&lead) => {}
                 () = this.delete_all(&lead, &marked) => {
-                    tracing::info!(?marked, "deleted");
+                    tracing::info!(?marked, "finished deleting a site or a gateway's twins");
                     done.send_replace(true);
                     return;
                 }

@@ -73,7 +73,7 @@ pub(crate) fn telling(watch: SecurityMonitor, audit: AuditLog) -> OnSecurityEven
         }
         SecurityEvent::MessagesRefused { gateway, count, how } => {
             watch.seen(SecurityEventKind::MessagesRefused, gateway.to_string(), |record| {
-                record.detail = Some(format!("{count} refused in one batch; the first: {how}"));
+                record.detail = Some(format!("{count} messages refused in one batch; the first: {how}"));
                 record.target = Some(gateway.to_string());
             });
         }

@@ -293,9 +293,7 @@ pub fn decode(key: &[u8]) -> Result<ClusterRowKind, KeyError> {
         Some((&EVENTS_GONE, [HISTORY, twin @ ..])) => Ok(ClusterRowKind::History(super::twin_id(FAMILY, twin)?)),
         Some((&EVENTS_GONE, [WILL, device @ ..])) => Ok(ClusterRowKind::Will(super::twin_id(FAMILY, device)?)),
         _ => {
-            let why = "expected 00 or 04 alone; 00 or 01 and a twin; 02 and a SHA-256; 03 or 05 and two numbers; 04 \
-                00, a SHA-256 and a client id; 04 01 or 04 18 and a twin; 06 to 08 and a site; or 10 to 12 and the \
-                key of a change";
+            let why = "the key matches no known layout of cluster metadata";
             Err(KeyError::new(FAMILY, key, why))
         }
     }

@@ -165,7 +165,7 @@ impl<'de> Deserialize<'de> for Family {
 
 /// A key on disk that its family cannot have written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("key {key:02x?} is not valid in family {family}: {why}")]
+#[error("stored key {key:02x?} is not valid for record type {family}: {why}")]
 pub struct KeyError {
     /// The family.
     pub family: Family,
@@ -195,7 +195,9 @@ fn site_id(family: Family, key: &[u8]) -> Result<SiteId, KeyError> {
 
 /// Splits a key of two names at the NUL, which no name contains.
 fn two_names(family: Family, key: &[u8]) -> Result<(&str, &str), KeyError> {
-    text(family, key)?.split_once('\0').ok_or_else(|| KeyError::new(family, key, "missing NUL between two names"))
+    text(family, key)?
+        .split_once('\0')
+        .ok_or_else(|| KeyError::new(family, key, "the NUL separator between the key's two names is missing"))
 }
 
 fn joined(first: &str, second: &str) -> bytes::Bytes {

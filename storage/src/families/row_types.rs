@@ -240,7 +240,10 @@ impl RowType {
             row_type.family == family
                 && key.strip_prefix(row_type.prefix).is_some_and(|rest| rest.is_empty() == row_type.is_singleton)
         };
-        Self::ALL.iter().find(has_key).ok_or_else(|| KeyError::new(family, key, "no row type is declared for this key"))
+        Self::ALL
+            .iter()
+            .find(has_key)
+            .ok_or_else(|| KeyError::new(family, key, "the key belongs to no record type that this release knows"))
     }
 
     /// The key of the row that a twin or a device owns.

@@ -68,7 +68,7 @@ pub(super) fn founding(database: &Database) -> Result<BTreeMap<u32, LogMetadata>
             KIND_VOTE => group.vote = decode(value.value())?,
             KIND_COMMITTED => group.committed = decode(value.value())?,
             KIND_PURGED => group.purged = decode(value.value())?,
-            other => return Err(redb::Error::Corrupted(format!("group row of unknown kind {other}"))),
+            other => return Err(redb::Error::Corrupted(format!("unknown kind {other} of Raft log metadata"))),
         }
         group.first = group.purged.map_or(0, |purged| purged.index.saturating_add(1));
         group.next = group.first;

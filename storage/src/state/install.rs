@@ -84,7 +84,7 @@ impl Checkpointer {
             self.checkpoint()?;
         }
         let prefix = self.shared.prefixes.lock().spare().ok_or_else(|| {
-            io::Error::other("cannot install the snapshot: no unused key prefix is left for its rows")
+            io::Error::other("cannot install the Raft snapshot: the state file has run out of internal key prefixes")
         })?;
         loop {
             self.transact(|write| {

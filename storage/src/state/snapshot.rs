@@ -270,7 +270,7 @@ impl SnapshotParser {
             }
             return Ok(None);
         }
-        let family = Family::from_number(number).ok_or(SnapshotError::Malformed("unknown key family"))?;
+        let family = Family::from_number(number).ok_or(SnapshotError::Malformed("unknown record type"))?;
         self.fill(6)?;
         let (key, value) = (usize::from(self.buffer.get_u16()), self.buffer.get_u32() as usize);
         self.fill(key.saturating_add(value))?;

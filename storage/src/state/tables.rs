@@ -118,5 +118,5 @@ pub(crate) fn encode(covered: &CheckpointMetadata) -> Result<Vec<u8>, redb::Erro
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<CheckpointMetadata, redb::Error> {
     codec::decode(bytes)
-        .map_err(|error| redb::Error::Corrupted(format!("unreadable checkpoint metadata of a group: {error}")))
+        .map_err(|error| redb::Error::Corrupted(format!("unreadable checkpoint metadata of a Raft group: {error}")))
 }

@@ -87,7 +87,7 @@ impl ChecksummedFile {
 fn unforeseen(offset: u64, bytes: u64) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidInput,
-        format!("an access of {bytes} bytes at offset {offset} covers neither whole pages nor the header"),
+        format!("internal error: unaligned file access of {bytes} bytes at offset {offset}"),
     )
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn load(dir: &Path) -> io::Result<CacheState> {
         match StoredContent::load(dir, id) {
             Ok(stored) => state.insert(stored),
             Err(error) => {
-                tracing::warn!(content = %id, %error, "removing an unreadable content from the cache");
+                tracing::warn!(content = %id, %error, "removing an unreadable file from the content cache");
                 remove(dir, id);
             }
         }
@@ -64,7 +64,7 @@ pub(crate) async fn run(shared: Arc<CacheShared>) {
                 shared.transfers_wake.notify_one();
             }
             Err(error) => {
-                tracing::debug!(content = %wanted.claim.content, %error, "failed to add a content to the cache");
+                tracing::debug!(content = %wanted.claim.content, %error, "failed to add a file to the content cache");
                 shared.state.lock().fail(wanted.claim.content, error, Instant::now());
                 shared.admission_ended.notify_waiters();
                 sleep_until(Instant::now() + ADMISSION_PAUSE).await;

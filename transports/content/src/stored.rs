@@ -178,7 +178,7 @@ impl StoredContent {
         }
         let _writing = self.writing.lock();
         if start < self.have_bytes() {
-            tracing::warn!(content = %self.id, chunk, "discarding a damaged chunk of a cached content");
+            tracing::warn!(content = %self.id, chunk, "discarding a damaged chunk of a cached content file");
             self.have.send_replace(start);
             File::options().write(true).create(true).truncate(false).open(&self.path)?.set_len(start)?;
         }

@@ -62,7 +62,7 @@ pub(crate) async fn run(shared: Arc<CacheShared>) {
         if session.is_some() && (is_woken || now >= polled_at + interval) {
             polled_at = now;
             if let Err(error) = transfers.poll(&shared, &wanted).await {
-                tracing::debug!(%error, "failed to ask the node where to download contents from");
+                tracing::debug!(%error, "failed to ask the node where to download content files from");
             }
         }
         drop(wanted);

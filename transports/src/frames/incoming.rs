@@ -108,7 +108,7 @@ impl<'a> FrameBodyDecoder<'a> {
         let fields = fields(reader, 5, "StateMessage")?;
         let twin = small(reader)?;
         if reader.array()? != 2 {
-            return Err(MalformedMsgpack::Expected("a stay [boot, counter]").into());
+            return Err(MalformedMsgpack::Expected("a device attachment id [boot, counter]").into());
         }
         let stay = Stay { boot: Boot::new(reader.unsigned()?), counter: small(reader)? };
         let (first, more) = (Seq::new(reader.unsigned()?), reader.unsigned()?);

@@ -20,21 +20,24 @@ use crate::limits::{INTERNED_BYTES_MAX, INTERNED_PATHS_MAX, INTERNED_TWINS_MAX};
 pub enum InternError {
     /// Too many twin ids.
     #[error(
-        "the batch grows the stream's intern table to {0} twin ids, the limit is {INTERNED_TWINS_MAX}; reset the table first"
+        "the batch grows the stream's dictionary to {0} twin ids, the limit is {INTERNED_TWINS_MAX}; the gateway \
+         must reset the dictionary first"
     )]
     TooManyTwins(usize),
     /// Too many paths.
     #[error(
-        "the batch grows the stream's intern table to {0} paths, the limit is {INTERNED_PATHS_MAX}; reset the table first"
+        "the batch grows the stream's dictionary to {0} property paths, the limit is {INTERNED_PATHS_MAX}; the \
+         gateway must reset the dictionary first"
     )]
     TooManyPaths(usize),
     /// Too many bytes.
     #[error(
-        "the batch grows the stream's intern tables to {0} bytes, the limit is {INTERNED_BYTES_MAX}; reset the tables first"
+        "the batch grows the stream's dictionaries of ids and paths to {0} bytes, the limit is \
+         {INTERNED_BYTES_MAX}; the gateway must reset them first"
     )]
     TooManyBytes(usize),
     /// An index that no id was added under.
-    #[error("twin id index {index} is out of range: the intern table has {known} entries")]
+    #[error("twin id index {index} is out of range: the stream's dictionary has {known} entries")]
     UnknownTwin {
         /// The index.
         index: u32,
@@ -42,7 +45,7 @@ pub enum InternError {
         known: usize,
     },
     /// An index that no path was added under.
-    #[error("path index {index} is out of range: the intern table has {known} entries")]
+    #[error("path index {index} is out of range: the stream's dictionary has {known} entries")]
     UnknownPath {
         /// The index.
         index: u32,

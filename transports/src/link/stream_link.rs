@@ -114,10 +114,10 @@ impl StreamLink {
         // A quick peer has sent the first frames of the multiplexer already.
         let (recv, ahead) = reader.into_parts();
         let (RecvStream::Stream(recv), SendStream::Stream(send)) = (recv, writer.into_inner()) else {
-            return Err(lost("the streams belong to another connection"));
+            return Err(lost("internal error: the streams belong to another connection"));
         };
         if !recv.is_pair_of(&send) {
-            return Err(lost("the streams belong to two different connections"));
+            return Err(lost("internal error: the streams belong to different connections"));
         }
         let life = Arc::clone(&self.0.life);
         let noted = MeteredStream::new(recv.unsplit(send), ahead, Arc::clone(&life.traffic));

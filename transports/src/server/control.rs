@@ -90,7 +90,7 @@ impl<B: SessionBackend> ServerSession<B> {
             AnswerCollector::new(AttachAnswerSink { request: attach.request, open, downlink: self.downlink.clone() });
         for (index, item) in attach.items.into_iter().enumerate() {
             if self.downlink.twins.lock().begin_attach(&item.twin).is_err() {
-                let what = format!("the session's quota of {SESSION_TWINS_MAX} attached devices");
+                let what = format!("the gateway has reached the limit of {SESSION_TWINS_MAX} attached devices");
                 collector.settle_now(index, Err(Refusal::Busy { what, retry_after_ms: 60_000 }));
                 continue;
             }

@@ -120,7 +120,7 @@ struct ViewAnswerSink {
 }
 
 fn busy() -> Refusal {
-    Refusal::Busy { what: "the memory budget for twin reads".into(), retry_after_ms: READ_AGAIN_AFTER_MS }
+    Refusal::Busy { what: "too many twin reads are in progress".into(), retry_after_ms: READ_AGAIN_AFTER_MS }
 }
 
 impl AnswerSink for ViewAnswerSink {

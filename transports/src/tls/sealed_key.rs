@@ -46,15 +46,15 @@ pub enum UnsealError {
     KeyMissing,
     /// The file was sealed with another key.
     #[error(
-        "is sealed with a different state key: provide the matching state key, or restore this node's own ca.key, \
-         from a backup if necessary"
+        "is encrypted with a different state key: provide the matching state key, or restore this node's own \
+         ca.key, from a backup if necessary"
     )]
     KeyWrong,
     /// The key was sealed by a newer release.
-    #[error("is sealed in format {0:?}, but this release reads format {VERSION}: start the release that wrote it")]
+    #[error("is encrypted in format {0:?}, but this release reads format {VERSION}: start the release that wrote it")]
     Newer(String),
     /// The sealed key is damaged.
-    #[error("is sealed and corrupt: restore it from a backup (`twind restore` writes it)")]
+    #[error("is encrypted and corrupt: restore it from a backup (`twind restore` writes it)")]
     Damaged,
 }
 

@@ -213,7 +213,7 @@ impl GrainState {
             && owner.awaits_backlog(holder, &sender.gateway)
         {
             let message = format!(
-                "gateway {} serves this device, and may still have reports from an outage to deliver first",
+                "gateway {} serves this device, and keeps it until any queued reports from an outage are delivered",
                 holder.name
             );
             let refusal = Refusal::Unavailable { message, retry_after_ms: crate::limits::TAKEOVER_RETRY_MS };

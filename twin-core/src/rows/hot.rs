@@ -48,7 +48,7 @@ impl HotRow {
         let wrong = |error: MalformedMsgpack| rmp_serde::decode::Error::custom(format_args!("HotRow: {error}"));
         let mut reader = MsgpackReader::new(body);
         if reader.array().map_err(wrong)? < 4 {
-            return Err(rmp_serde::decode::Error::custom("HotRow lacks a field"));
+            return Err(rmp_serde::decode::Error::custom("the twin's stored reported state is missing a field"));
         }
         let attachment = AttachmentNo::new(reader.unsigned().map_err(wrong)?);
         let attached = reader.bool().map_err(wrong)?;

@@ -85,8 +85,8 @@ impl<'de, S: PropertyMetadata> Visitor<'de> for TreeNodeDeserializer<S> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<SectionTreeNode<S>, A::Error> {
-        let wire = seq.next_element()?.ok_or_else(|| A::Error::custom("a stored leaf lacks its stamp"))?;
-        let value: Value = seq.next_element()?.ok_or_else(|| A::Error::custom("a stored leaf lacks its value"))?;
+        let wire = seq.next_element()?.ok_or_else(|| A::Error::custom("a stored property has no update metadata"))?;
+        let value: Value = seq.next_element()?.ok_or_else(|| A::Error::custom("a stored property has no value"))?;
         while seq.next_element::<IgnoredAny>()?.is_some() {}
         Ok(SectionTreeNode::Leaf { value, stamp: S::leaf_from_wire(wire, self.base) })
     }
@@ -101,7 +101,7 @@ impl<'de, S: PropertyMetadata> Visitor<'de> for TreeNodeDeserializer<S> {
                 members.insert(key, map.next_value_seed(TreeNodeDeserializer::new(self.base))?);
             }
         }
-        let (stamp, born) = stamp.ok_or_else(|| A::Error::custom("a stored object lacks its stamp"))?;
+        let (stamp, born) = stamp.ok_or_else(|| A::Error::custom("a stored object has no update metadata"))?;
         Ok(SectionTreeNode::Object(SectionTreeObject { members, stamp, born }))
     }
 }
@@ -122,7 +122,7 @@ impl<'de, S: PropertyMetadata> Deserialize<'de> for Section<S> {
                 let root = match seq.next_element_seed(seed)?.ok_or_else(|| lacks("root"))? {
                     SectionTreeNode::Object(root) => root,
                     SectionTreeNode::Leaf { .. } => {
-                        return Err(A::Error::custom("a stored section's root is not an object"));
+                        return Err(A::Error::custom("a twin's stored section is not an object"));
                     }
                 };
                 while seq.next_element::<IgnoredAny>()?.is_some() {}

@@ -43,7 +43,9 @@ impl Twin {
     ) -> Result<CommandEffect, Refusal> {
         let sender = &attaching.sender;
         if sender.stay.boot.get() == 0 {
-            return Err(Refusal::Invalid { message: "the boot number of an attachment must be at least 1".to_owned() });
+            return Err(Refusal::Invalid {
+                message: "invalid request to attach a device: the gateway's boot number must be at least 1".to_owned(),
+            });
         }
         if let Some(life) = self.life.as_deref_mut() {
             return life.attach(attaching, context);

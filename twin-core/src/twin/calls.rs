@@ -23,7 +23,7 @@ impl ExistingTwin {
         };
         if self.head.open_calls.len() >= OPEN_CALLS_MAX {
             return Err(Refusal::Busy {
-                what: format!("the twin's limit of {OPEN_CALLS_MAX} open method calls"),
+                what: format!("the twin is at its limit of {OPEN_CALLS_MAX} open method calls"),
                 retry_after_ms: CALLS_RETRY_AFTER_MS,
             });
         }

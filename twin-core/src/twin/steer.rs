@@ -44,7 +44,7 @@ impl Twin {
             }
             (Precondition::LastServedBy(gateway), _) if self.last_gateway() == Some(gateway) => Ok(()),
             (Precondition::LastServedBy(gateway), _) => {
-                failed(format!("gateway {gateway} was not the last to serve {}", self.id))
+                failed(format!("gateway {gateway} was not the last gateway of device {}", self.id))
             }
         }
     }

@@ -48,7 +48,7 @@ impl TwinView {
 impl OpenView<'_> {
     /// Appends `tags` as JSON. Fails for a gateway's view, which has no tags.
     pub fn write_tags_json(&self, out: &mut Vec<u8>) -> Result<(), ViewError> {
-        let (_, tags) = self.0.office()?.ok_or(MalformedMsgpack::Expected("a view for the back office"))?;
+        let (_, tags) = self.0.office()?.ok_or(MalformedMsgpack::Expected("an encoded twin with tags"))?;
         SectionJsonWriter::new(&tags, out).node(&mut tags.root.clone(), NESTING_MAX)
     }
 

@@ -105,7 +105,7 @@ impl<'a> StoredSection<'a> {
             StoredSectionKind::Reported => LastChange { at: Some(self.base().time(reader.integer()?)), version: None },
             StoredSectionKind::Desired => {
                 if reader.array()? != parts {
-                    return Err(MalformedMsgpack::Expected("a stamp of desired").into());
+                    return Err(MalformedMsgpack::Expected("the update metadata of a desired property").into());
                 }
                 let version = self.base().version(reader.integer()?);
                 let at = self.base().time(reader.integer()?);

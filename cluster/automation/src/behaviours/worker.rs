@@ -25,10 +25,12 @@ async fn run_rounds(leader: &Leader, runner: usize) {
         match end {
             Ok(RoundEnd::Done) => {}
             Ok(RoundEnd::NoRunner(failure)) => {
-                tracing::error!(%failure, "failed to run behaviours; their input stays queued, retrying");
+                tracing::error!(%failure, "failed to run behaviours (user scripts); their input stays queued, retrying");
                 pause(RUNNER_RETRY_PAUSE).await;
             }
-            Err(refusal) => tracing::debug!(%refusal, "failed to read the queued input of behaviours; retrying"),
+            Err(refusal) => {
+                tracing::debug!(%refusal, "failed to read the queued input of behaviours (user scripts); retrying")
+            }
         }
     }
 }

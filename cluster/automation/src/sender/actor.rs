@@ -68,7 +68,7 @@ async fn deliver(leader: &Leader, outlet: &Outlet<'_>, sink: &Sink) {
         match result {
             Ok(Progress::Delivered) => {
                 if outlet.set_failure(None) {
-                    tracing::info!(sink = %name, "sink delivery recovered");
+                    tracing::info!(sink = %name, "delivery to the sink (external system) works again");
                 }
                 backoff = BACKOFF_MIN;
             }
@@ -102,7 +102,7 @@ async fn deliver(leader: &Leader, outlet: &Outlet<'_>, sink: &Sink) {
 async fn note_failure(leader: &Leader, outlet: &Outlet<'_>, sink: &Sink, error: SendError) -> Duration {
     count(&leader.runtime.settings.counters.delivery_failures, 1);
     if !outlet.set_failure(Some(error.to_string())) {
-        tracing::warn!(sink = %sink.name, %error, "sink delivery failed; retrying");
+        tracing::warn!(sink = %sink.name, %error, "failed to deliver to the sink (external system); retrying");
     }
     if error == SendError::Gone {
         let request =

@@ -146,7 +146,7 @@ impl<H: LeadershipHooks> Committer<H> {
                 return;
             }
             if matches!(broken, EpochEndReason::LeadOver(_) | EpochEndReason::NoQuorum) {
-                tracing::info!(%broken, epoch = epoch.0, "no longer the leader; unloading active twins");
+                tracing::info!(%broken, epoch = epoch.0, "this node is no longer the leader; unloading twins from memory");
                 continue;
             }
             self.counters.poisonings.fetch_add(1, Ordering::Relaxed);
@@ -174,14 +174,12 @@ impl<H: LeadershipHooks> Committer<H> {
                 match self.propose(EntryData::barrier(link), &leader.to_committed_leader_id()).await {
                     Ok(outcome) => match self.outcome_of_barrier(term, outcome, queue).await {
                         Some(Ok(response)) if matches!(response.data, ApplyOutcome::Applied) => return chain,
-                        other => tracing::debug!(
-                            term,
-                            ?other,
-                            "the leader's initial Raft entry (barrier) was not applied; retrying"
-                        ),
+                        other => {
+                            tracing::debug!(term, ?other, "the new leader's first Raft entry was not applied; retrying")
+                        }
                     },
                     Err(broken) => {
-                        tracing::debug!(term, %broken, "the leader's initial Raft entry (barrier) was not accepted; retrying");
+                        tracing::debug!(term, %broken, "the new leader's first Raft entry was not accepted; retrying");
                     }
                 }
                 tokio::time::sleep_until(tokio::time::Instant::now() + pause).await;

@@ -161,7 +161,7 @@ impl PeerLinks {
         };
         if header.life != self.inner.nodes.life() {
             return Err(refused(format!(
-                "{} belongs to another lineage of the cluster (from before or after a restore or recovery)",
+                "{} belongs to another generation (lineage) of the cluster, from before or after a restore or recovery",
                 member.name
             )));
         }

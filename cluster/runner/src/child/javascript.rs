@@ -81,16 +81,18 @@ fn evaluate<'js>(ctx: &Ctx<'js>, source: &[u8]) -> Result<Function<'js>, Fault> 
     ctx.eval_with_options::<Value<'_>, _>(source, options).map_err(|error| caught(ctx, error))?;
     // A `const` or `let` is not a property of the global object.
     let turn: Value<'_> = ctx.eval("typeof turn === 'function' && turn").map_err(|error| caught(ctx, error))?;
-    turn.into_function().ok_or_else(|| Fault::new(FailureKind::Invalid, "the script defines no function `turn`"))
+    turn.into_function().ok_or_else(|| {
+        Fault::new(FailureKind::Invalid, "the script defines no function `turn`, its required entry point")
+    })
 }
 
 /// Refuses a `turn` that returns a promise or an iterator instead of its output.
 fn check_synchronous(ctx: &Ctx<'_>) -> Result<(), Fault> {
     let class: String = ctx.eval("({}).toString.call(turn)").map_err(|error| caught(ctx, error))?;
     let message = match class.as_str() {
-        "[object AsyncFunction]" => "`turn` cannot be async, as a behaviour has nothing to await: remove `async`",
+        "[object AsyncFunction]" => "the script's function `turn` cannot be async: remove `async`",
         "[object GeneratorFunction]" | "[object AsyncGeneratorFunction]" => {
-            "`turn` cannot be a generator: make it a plain function that returns its output"
+            "the script's function `turn` cannot be a generator: make it a plain function that returns its output"
         }
         _ => return Ok(()),
     };
@@ -105,7 +107,10 @@ fn call<'js>(ctx: &Ctx<'js>, turn: &Function<'js>, input: &[u8]) -> Result<Vec<u
         return Ok(Vec::new());
     }
     if output.is_promise() {
-        return Err(Fault::new(FailureKind::Exception, "`turn` returned a promise; async functions are not supported"));
+        return Err(Fault::new(
+            FailureKind::Exception,
+            "the script's function `turn` returned a promise; async functions are not supported",
+        ));
     }
     let Some(json) = ctx.json_stringify(output).map_err(failed)? else {
         return Err(Fault::new(FailureKind::Exception, "the output is not JSON"));

@@ -69,10 +69,10 @@ impl Compiled {
         let address = alloc.call(&mut *store, length).map_err(trapped)?;
         memory
             .write(&mut *store, address as usize, input)
-            .map_err(|_| exception("`alloc` returned a range outside the module's memory"))?;
+            .map_err(|_| exception("the WebAssembly function `alloc` returned a range outside the module's memory"))?;
         let packed = turn.call(&mut *store, (address, length)).map_err(trapped)?;
         let output = range(memory.data(&*store), (packed >> 32) as u32, packed as u32)
-            .ok_or_else(|| exception("`turn` returned a range outside the module's memory"))?;
+            .ok_or_else(|| exception("the WebAssembly function `turn` returned a range outside the module's memory"))?;
         if output.len() > OUTPUT_BYTES_MAX {
             return Err(Fault::output_too_large(output.len()));
         }
@@ -99,9 +99,9 @@ fn abort(caller: Caller<'_, Host>, address: u32, length: u32) -> Result<(), Erro
 
 fn text<'a>(caller: &'a Caller<'_, Host>, address: u32, length: u32) -> Result<&'a [u8], Error> {
     let memory = caller.get_export("memory").and_then(Extern::into_memory);
-    memory
-        .and_then(|memory| range(memory.data(caller), address, length))
-        .ok_or_else(|| Error::new("`log` or `abort` was given a range outside the module's memory"))
+    memory.and_then(|memory| range(memory.data(caller), address, length)).ok_or_else(|| {
+        Error::new("the WebAssembly module called `log` or `abort` with a range outside the module's memory")
+    })
 }
 
 impl ResourceLimiter for Host {

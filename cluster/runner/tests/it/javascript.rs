@@ -53,12 +53,12 @@ async fn code_that_cannot_work_is_invalid() {
         ("function turn() {\n\n  return (;\n}", "test.js:3: SyntaxError"),
         ("function turn() {}\nundeclared = 1", "test.js:2: ReferenceError"),
         ("export function turn() {}", "test.js:1: SyntaxError"),
-        ("const turn = 1", "test.js: the script defines no function `turn`"),
-        ("async function turn() {}", "test.js: `turn` cannot be async"),
-        ("const turn = async () => 1", "test.js: `turn` cannot be async"),
-        ("function* turn() {}", "test.js: `turn` cannot be a generator"),
-        ("async function* turn() {}", "test.js: `turn` cannot be a generator"),
-        ("", "test.js: the script defines no function `turn`"),
+        ("const turn = 1", "test.js: the script defines no function `turn`, its required entry point"),
+        ("async function turn() {}", "test.js: the script's function `turn` cannot be async"),
+        ("const turn = async () => 1", "test.js: the script's function `turn` cannot be async"),
+        ("function* turn() {}", "test.js: the script's function `turn` cannot be a generator"),
+        ("async function* turn() {}", "test.js: the script's function `turn` cannot be a generator"),
+        ("", "test.js: the script defines no function `turn`, its required entry point"),
     ] {
         let refused = runner.check(&script(source)).await.unwrap_err();
         assert!(refused.kind == FailureKind::Invalid && refused.to_string().starts_with(expected), "{refused:?}");
@@ -80,8 +80,8 @@ async fn exceptions_name_the_script_and_line() {
         ("return turn(input) + 1", "test.js:2: RangeError: Maximum call stack size exceeded"),
         ("input.self = input; return input", "test.js: TypeError: circular reference"),
         ("return turn", "test.js: the output is not JSON"),
-        ("return (async () => 1)()", "test.js: `turn` returned a promise"),
-        ("return import('fs')", "test.js: `turn` returned a promise"),
+        ("return (async () => 1)()", "test.js: the script's function `turn` returned a promise"),
+        ("return import('fs')", "test.js: the script's function `turn` returned a promise"),
     ] {
         let failed = failure(&mut runner, &turn_with(body)).await;
         assert!(failed.kind == FailureKind::Exception && failed.to_string().starts_with(expected), "{failed:?}");

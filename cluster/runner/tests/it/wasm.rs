@@ -77,7 +77,7 @@ async fn a_failing_module_fails_only_its_own_turn() {
     let largest = module_with("(drop (memory.grow (i32.const 255))) (i64.const 0)");
     assert_eq!(output(&mut runner, &largest, json!({})).await, json!(null));
     let failed = runner.run(&module_with(ECHO), &vec![b'1'; 1 << 16]).await.output.unwrap_err();
-    assert!(failed.message.starts_with("`alloc` returned a range outside"), "{failed}");
+    assert!(failed.message.starts_with("the WebAssembly function `alloc` returned a range outside"), "{failed}");
 }
 
 #[tokio::test]

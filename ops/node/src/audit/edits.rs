@@ -42,7 +42,9 @@ impl EditLineBudgets {
         for (gateway, edits) in self.gateways.iter_mut().filter(|(_, edits)| edits.omitted > 0) {
             records.push(Record {
                 target: Some(gateway.to_string()),
-                detail: Some(format!("edits beyond this gateway's {AUDIT_EDIT_LINES_MAX} lines an hour")),
+                detail: Some(format!(
+                    "edits not logged: this gateway exceeded {AUDIT_EDIT_LINES_MAX} audit entries an hour"
+                )),
                 count: Some(std::mem::take(&mut edits.omitted)),
                 ..Record::new(Kind::Steering, "edits-omitted")
             });

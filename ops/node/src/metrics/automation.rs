@@ -31,7 +31,7 @@ pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Re
         ("twinmesh_behaviour_failures", "Runs of user code (behaviours) that failed", &counters.behaviour_failures),
         (
             "twinmesh_messages_undeliverable",
-            "Queued messages that no behaviour processed",
+            "Queued messages that no user code (behaviour) processed",
             &counters.messages_undeliverable,
         ),
         ("twinmesh_filter_refusals", "Twin writes refused by a validation filter", &counters.filter_refusals),

@@ -83,13 +83,13 @@ impl CellMetricsWriter<'_, '_> {
     }
 
     fn work(&mut self, admitted_bytes_max: u64) -> fmt::Result {
-        self.gauge("twinmesh_grains_active", "Twin actors (grains) in memory", |cell| Some(cell.stats.grains_active))?;
-        self.counter("twinmesh_grain_activations", "Twin actors (grains) loaded into memory", |stats| {
+        self.gauge("twinmesh_grains_active", "Twins in memory", |cell| Some(cell.stats.grains_active))?;
+        self.counter("twinmesh_grain_activations", "Times that a twin was loaded into memory", |stats| {
             stats.activations
         })?;
-        let help = "Twin actors (grains) unloaded because they were idle or evicted";
+        let help = "Twins unloaded from memory because they were idle or evicted";
         self.counter("twinmesh_grain_passivations", help, |stats| stats.passivations)?;
-        self.counter("twinmesh_commands", "Commands dispatched to twin actors (grains)", |stats| stats.commands)?;
+        self.counter("twinmesh_commands", "Commands dispatched to twins", |stats| stats.commands)?;
         self.counter(
             "twinmesh_commands_busy",
             "Commands refused because the node was overloaded (a memory, log or disk limit was reached)",

@@ -12,19 +12,19 @@ use super::collected::MetricWriter;
 pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Result {
     let contents = cluster.feature::<Contents>();
     if let Ok(totals) = contents.totals() {
-        out.gauge("twinmesh_content_files", "Uploaded contents (files such as firmware)", totals.count)?;
-        out.gauge("twinmesh_content_bytes", "Size of all uploaded contents", totals.size_bytes)?;
+        out.gauge("twinmesh_content_files", "Uploaded content files, such as firmware", totals.count)?;
+        out.gauge("twinmesh_content_bytes", "Size of all uploaded content files", totals.size_bytes)?;
     }
     if let Ok(quota) = contents.quota_bytes() {
-        out.gauge("twinmesh_content_bytes_max", "This node's quota for all contents", quota)?;
+        out.gauge("twinmesh_content_bytes_max", "This node's quota for all content files", quota)?;
     }
     let counters = contents.counters();
-    let help = "Contents whose file is missing or damaged on this node";
+    let help = "Content files that are missing or damaged on this node";
     out.gauge("twinmesh_content_missing_files", help, counters.missing_files.load(Ordering::Relaxed))?;
     for (name, help, counter) in [
         ("twinmesh_content_repairs", "Missing or damaged content files fetched from other nodes", &counters.repairs),
-        ("twinmesh_content_delivered_bytes", "Bytes of contents sent to gateways", &counters.delivered_bytes),
-        ("twinmesh_content_downloaded_bytes", "Bytes of contents served over HTTP", &counters.downloaded_bytes),
+        ("twinmesh_content_delivered_bytes", "Bytes of content files sent to gateways", &counters.delivered_bytes),
+        ("twinmesh_content_downloaded_bytes", "Bytes of content files served over HTTP", &counters.downloaded_bytes),
     ] {
         out.counter(name, help, counter.load(Ordering::Relaxed))?;
     }

@@ -164,7 +164,7 @@ impl<'a> NodeRestorer<'a> {
 
     /// Completes the data files, and returns the contents whose files the node needs.
     pub(super) fn finish(self, node: &str) -> Result<BTreeSet<ContentId>, RestoreError> {
-        for (group, name) in [(self.last_group(), "the cluster directory"), (FIRST_CELL, "the first cell")] {
+        for (group, name) in [(self.last_group(), "the cluster metadata"), (FIRST_CELL, "the first cell")] {
             if !self.ended.contains(&group) {
                 return Err(RestoreError::Incomplete(format!("{name} is missing")));
             }

@@ -139,17 +139,17 @@ fn the_cas_key_is_sealed_with_the_state_and_gateways_trust_it_as_before() {
     std::fs::copy(dir.join("ca.pem"), strange.join("ca.pem")).unwrap();
     let damaged = format!("{}AAAA\n", &sealed[..sealed.len() - 9]);
     for (text, told) in [
-        (sealed.as_str(), "sealed with a different state key: provide"),
-        (&damaged, "sealed with a different state key"),
-        ("twinmesh-sealed-key 1 AAAA", "sealed and corrupt"),
-        ("twinmesh-sealed-key 2 AAAA", "sealed in format \"2\", but this release reads format 1"),
+        (sealed.as_str(), "encrypted with a different state key: provide"),
+        (&damaged, "encrypted with a different state key"),
+        ("twinmesh-sealed-key 1 AAAA", "encrypted and corrupt"),
+        ("twinmesh-sealed-key 2 AAAA", "encrypted in format \"2\", but this release reads format 1"),
     ] {
         std::fs::write(strange.join("ca.key"), text).unwrap();
         let said = refused(&strange, &with_other);
         assert!(said.contains("ca.key is ") && said.contains(told), "{told}: {said}");
     }
     std::fs::write(dir.join("ca.key"), damaged).unwrap();
-    assert!(refused(&dir, &with_key).contains("sealed and corrupt: restore it from a backup"));
+    assert!(refused(&dir, &with_key).contains("encrypted and corrupt: restore it from a backup"));
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn a_key_alone_seals_the_cas_key_and_leaves_twin_values_as_they_are() {
         assert!(said.contains(text), "{text}: {said}");
     }
     assert!(!said.contains("--encrypt-state"), "which would not help: {said}");
-    assert!(refused(&dir, &with_other).contains("ca.key is sealed with a different state key: provide"));
+    assert!(refused(&dir, &with_other).contains("ca.key is encrypted with a different state key: provide"));
     assert!(refused(&dir, &all).contains("twind restore --encrypt-state"));
 
     // Restored without a key it is as sealed as it was, and with one it is sealed whatever it was.
@@ -212,7 +212,7 @@ fn a_key_alone_seals_the_cas_key_and_leaves_twin_values_as_they_are() {
         assert_eq!(std::fs::read(to.join("ca.pem")).unwrap(), ca, "{name}");
     }
     let said = restored(&backup, "wrong", &with_other).unwrap_err();
-    assert!(said.contains("a.twinbackup the CA's key is sealed with a different state key"), "{said}");
+    assert!(said.contains("a.twinbackup the CA's key is encrypted with a different state key"), "{said}");
 }
 
 /// For the length of the test.

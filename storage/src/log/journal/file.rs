@@ -155,7 +155,7 @@ impl Journal {
         if needed_bytes > self.header.slot_bytes {
             let slot_bytes = self.header.slot_bytes;
             return Err(io::Error::other(format!(
-                "a frame of {needed_bytes} bytes exceeds the journal slot size of {slot_bytes}"
+                "a write of {needed_bytes} bytes exceeds the log's segment size of {slot_bytes}"
             )));
         }
         let sequence = self.slots.iter().map(|slot| slot.sequence).max().unwrap_or_default() + 1;

@@ -157,7 +157,7 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     let len = file.len()?;
     let slot_bytes = 1..=LOG_SLOT_BYTES_MAX;
     if !slot_bytes.contains(&header.slot_bytes) || !header.slot_bytes.is_multiple_of(SECTOR_BYTES) {
-        return Err(JournalOpenError::Damaged(format!("invalid slot size of {} bytes", header.slot_bytes)));
+        return Err(JournalOpenError::Damaged(format!("invalid log segment size of {} bytes", header.slot_bytes)));
     }
     // **Invariant:** the file is never shorter than its header says, as it grew durably before that was written.
     let len_min = header.slots.saturating_mul(header.slot_bytes).saturating_add(SLOTS_AT);
@@ -234,7 +234,9 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
             if item.kind == JournalItemKind::Begin {
                 roots = codec::decode(&said.read(&*file)?).map_err(damaged)?;
                 if let Some((group, _)) = roots.iter().find(|(_, roots)| roots.first > roots.next) {
-                    return Err(JournalOpenError::Damaged(format!("group {group} has an invalid range of entries")));
+                    return Err(JournalOpenError::Damaged(format!(
+                        "Raft group {group} has an invalid range of log entries"
+                    )));
                 }
                 for (group, places) in &mut places {
                     let range = roots.get(group).map_or(0..0, |roots| roots.first..roots.next);

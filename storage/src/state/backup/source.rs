@@ -59,7 +59,7 @@ pub enum BackupError {
     Malformed(&'static str),
     /// A family that this release does not know.
     #[error(
-        "key family {0} is not known to this release: restore with the release that wrote the backup, or a newer one"
+        "record type {0} is not known to this release: restore with the release that wrote the backup, or a newer one"
     )]
     Family(u8),
 }

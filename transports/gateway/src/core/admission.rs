@@ -77,7 +77,7 @@ pub enum AppendError {
     /// The message needs a write, but the flash budget for its class is exhausted.
     #[error(
         "the flash write budget of {day_bytes} bytes per day is exhausted: retry in {retry_after_ms} ms or raise \
-         flash_bytes_per_day; messages that the node acknowledges promptly need no write"
+         flash_bytes_per_day"
     )]
     FlashBudget {
         /// The daily budget, in bytes.

@@ -132,8 +132,8 @@ impl GatewayCore {
         self.counters.stays_given_up += 1;
         let twin = &mut self.twins[index as usize];
         if twin.tells(refusal.code()) {
-            tracing::warn!(twin = %twin.id, ?stay, %refusal, "node refused to attach the device to this gateway; its queued messages \
-                 become dead letters (logged once per device and reason)");
+            tracing::warn!(twin = %twin.id, ?stay, %refusal, "node refused to attach the device to this gateway; its queued messages are set aside as dead letters \
+                (logged once per device and reason)");
         } else {
             tracing::debug!(twin = %twin.id, ?stay, %refusal, "node refused to attach the device to this gateway");
         }
@@ -147,7 +147,8 @@ impl GatewayCore {
                 let alarms: Vec<DeadLetterId> = self.dead.after(Some(before), usize::MAX).map(|(id, _)| id).collect();
                 for id in alarms {
                     if let Err(error) = self.replay(id, now) {
-                        tracing::warn!(%error, "failed to replay an alarm from before the restart; it remains a dead letter");
+                        tracing::warn!(%error, "failed to resend an alarm from before the restart; it stays among the dead letters \
+                            (undeliverable messages)");
                     }
                 }
             }

@@ -149,8 +149,7 @@ impl Neighbourhood {
             uplink.complete(&known);
             state.kept.told(&uplink);
             if uplink.epoch != state.uplink.epoch || uplink.one != state.uplink.one {
-                tracing::info!(one = uplink.one, epoch = uplink.epoch, holder = ?uplink.holder, "the site's shared uplink changed its \
-                     mode or its proxy gateway");
+                tracing::info!(one = uplink.one, epoch = uplink.epoch, holder = ?uplink.holder, "the site's proxy gateway or connection mode (shared or direct) changed");
                 (state.uplink_at, state.claimed) = (now, None);
             }
             if uplink.holder != state.uplink.holder {

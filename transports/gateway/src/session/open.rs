@@ -112,9 +112,9 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
 /// Advice to the operator about a node that this gateway does not report to, because it has met a later owner.
 fn of_the_past(found: OwnerOrder, latest: OwnerOrder) -> String {
     format!(
-        "another node has taken over from this node: this node has lineage {}, term {}, but the gateway has already \
-         reported to lineage {}, term {}. If the newer cluster was abandoned, bring this node back with \
-         `twind recover` or `twind restore` and `--lineage {}`",
+        "another node has taken over from this node: this node has lineage (restore count) {}, Raft term {}, but \
+         the gateway has already reported to lineage {}, term {}. If the newer cluster was abandoned, bring this \
+         node back with `twind recover` or `twind restore` and `--lineage {}`",
         found.lineage,
         found.term,
         latest.lineage,

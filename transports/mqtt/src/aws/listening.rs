@@ -136,7 +136,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         thing.known = LastSentShadow::new(&view, &self.room);
         if thing.known.is_none() {
             // It grew. On its next connection the client learns what it may listen to.
-            let what = "the memory budget for shadow subscriptions".to_owned();
+            let what = "shadow subscriptions have reached their memory limit".to_owned();
             return Err(DisconnectReason::NotTaken(Refusal::Busy { what, retry_after_ms: 0 }));
         }
         let is_new = previous.is_none();

@@ -125,7 +125,7 @@ impl Sink {
                 Some(("send", "a sink needs something to deliver: set `send`, `readings` or both"))
             }
             _ if time.is_some() && readings.is_empty() => {
-                Some(("time", "the option \"time\" applies only to sinks that send readings"))
+                Some(("time", "the option \"time\" applies only to sinks that send readings (reported values)"))
             }
             _ if format != SinkFormat::Mqtt && body.get("topic").is_some() => {
                 Some(("topic", "`topic` is allowed only for a sink of format mqtt"))
@@ -176,7 +176,11 @@ fn item_kind(body: &Body<'_>, name: &str) -> Result<ItemKind, Refusal> {
 fn readings(body: &Body<'_>) -> Result<Vec<(Path, String)>, Refusal> {
     let texts = body.texts("readings")?.unwrap_or_default();
     if texts.len() > READINGS_MAX {
-        return Err(beyond("/readings", READINGS_MAX, format!("a sink can have at most {READINGS_MAX} readings")));
+        return Err(beyond(
+            "/readings",
+            READINGS_MAX,
+            format!("a sink can list at most {READINGS_MAX} properties in `readings`"),
+        ));
     }
     let mut readings: Vec<(Path, String)> = Vec::new();
     for text in texts {
@@ -185,7 +189,9 @@ fn readings(body: &Body<'_>) -> Result<Vec<(Path, String)>, Refusal> {
         if name.len() > READING_BYTES_MAX || readings.iter().any(|(_, other)| *other == name) {
             return Err(body.invalid(
                 "readings",
-                format!("readings must be distinct, and have at most {READING_BYTES_MAX} bytes each"),
+                format!(
+                    "the properties in `readings` must be distinct, and have at most {READING_BYTES_MAX} bytes each"
+                ),
             ));
         }
         readings.push((path, name));

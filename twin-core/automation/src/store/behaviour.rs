@@ -19,7 +19,7 @@ use crate::limits::{
 };
 use crate::time::SiteTime;
 
-const QUEUE_FULL: &str = "too many behaviour results are waiting to be sent to the cluster";
+const QUEUE_FULL: &str = "too many results of behaviours (user scripts) are waiting to be sent to the cluster";
 
 /// The state of a behaviour for one twin.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -19,7 +19,7 @@ use crate::request::TwinResponse;
 /// The refusal of an event or a message that finds the site's mailbox full.
 pub(super) fn mailbox_full() -> Refusal {
     Refusal::Busy {
-        what: "the input queue of the site's behaviours (user scripts)".to_owned(),
+        what: "the input queue of the site's behaviours (user scripts) is full".to_owned(),
         retry_after_ms: MAIL_RETRY_MS,
     }
 }

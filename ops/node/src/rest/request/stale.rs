@@ -99,6 +99,6 @@ impl<'a> StaleReadSource<'a> {
 /// 503: the copy may lack anything.
 pub(crate) fn unknown() -> HttpProblem {
     let detail =
-        "the staleness of this node's replica is unknown: the node has not seen an active node since it started";
+        "cannot tell how outdated this node's data is: it has not reached an active node (leader) since it started";
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "staleness-unknown", detail).retry_after(FORWARD_RETRY_AFTER)
 }

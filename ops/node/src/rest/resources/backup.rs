@@ -46,7 +46,7 @@ pub(crate) struct BackupContext {
                    continue meanwhile. The stream ends with a checksum and an end marker; `twind restore` refuses a backup without them. \
                    Unless `keys` is `false`, the backup contains the CA's private key (which allows impersonating the node), the keys of \
                    MQTT devices and Azure policies, and the URLs and secrets of sinks. If the node has a state key, the CA's key is \
-                   sealed with it; with `--encrypt-state`, the whole backup is.",
+                   encrypted with it; with `--encrypt-state`, the whole backup is.",
     params(("keys" = Option<bool>, Query, description = "Whether to include the CA's certificate and key, and the keys of MQTT devices and policies (default: true). Without them, gateways do not trust a restored node, and devices and policies need new keys")),
     responses(
         (status = 200, description = "The backup", body = Vec<u8>, content_type = "application/vnd.twinmesh.backup"),

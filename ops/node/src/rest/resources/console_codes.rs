@@ -106,7 +106,7 @@ pub(crate) async fn invite(
     bodiless(payload, "creating a console sign-in code").await?;
     let admin = admitted(&rest, &request)?;
     if rest.cluster.is_of_console(&admin)? {
-        let detail = "a console token expires within a day and cannot create sign-in codes: use an admin token";
+        let detail = "a console session's token cannot create sign-in codes: use an admin token";
         return Err(HttpProblem::new(StatusCode::CONFLICT, "token-of-console", detail));
     }
     let code = rest.codes.give(admin, rest.clock.monotonic());

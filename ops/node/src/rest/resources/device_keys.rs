@@ -38,7 +38,8 @@ pub(crate) struct RotatedBody {
 
 #[utoipa::path(
     post, path = "/api/v1/device-keys:rotate", tag = "sites", operation_id = "rotateDeviceKeys",
-    summary = "Rotates the keys of all MQTT devices that use a derived key; the old keys remain valid for an overlap period",
+    summary = "Rotates the keys of all MQTT devices that use a key derived from the cluster's master key; the old keys \
+        remain valid for an overlap period",
     description = "Devices with their own keys or a certificate are unaffected. To get a device's new key, register the device again or \
                    read it from the Azure registry API. At most two generations of keys are valid: old keys left from an earlier \
                    rotation expire immediately.",

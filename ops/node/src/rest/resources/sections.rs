@@ -33,7 +33,9 @@ impl SectionName {
             "tags" => Ok(Self::Tags),
             "desired" => Ok(Self::Desired),
             "reported" => Ok(Self::Reported),
-            other => Err(HttpProblem::internal(format!("the route refers to unknown section {other:?}"))),
+            other => {
+                Err(HttpProblem::internal(format!("internal error: the route refers to unknown section {other:?}")))
+            }
         }
     }
 
@@ -165,7 +167,9 @@ async fn change(
         SectionName::Tags => (change, None),
         SectionName::Desired => (None, change),
         SectionName::Reported => {
-            return Err(HttpProblem::internal("the route writes to reported, which only devices may write"));
+            return Err(HttpProblem::internal(
+                "internal error: this route tried to write reported properties, which only devices may write",
+            ));
         }
     };
     let command = TwinCommand::Steer { tags, desired, precondition };

@@ -78,9 +78,7 @@ pub(crate) async fn steer(
         CommandAnswer::Once(mut answer) => match answer.document.take() {
             Some(document) => (document, answer.outcome.created, Some(answer)),
             None => {
-                return Err(HttpProblem::internal(
-                    "the twin's reply to a write with an idempotency key has no document",
-                ));
+                return Err(HttpProblem::internal("internal error: a write with an idempotency key returned no twin"));
             }
         },
         other => {

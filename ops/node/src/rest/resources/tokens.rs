@@ -207,7 +207,11 @@ pub(crate) async fn post(
         return Err(HttpProblem::rule("token-of-site", "/site", detail));
     }
     if site.is_none() && scope == TokenScope::Edit {
-        return Err(HttpProblem::rule("token-of-site", "/site", "a token of scope \"edit\" needs a site"));
+        return Err(HttpProblem::rule(
+            "token-of-site",
+            "/site",
+            "a token of scope \"edit\" must be limited to a site: set `site`",
+        ));
     }
     let limited = site.as_ref().map(|site| format!(", site {site}"));
     let mut asked = vec![name.as_str(), scope.as_str(), &ends];

@@ -133,7 +133,7 @@ async fn call<T: serde::de::DeserializeOwned>(
     let refused =
         |why: &str| HttpProblem::new(StatusCode::CONFLICT, "tunnel-refused", format!("gateway {gateway}: {why}"));
     let answer = match fleet(rest)?.call_box(gateway, method, Value::Object(given)).await {
-        Err(Refusal::MethodNotFound { .. }) => return Err(refused("its software does not support tunnels")),
+        Err(Refusal::MethodNotFound { .. }) => return Err(refused("the gateway's software does not support tunnels")),
         answer => answer?,
     };
     let payload = answer.payload.to_text();

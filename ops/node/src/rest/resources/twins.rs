@@ -188,7 +188,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
         CommandAnswer::View { view, last_activity } => (view, last_activity),
         other => {
             return Err(HttpProblem::internal(format!(
-                "unexpected reply from the twin: expected a view, got {other:?}"
+                "unexpected reply from the twin: expected its state, got {other:?}"
             )));
         }
     };

@@ -121,7 +121,8 @@ fn refuse(rest: &RestState, request: &ServiceRequest, not: TokenRejection) -> Ht
                 record.target = Some(format!("{} {}", request.method(), request.path()));
             });
             refused(&format!(
-                "token {name} has the scope edit, which nodes do not accept: use it at the handheld port of a box in its site"
+                "token {name} has the scope edit, which nodes do not accept: it is for handheld terminals that \
+                 connect to a gateway in the store"
             ))
         }
         TokenRejection::Unavailable(refusal) => refusal.into(),

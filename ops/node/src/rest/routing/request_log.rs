@@ -53,7 +53,7 @@ pub(crate) async fn observe<F: Future<Output = Result<ServiceResponse, actix_web
         response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         let status = response.status().as_u16();
         span.record("status", status);
-        tracing::debug!(parent: &span, took_us = took.as_micros() as u64, "answered");
+        tracing::debug!(parent: &span, took_us = took.as_micros() as u64, "HTTP request served");
         metrics.observe(method.as_str(), status, took);
     }
     response

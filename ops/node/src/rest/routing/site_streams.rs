@@ -64,7 +64,8 @@ pub(super) fn admit_stream(
     };
     let share = all / SITE_TOKENS_SHARE;
     if all.saturating_sub(places.available_permits()) >= share {
-        let detail = format!("{share} {what} are open, which is the limit for site tokens; try again later");
+        let detail =
+            format!("{share} {what} are open, which is the limit for tokens restricted to a site; try again later");
         return Err(busy(detail, share));
     }
     // A node with few open files has a small share, and one site must not fill that either.

@@ -137,7 +137,7 @@ fn kind(request: &HttpRequest) -> Result<DefinitionKind, HttpProblem> {
     let found = COLLECTIONS.into_iter().find(|(name, _)| *name == collection);
     found
         .map(|(_, kind)| kind)
-        .ok_or_else(|| HttpProblem::internal(format!("{collection} is not a collection of definitions")))
+        .ok_or_else(|| HttpProblem::internal(format!("internal error: unknown resource type {collection}")))
 }
 
 pub(super) fn not_found(kind: DefinitionKind, name: &DefinitionName) -> HttpProblem {

@@ -99,7 +99,7 @@ impl BatchOperation for BatchGet {
         match answer {
             CommandAnswer::View { view, last_activity } => Ok(FetchedTwin { view, last_activity }),
             other => {
-                Err(HttpProblem::internal(format!("unexpected reply from the twin: expected a view, got {other:?}")))
+                Err(HttpProblem::internal(format!("unexpected reply from the twin: expected its state, got {other:?}")))
             }
         }
     }

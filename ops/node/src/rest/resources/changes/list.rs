@@ -96,7 +96,7 @@ impl ListFaults {
     request_body(content = LineBody, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 64 KiB each"),
     responses(
         (status = 200, description = "The change, and the list's invalid lines (`faults`)", body = ListedBody), (status = 404, description = "Change not found"),
-        (status = 409, description = "The change does not take a list, or has already started"),
+        (status = 409, description = "The change does not accept an uploaded list of twins, or has already started"),
     ),
 )]
 pub(crate) async fn put(

@@ -168,7 +168,7 @@ impl<'a> From<&'a ListReport> for ReportBody<'a> {
     request_body(content = String, content_type = "text/csv", description = "The file, at most 128 MiB. An xlsx file is recognised by its content"),
     responses(
         (status = 200, description = "The result of parsing the list", body = OutcomeBody<'_>), (status = 404, description = "Change not found"),
-        (status = 409, description = "The change does not take a list, or has already started"),
+        (status = 409, description = "The change does not accept an uploaded list of twins, or has already started"),
     ),
 )]
 pub(crate) async fn put(
@@ -261,7 +261,7 @@ async fn read_file(
     }
     let permit = timeout(BODY_TIMEOUT, rest.list_files.clone().acquire_owned()).await.ok().and_then(Result::ok);
     let permit = permit.ok_or_else(|| Refusal::Busy {
-        what: format!("the limit of {LIST_FILES_MAX} concurrent list uploads"),
+        what: format!("the limit of {LIST_FILES_MAX} concurrent list uploads is reached"),
         retry_after_ms: 5000,
     })?;
     let timed_out = |_| {

@@ -38,7 +38,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 
 #[utoipa::path(
     get, path = "/api/v1/content/{id}/{name}", tag = "content", operation_id = "getNamedContent",
-    summary = "Downloads a content under any file name, which sets the media type",
+    summary = "Downloads a content file under any name, which sets the media type",
     params(("id" = String, Path, description = "The content's SHA-256, in hex"), ("name" = String, Path, description = "A file name")),
     responses(
         (status = 200, description = "The content", content_type = "*/*", body = String),
@@ -61,7 +61,7 @@ pub(crate) async fn get_public(request: HttpRequest, rest: Data<RestState>) -> R
 
 #[utoipa::path(
     get, path = "/api/v1/content/{id}/stored", tag = "content", operation_id = "backUpContent",
-    summary = "Downloads a content for a backup, in the node's file format (encrypted if the node's state is)",
+    summary = "Downloads a content file for a backup, in the node's file format (encrypted if the node's state is)",
     params(("id" = String, Path, description = "The content's SHA-256, in hex")),
     responses(
         (status = 200, description = "The file", content_type = "application/octet-stream", body = String),
@@ -122,7 +122,7 @@ async fn respond(
 
 fn permit(downloads: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Refusal> {
     let busy =
-        |_| Refusal::Busy { what: "the limit of concurrent downloads".to_owned(), retry_after_ms: RETRY_AFTER_MS };
+        |_| Refusal::Busy { what: "too many downloads are in progress".to_owned(), retry_after_ms: RETRY_AFTER_MS };
     Arc::clone(downloads).try_acquire_owned().map_err(busy)
 }
 

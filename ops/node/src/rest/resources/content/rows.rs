@@ -98,7 +98,7 @@ pub(crate) struct ContentCopy {
     get, path = "/api/v1/content", tag = "content", operation_id = "listContent", summary = "Lists the uploaded content files",
     params(
         ("cursor" = Option<String>, Query, description = "The `next` of the previous page"),
-        ("hidden" = Option<bool>, Query, description = "Include contents that are about to be garbage-collected"),
+        ("hidden" = Option<bool>, Query, description = "Include content files that are about to be garbage-collected"),
     ),
     responses((status = 200, description = "One page of results, which may be empty even if more pages follow", body = ContentList)),
 )]
@@ -127,7 +127,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 
 #[utoipa::path(
     get, path = "/api/v1/content/{id}/status", tag = "content", operation_id = "getContentStatus",
-    summary = "Returns a content's settings and signature, and the nodes that have it",
+    summary = "Returns a content file's settings and signature, and the nodes that have it",
     params(("id" = String, Path, description = "The content's SHA-256, in hex")),
     responses((status = 200, description = "The status", body = ContentStatus), (status = 404, description = "Content not found")),
 )]
@@ -141,7 +141,7 @@ pub(crate) async fn status(request: HttpRequest, rest: Data<RestState>) -> Resul
 
 #[utoipa::path(
     delete, path = "/api/v1/content/{id}", tag = "content", operation_id = "deleteContent",
-    summary = "Deletes a content, if a scan of all twins finds no reference to it",
+    summary = "Deletes a content file, if a scan of all twins finds no reference to it",
     params(("id" = String, Path, description = "The content's SHA-256, in hex")),
     responses(
         (status = 204, description = "Deleted"),

@@ -22,7 +22,7 @@ use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::auth::admitted;
 
 #[utoipa::path(
-    put, path = "/api/v1/content/{id}", tag = "content", operation_id = "putContent", summary = "Uploads a content of up to 4 GiB",
+    put, path = "/api/v1/content/{id}", tag = "content", operation_id = "putContent", summary = "Uploads a content file of up to 4 GiB",
     description = "The request needs a Content-Length. It is answered once a majority of the voters has synced the file. Uploading an existing content changes the settings that are given, and postpones its garbage collection.",
     params(
         ("id" = String, Path, description = "The content's SHA-256, in hex"),
@@ -34,7 +34,7 @@ use crate::rest::routing::auth::admitted;
     responses(
         (status = 200, description = "The content already existed", body = ContentBody),
         (status = 201, description = "The content is new", body = ContentBody),
-        (status = 409, description = "A node runs a release that does not support contents"),
+        (status = 409, description = "A node runs a release that does not support content files"),
         (status = 411, description = "Content-Length is missing"),
         (status = 422, description = "The body does not match the SHA-256 in the path"),
         (status = 507, description = "The content quota would be exceeded, or a disk is full"),
@@ -97,7 +97,7 @@ async fn next_bytes(payload: &mut Payload) -> Result<Option<Bytes>, HttpProblem>
 
 #[utoipa::path(
     put, path = "/api/v1/content/{id}/signature", tag = "content", operation_id = "putContentSignature",
-    summary = "Stores a content's signature, which gateways verify",
+    summary = "Stores a content file's signature, which gateways verify",
     params(("id" = String, Path, description = "The content's SHA-256, in hex")),
     request_body(content = String, content_type = "text/plain", description = "A minisign signature file of up to 1 KiB"),
     responses(

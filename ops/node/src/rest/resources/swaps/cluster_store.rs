@@ -40,7 +40,12 @@ impl ClusterStore<'_> {
             (DELETE_PART, precondition @ Precondition::AnyOf(_)) => {
                 encode(&self.write(twin, TwinCommand::Delete { precondition }).await?)
             }
-            _ => return Err(Refusal::Invalid { message: format!("unknown step {part:?} of a device move") }.into()),
+            _ => {
+                return Err(Refusal::Invalid {
+                    message: format!("internal error: unknown step {part:?} of a device move"),
+                }
+                .into());
+            }
         };
         Ok(HttpResponse::Ok().content_type("application/octet-stream").body(body))
     }

@@ -64,7 +64,7 @@ impl CellAnswer {
             bytes.extend_from_slice(&chunk.map_err(|error| error.to_string())?);
             if bytes.len() > CELL_ANSWER_BYTES_MAX {
                 return Err(format!(
-                    "its part exceeds the limit of {CELL_ANSWER_BYTES_MAX} bytes; request fewer results"
+                    "the cell's response exceeds the limit of {CELL_ANSWER_BYTES_MAX} bytes; request fewer results"
                 ));
             }
         }
