@@ -75,7 +75,7 @@ impl Changes {
         let payload = step.change.plan.call_payload();
         self.cell.spawn(async move { this.make_calls(number, &site, &method, &payload, slots).await });
         if some_wait {
-            let what = "the limit on a change's concurrent method calls".to_owned();
+            let what = "too many of the change's method calls are in progress".to_owned();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
         }
         Ok(())

@@ -22,7 +22,7 @@ pub(crate) enum Command {
     Try(TryArgs),
     /// Print the status of the running agent. Exits with 1 if its self-test fails.
     Status(LocalArgs),
-    /// Block or unblock a handheld's token on the running agent.
+    /// Block or unblock a handheld terminal's access token on the running agent.
     #[command(subcommand)]
     Token(TokenCommand),
 }
@@ -80,7 +80,7 @@ pub(crate) struct RunArgs {
     /// Allowlist of the MQTT topic prefixes that the agent may send commands to, such as zigbee2mqtt/,cmnd/. None by default; # allows all.
     #[arg(long, env = "TWIN_AGENT_COMMAND_TOPICS", value_name = "PREFIX", value_delimiter = ',')]
     pub(crate) command_topics: Vec<String>,
-    /// Serve handhelds over TLS at this address, such as 0.0.0.0:8444. Off by default.
+    /// Serve the edit page and API for handheld terminals over TLS at this address, such as 0.0.0.0:8444. Off by default.
     #[arg(long, env = "TWIN_AGENT_HANDHELDS", value_name = "HOST:PORT")]
     pub(crate) handhelds: Option<String>,
     /// This box's LAN address, to share one uplink with the store's other gateways.
@@ -92,7 +92,7 @@ pub(crate) struct RunArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ContentArgs {
-    /// Serve contents to the store's devices and other gateways at this address, over HTTP; "" for no server.
+    /// Serve cached content files to the store's devices and other gateways at this address, over HTTP; "" for no server.
     #[arg(
         long = "content-listen",
         env = "TWIN_AGENT_CONTENT_LISTEN",
@@ -108,7 +108,7 @@ pub(crate) struct ContentArgs {
         default_value_t = 1024
     )]
     pub(crate) cache_mib: u32,
-    /// The minisign public keys that local programs may verify contents with, such as vendor=RWQf6LRC. None by default.
+    /// The minisign public keys that local programs may verify content files with, such as vendor=RWQf6LRC. None by default.
     #[arg(long = "content-keys", env = "TWIN_AGENT_CONTENT_KEYS", value_name = "NAME=KEY", value_delimiter = ',')]
     pub(crate) keys: Vec<String>,
 }

@@ -56,7 +56,7 @@ impl SessionPolls {
         let ids: Vec<TwinId> = self.unchecked.iter().cloned().collect();
         for page in ids.chunks(SYNC_TWINS_MAX) {
             let BoxResponse::Presence(found) = ask(agent, BoxRequest::Presence(page.to_vec())).await? else {
-                bail!("unexpected response from the node to a request for the presence of twins");
+                bail!("unexpected response from the node to a check of which twins exist");
             };
             let mut twins = agent.twins.lock();
             for (id, presence) in found {

@@ -63,7 +63,7 @@ impl InvitedBox {
         devices: &[TwinId],
     ) -> anyhow::Result<()> {
         let failed = devices.iter().filter(|id| agent.serve(id).is_err()).count();
-        tracing::info!(gateway = %credentials.gateway(), devices = devices.len(), failed, "enrolled");
+        tracing::info!(gateway = %credentials.gateway(), devices = devices.len(), failed, "this box is now enrolled as a gateway");
         agent.save(false).await?;
         Ok(self.enrolment.store(credentials)?)
     }

@@ -81,7 +81,7 @@ impl ListOptions {
                 None if is_role => settings[index].role.replace(value.to_owned()).is_some(),
                 None => {
                     return Err(invalid(
-                        "a setting is id, site, ignore, text, number, decimal-point, decimal-comma, boolean, desired.NAME or tags.NAME",
+                        "the setting must be id, site, ignore, text, number, decimal-point, decimal-comma, boolean, desired.NAME or tags.NAME",
                     ));
                 }
             };

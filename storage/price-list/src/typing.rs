@@ -182,7 +182,7 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         }
         if let Some((line, amount)) = cells().next().filter(|_| cells().all(|(_, cell)| cell.is_amount())) {
             let detail = format!(
-                "{} is no number: remove the currency, or choose text if the devices expect text",
+                "{} is not a number: remove the currency, or choose text if the devices expect text",
                 quoted(amount.text)
             );
             return Err(self.problem("type-conflict", line, detail, &["text"]));

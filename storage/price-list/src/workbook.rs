@@ -45,7 +45,7 @@ pub(crate) fn read(bytes: &[u8], name: Option<&str>, header: &HeaderTest<'_>) ->
     match &lists[..] {
         [] => Err(no_header()),
         [name] => read_sheet(&mut workbook, name, header, usize::MAX),
-        _ => Err(choose(format!("{} sheets look like lists", lists.len()), &lists)),
+        _ => Err(choose(format!("{} sheets look like price lists", lists.len()), &lists)),
     }
 }
 

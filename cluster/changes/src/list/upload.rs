@@ -87,7 +87,7 @@ impl Changes {
     pub async fn start_list(&self, id: &ChangeId) -> Result<ChangeList, ChangeError> {
         let lead = self.cell.lead()?;
         if !self.state.listed.lock().insert(id.clone()) {
-            let what = format!("the limit of one list upload at a time for change {id}");
+            let what = format!("another list is being uploaded for change {id}");
             return Err(Refusal::Busy { what, retry_after_ms: 1000 }.into());
         }
         let mut list =
