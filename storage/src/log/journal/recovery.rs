@@ -295,10 +295,14 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
 fn unfinished(file: &dyn StorageBackend, behind: &SlotFrameReader<'_>, rest_is_zero: bool) -> io::Result<u64> {
     if rest_is_zero {
         let (mut at, mut end) = (behind.at, behind.at);
+        let zeros = vec![0; LOOK_BYTES as usize];
         while at < behind.end {
             let mut bytes = vec![0; LOOK_BYTES.min(behind.end - at) as usize];
             file.read(at, &mut bytes)?;
-            if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
+            // Comparing a whole block is many times faster than searching it.
+            if !zeros.starts_with(&bytes)
+                && let Some(last) = bytes.iter().rposition(|byte| *byte != 0)
+            {
                 end = at + last as u64 + 1;
             }
             at += bytes.len() as u64;
