@@ -99,8 +99,7 @@ impl GatewayBackend {
                 let (gateway, twin, how) = (
                     sender.gateway,
                     twin.clone(),
-                    "the twin represents another gateway, so this gateway cannot serve it as a device"
-                        .to_owned(),
+                    "the twin represents another gateway, so this gateway cannot serve it as a device".to_owned(),
                 );
                 self.cell.notify(SecurityEvent::DeviceRefused { gateway, twin, how });
             }

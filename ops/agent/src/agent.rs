@@ -132,14 +132,14 @@ impl Agent {
         };
         let _writing = self.watchdog.begin("writing to the outbox");
         let taken = self.gateway.report_all(reports.iter().map(report).collect::<Result<_, ReportError>>()?).await;
+        let mut twins = self.twins.lock();
         // A full outbox stops no rule.
         if taken.as_ref().err().is_none_or(ReportError::is_full) {
-            edits::hear(self, &reports, taken.is_ok());
+            edits::hear(self, &mut twins, &reports, taken.is_ok());
         }
         taken?;
-        let mut twins = self.twins.lock();
         for (id, patch) in reports {
-            if !patch.is_retained {
+            if !patch.is_retained && id != self.own_id {
                 self.behaviours.post_report(&twins, &id, &patch.values);
             }
             twins.note_report(&id, patch);
@@ -353,6 +353,7 @@ impl Agent {
                 // The other box runs the rules now. If the device returns, their phases come from the cell.
                 if is_withheld {
                     twin.store.assign(site, None);
+                    twin.mark_reported_stale();
                     self.contents.cache.forget(id);
                 } else {
                     self.contents.cache.follow(id, &twin_value(&twin.desired));

@@ -18,7 +18,8 @@ use twin_runner::{FailureKind, Runner, RunnerCommand, Turn};
 use crate::agent::Agent;
 use crate::behaviour_code::CodeCache;
 use crate::limits::{
-    CAUSE_BYTES, CAUSES_BYTES_MAX, CAUSES_MERGE_BYTES, PENDING_EFFECTS_MAX, RULES_TICK, TICK, UNSAVED_TURNS_MAX,
+    CAUSE_BYTES, CAUSES_BYTES_MAX, CAUSES_MERGE_BYTES, EARLY_CAUSES_BYTES_MAX, PENDING_EFFECTS_MAX, RULES_TICK, TICK,
+    UNSAVED_TURNS_MAX,
 };
 use crate::twins::{LocalTwins, Object, twin_value};
 
@@ -30,6 +31,8 @@ pub(crate) struct Behaviours {
     pub(crate) code: CodeCache,
     /// Locked after the twins.
     causes: Mutex<Causes>,
+    /// Causes of devices whose behaviour is not known yet; `None`: the site runs nothing in the store. Locked after the twins.
+    early: Mutex<Option<Causes>>,
     has_causes: Notify,
 }
 
@@ -44,13 +47,13 @@ struct Causes {
 
 impl Behaviours {
     pub(crate) fn new(code: CodeCache) -> Self {
-        Self { code, causes: Mutex::default(), has_causes: Notify::new() }
+        Self { code, causes: Mutex::default(), early: Mutex::new(Some(Causes::default())), has_causes: Notify::new() }
     }
 
     /// Queues the turn for a report. If many causes wait, the report is only counted.
     pub(crate) fn post_report(&self, twins: &LocalTwins, id: &TwinId, patch: &Object) {
         if !runs_on(twins, id, CauseKind::Reported) {
-            return;
+            return self.hold_early(twins, id, patch, |patch| report(patch, 1));
         }
         let mut causes = self.causes.lock();
         if causes.bytes >= CAUSES_MERGE_BYTES || causes.merged.contains_key(id) {
@@ -65,6 +68,7 @@ impl Behaviours {
     /// Queues the turn for an event. Returns `false` if there is no room.
     pub(crate) fn post_event(&self, twins: &LocalTwins, id: &TwinId, name: &str, payload: &impl Serialize) -> bool {
         if !runs_on(twins, id, CauseKind::Event) {
+            self.hold_early(twins, id, payload, |payload| BehaviourCause::Event { name: name.to_owned(), payload });
             return true;
         }
         let (payload, mut causes) = (text_of(payload), self.causes.lock());
@@ -75,6 +79,37 @@ impl Behaviours {
         causes.push(id.clone(), BehaviourCause::Event { name: name.to_owned(), payload }, bytes);
         self.has_causes.notify_one();
         true
+    }
+
+    /// Keeps a cause of a new device until the cell has said whether it has a behaviour. At the limit, the oldest causes are dropped.
+    fn hold_early(
+        &self,
+        twins: &LocalTwins,
+        id: &TwinId,
+        payload: &impl Serialize,
+        cause: impl FnOnce(Option<String>) -> BehaviourCause,
+    ) {
+        if let Some(early) = self.early.lock().as_mut().filter(|_| !has_assignment(twins, id)) {
+            let payload = text_of(payload);
+            let bytes = payload.as_ref().map_or(0, String::len);
+            early.push(id.clone(), cause(payload), bytes);
+            while early.bytes > EARLY_CAUSES_BYTES_MAX {
+                early.pop();
+            }
+        }
+    }
+
+    /// Queues the early causes of the twins that a sync has assigned. A cause without a behaviour is dropped at its turn.
+    pub(crate) fn release_early_causes(&self, twins: &LocalTwins) {
+        let (mut early, mut causes, mut waiting) = (self.early.lock(), self.causes.lock(), Causes::default());
+        for (id, cause, bytes) in early.take().unwrap_or_default().queue {
+            let queue = if has_assignment(twins, &id) { &mut *causes } else { &mut waiting };
+            if queue.bytes < CAUSES_BYTES_MAX {
+                queue.push(id, cause, bytes - CAUSE_BYTES);
+            }
+        }
+        *early = (twins.site.terms().revision > 0).then_some(waiting);
+        self.has_causes.notify_one();
     }
 }
 
@@ -102,6 +137,10 @@ impl Causes {
             }
         }
     }
+}
+
+fn has_assignment(twins: &LocalTwins, id: &TwinId) -> bool {
+    twins.by_id.get(id).is_some_and(|twin| twin.store.has_assignment())
 }
 
 fn runs_on(twins: &LocalTwins, id: &TwinId, kind: CauseKind) -> bool {

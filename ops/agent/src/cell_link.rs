@@ -15,7 +15,7 @@ use crate::agent::Agent;
 use crate::behaviour_code::fetch_assigned;
 use crate::edits::track_revocation;
 use crate::limits::{RULES_TICK, SYNC_EVERY, SYNC_WAIT, TICK};
-use crate::twins::LocalTwins;
+use crate::twins::{LocalTwins, twin_value};
 
 /// Never returns.
 pub(crate) async fn run(agent: Arc<Agent>) {
@@ -152,7 +152,10 @@ fn unassigned(agent: &Agent) -> Vec<TwinId> {
     if twins.site.terms().revision == 0 {
         return Vec::new();
     }
-    let stale = twins.by_id.iter().filter(|(id, twin)| !twin.is_assigned && !twin.is_withheld && **id != agent.own_id);
+    let stale = twins
+        .by_id
+        .iter()
+        .filter(|(id, twin)| !twin.is_assigned && twin.current_desired().is_some() && **id != agent.own_id);
     let attached = stale.map(|(id, _)| id).filter(|id| matches!(agent.gateway.link(id), TwinLink::Attached(_)));
     attached.take(SYNC_TWINS_MAX).cloned().collect()
 }
@@ -188,6 +191,8 @@ fn take_sync(agent: &Agent, SyncResponse { terms, assignments, definitions }: Sy
         let Some(twin) = by_id.get_mut(&id).filter(|twin| !twin.is_withheld) else { continue };
         twin.is_assigned = true;
         if twin.store.assign(site, Some(assignment)) {
+            let reported = twin_value(&twin.live_reported());
+            twin.store.hear_earlier(site, &reported);
             unsaved.insert(id);
         }
     }
@@ -197,4 +202,5 @@ fn take_sync(agent: &Agent, SyncResponse { terms, assignments, definitions }: Sy
         Some(refusal) => agent.health.set("store rules", Err(format!("upgrade the agent: {refusal}"))),
         None => agent.health.forget("store rules"),
     }
+    agent.behaviours.release_early_causes(&twins);
 }

@@ -127,9 +127,8 @@ pub(crate) fn send_soon(gateway: &Gateway, id: &TwinId, answers: Vec<(DeviceAnsw
 /// Evaluates the rules of the twins that have reported.
 ///
 /// Reports that the outbox has not taken will be repeated. Only their last values count, at the next tick, so that a repeat fires no rule again.
-pub(crate) fn hear(agent: &Agent, reports: &[(TwinId, ReportPatch)], are_taken: bool) {
-    let mut twins = agent.twins.lock();
-    let LocalTwins { by_id, site, unsaved, .. } = &mut *twins;
+pub(crate) fn hear(agent: &Agent, twins: &mut LocalTwins, reports: &[(TwinId, ReportPatch)], are_taken: bool) {
+    let LocalTwins { by_id, site, unsaved, .. } = twins;
     for (id, patch) in reports.iter().filter(|(_, patch)| !patch.is_retained) {
         let Some(twin) = by_id.get_mut(id).filter(|twin| twin.store.rules().next().is_some()) else { continue };
         twin.store.hear(site, &twin_value(&patch.values));

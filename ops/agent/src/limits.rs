@@ -48,6 +48,8 @@ pub(crate) const CAUSE_BYTES: usize = 128;
 pub(crate) const CAUSES_MERGE_BYTES: usize = 1 << 20;
 /// Size at which events cause no turn. The merged reports of 16,384 twins stay below it.
 pub(crate) const CAUSES_BYTES_MAX: usize = 4 << 20;
+/// Size of the causes that wait until their devices' behaviours are known: the first reports of a few thousand devices.
+pub(crate) const EARLY_CAUSES_BYTES_MAX: usize = 1 << 20;
 /// Largest body of an edit: room for the largest edit with white space.
 pub(crate) const EDIT_BODY_BYTES_MAX: usize = 16 << 10;
 /// Connections of handhelds, each for one request. Further ones wait until one closes.

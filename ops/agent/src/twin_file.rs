@@ -88,6 +88,7 @@ impl TwinFile {
             let (id, twin) = row?;
             let mut twin: LocalTwin = serde_json::from_slice(twin.value())?;
             twin.store.resume();
+            twin.mark_reported_stale();
             twins.by_id.insert(TwinId::new(id.value())?, twin);
         }
         twins.site = file.meta("site")?.map(|json| serde_json::from_slice(&json)).transpose()?.unwrap_or_default();

@@ -1,6 +1,6 @@
 //! The local copies of the twins that this box serves.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -67,6 +67,9 @@ pub(crate) struct LocalTwin {
     /// Has the device reported since the agent started?
     #[serde(skip)]
     pub(crate) is_heard: bool,
+    /// Members of `reported` whose age is unknown, in whole or in part.
+    #[serde(skip)]
+    stale_members: BTreeSet<String>,
 }
 
 impl LocalTwin {
@@ -87,6 +90,17 @@ impl LocalTwin {
     pub(crate) fn current_desired(&self) -> Option<&Object> {
         (self.version > 0 && !self.is_withheld && !self.is_obsolete())
             .then_some(self.shown.as_ref().unwrap_or(&self.desired))
+    }
+
+    /// Hides the cached reports from new rules, until the device repeats them.
+    pub(crate) fn mark_reported_stale(&mut self) {
+        self.stale_members = self.reported.keys().cloned().collect();
+    }
+
+    /// The members of `reported` that new rules may read.
+    pub(crate) fn live_reported(&self) -> Object {
+        let live = self.reported.iter().filter(|(key, _)| !self.stale_members.contains(*key));
+        live.map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 
     /// Numbers what [`Self::current_desired`] returns.
@@ -140,11 +154,20 @@ impl LocalTwins {
     pub(crate) fn note_report(&mut self, id: &TwinId, patch: ReportPatch) {
         let twin = self.served(id);
         twin.is_heard |= !patch.is_retained;
+        for (key, value) in &patch.values {
+            if patch.is_retained && !value.is_null() {
+                twin.stale_members.insert(key.clone());
+            } else if twin.stale_members.contains(key) && twin.reported.get(key).is_none_or(|old| replaces(value, old))
+            {
+                twin.stale_members.remove(key);
+            }
+        }
         // The node refuses a section that is too large, but says so only later.
         if merge(&mut twin.reported, patch.values)
             && serde_json::to_vec(&twin.reported).is_ok_and(|json| json.len() > REPORTED_BYTES_MAX)
         {
             twin.reported.clear();
+            twin.stale_members.clear();
         }
         if !self.unsaved_reports.contains(id) {
             self.unsaved_reports.insert(id.clone());
@@ -177,6 +200,12 @@ pub(crate) fn merge(target: &mut Object, patch: Object) -> bool {
     has_grown
 }
 
+/// Does a merge patch leave nothing of the old value?
+fn replaces(patch: &Value, old: &Value) -> bool {
+    let (Value::Object(patch), Value::Object(old)) = (patch, old) else { return true };
+    old.iter().all(|(key, old)| patch.get(key).is_some_and(|patch| replaces(patch, old)))
+}
+
 /// Compares values as twins do: `4` equals `4.0`.
 pub(crate) fn is_same(one: &Value, other: &Value) -> bool {
     match (one, other) {
@@ -192,6 +221,21 @@ pub(crate) fn is_same(one: &Value, other: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn new_rules_read_no_value_of_unknown_age() {
+        let (mut twins, id) = (LocalTwins::default(), TwinId::new("fridge-3").unwrap());
+        let object = |json: &str| serde_json::from_str::<Object>(json).unwrap();
+        twins.served(&id).reported =
+            object(r#"{"old": 1, "repeated": 1, "partly": {"a": 1, "b": 1}, "whole": {"a": 1}}"#);
+        twins.served(&id).mark_reported_stale();
+        twins.note_report(&id, ReportPatch { values: object(r#"{"retained": 1}"#), is_retained: true });
+        twins.note_report(
+            &id,
+            ReportPatch::live(object(r#"{"new": 2, "repeated": 1, "partly": {"a": 2}, "whole": {"a": 2}}"#)),
+        );
+        assert_eq!(twins.by_id[&id].live_reported(), object(r#"{"new": 2, "repeated": 1, "whole": {"a": 2}}"#));
+    }
 
     #[test]
     fn retained_values_fill_reported_without_counting_as_heard() {

@@ -258,3 +258,17 @@ fn a_revoked_box_refuses_edits_across_restarts_until_it_connects_again() {
     store.restart_agent();
     assert!(!is_refused(&store));
 }
+
+#[test]
+fn the_first_report_of_a_device_triggers_its_rule_and_its_behaviour() {
+    let mut store = Store::start(&[]);
+    rest(&store, Method::PATCH, "sites/s1/edit-policy", json!({"editable": ["/fan"]}));
+    let rule = json!({"run": "store", "when": "properties.reported.temperature > 8", "desired": {"fan": true}});
+    rest(&store, Method::PUT, "rules/warm", rule);
+    let code = "function turn({ change }) { return { state: change.temperature }; }";
+    rest(&store, Method::PUT, "behaviours/last", json!({"run": "store", "code": code}));
+    // A new session syncs at once.
+    store.restart_agent();
+    assert_eq!(store.ask("PATCH /v1/twins/fridge/reported", r#"{"temperature": 9}"#).0, 202);
+    until_local(&store, "fridge", |twin| twin["desired"]["fan"] == true && twin["behaviour"]["state"] == 9);
+}

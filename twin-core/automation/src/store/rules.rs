@@ -59,6 +59,14 @@ impl StoreTwin {
         }
     }
 
+    /// Gives newly assigned rules the values that were heard before the assignment arrived. Values that a rule already has are kept.
+    pub fn hear_earlier(&mut self, site: &StoreSite, reported: &Value) {
+        let known = std::mem::take(&mut self.heard);
+        self.hear(site, reported);
+        self.heard.retain(|(path, _)| known.iter().all(|(other, _)| other != path));
+        self.heard.extend(known);
+    }
+
     /// Evaluates the rules, and queues an edit for each that starts or ends. Returns whether one did, so that a save is due.
     ///
     /// `ids` are the twin's and the site's, and `now` is on a monotonic clock.

@@ -43,6 +43,11 @@ impl StoreTwin {
         self.assignment.iter().flat_map(|assignment| &assignment.definitions).map(|(revision, _)| *revision)
     }
 
+    /// Has the cell said which definitions select the twin?
+    pub const fn has_assignment(&self) -> bool {
+        self.assignment.is_some()
+    }
+
     /// Takes the cell's assignment; `None`: the box has lost the device, or the site uses no edits. Returns whether a save is due.
     pub fn assign(&mut self, site: &StoreSite, assignment: Option<Assignment>) -> bool {
         if self.assignment == assignment {
