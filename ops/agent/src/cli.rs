@@ -43,10 +43,14 @@ pub(crate) struct TokenArgs {
     pub(crate) local: LocalArgs,
 }
 
+const STATE_DIR: &str = "/var/lib/twin-agent";
+/// As in `twin-agent.service`.
+const SERVICE_SOCKET: &str = "/run/twin-agent/agent.sock";
+
 #[derive(Debug, Args)]
 pub(crate) struct LocalArgs {
     /// Directory for the outbox and the local twins.
-    #[arg(long, env = "TWIN_AGENT_STATE_DIR", value_name = "DIR", default_value = "/var/lib/twin-agent")]
+    #[arg(long, env = "TWIN_AGENT_STATE_DIR", value_name = "DIR", default_value = STATE_DIR)]
     pub(crate) state_dir: PathBuf,
     /// Unix socket of the local API [default: agent.sock in the state directory]
     #[arg(long, env = "TWIN_AGENT_SOCKET", value_name = "PATH")]
@@ -56,6 +60,14 @@ pub(crate) struct LocalArgs {
 impl LocalArgs {
     pub(crate) fn socket(&self) -> PathBuf {
         self.socket.clone().unwrap_or_else(|| self.state_dir.join("agent.sock"))
+    }
+
+    /// The socket of the running agent. Without flags, that may be the one of the package's service.
+    pub(crate) fn socket_to_connect(&self) -> PathBuf {
+        let is_default = self.socket.is_none() && self.state_dir.as_os_str() == STATE_DIR;
+        Some(PathBuf::from(SERVICE_SOCKET))
+            .filter(|socket| is_default && socket.exists())
+            .unwrap_or_else(|| self.socket())
     }
 }
 

@@ -61,7 +61,7 @@ fn main() -> ExitCode {
                 match cli.command {
                     None => service::run(cli.run).await.map(|()| true),
                     Some(Command::Try(trial)) => trial::run(trial).await,
-                    Some(Command::Status(local)) => api::print_status(&local.socket()),
+                    Some(Command::Status(local)) => api::print_status(&local.socket_to_connect()),
                     Some(Command::Token(TokenCommand::Block(args))) => api::block_token(&args, true),
                     Some(Command::Token(TokenCommand::Unblock(args))) => api::block_token(&args, false),
                 }

@@ -1,5 +1,6 @@
 //! Starts the agent, and runs it until a signal or a failure.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -54,7 +55,7 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
             _ = interrupt.recv() => return Ok(()),
             enrolled = invited.credentials() => enrolled?,
         },
-        None => (Credentials::load(credentials.context("--credentials or --invitation is required")?)?, None),
+        None => (load_credentials(&credentials.context("--credentials or --invitation is required")?)?, None),
     };
     let own_id = TwinId::new(&format!("{}@{}", credentials.name, credentials.site))
         .context("the gateway's name and site are too long for a twin id")?;
@@ -138,4 +139,16 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     let saved = agent.save(true).await;
     agent.gateway.shutdown().await;
     outcome.and(saved)
+}
+
+fn load_credentials(path: &Path) -> anyhow::Result<Credentials> {
+    /// The systemd unit supplies this in place of a file that does not exist.
+    const PLACEHOLDER: &[u8] = b"missing";
+    let is_short = path.metadata().is_ok_and(|metadata| metadata.len() == PLACEHOLDER.len() as u64);
+    if is_short && std::fs::read(path).is_ok_and(|bytes| bytes == PLACEHOLDER) {
+        bail!(
+            "/etc/twin-agent/credentials.json is missing: create it with `twinctl gateway add`, or set TWIN_AGENT_INVITATION"
+        );
+    }
+    Ok(Credentials::load(path)?)
 }

@@ -19,7 +19,7 @@ pub(crate) fn print_status(socket: &Path) -> anyhow::Result<bool> {
 /// Blocks or unblocks a token on the running agent.
 pub(crate) fn block_token(TokenArgs { name, local }: &TokenArgs, is_blocked: bool) -> anyhow::Result<bool> {
     let (method, done) = if is_blocked { ("PUT", "blocked") } else { ("DELETE", "unblocked") };
-    let answer = ask(&local.socket(), &format!("{method} /v1/blocked-tokens/{name}"))?;
+    let answer = ask(&local.socket_to_connect(), &format!("{method} /v1/blocked-tokens/{name}"))?;
     ensure!(answer["blocked"] == is_blocked, "{}", answer["detail"].as_str().unwrap_or("unexpected response"));
     println!("token {name}: {done} on this box");
     Ok(true)
