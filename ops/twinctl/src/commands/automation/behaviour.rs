@@ -54,16 +54,25 @@ pub(in crate::commands) fn run(
                     body[member] = values.into_iter().filter(|value| !value.is_empty()).collect::<Value>();
                 }
             }
+            let note =
+                if matches_nothing(client, &body["where"]) { "; the behaviour matches no twins yet" } else { "" };
             let response = client.ask(Request::new(Method::PUT, path(&name)?).json(body))?;
             let done = if response.status == 201 { "created" } else { "replaced" };
-            report(output, &response.body, &format!("behaviour {name}: {done}"))
+            report(output, &response.body, &format!("behaviour {name}: {done}{note}"))
         }
         BehaviourCommand::List => {
-            let heading = ["BEHAVIOUR", "SCRIPT", "SHA-256", "ON", "WHERE"];
+            let heading = ["BEHAVIOUR", "SCRIPT", "SHA-256", "ON", "RUN", "WHERE"];
             list(client, output, &DefinitionKind::Behaviour.path(), &heading, add_behaviour)
         }
         BehaviourCommand::Show { twin: Some(twin), .. } => {
-            output.document(&client.get(of_twin(&twin, "behaviour")?)?.body)
+            let response = client.get(of_twin(&twin, "behaviour")?)?;
+            // A site's token cannot read definitions, and gets no note.
+            if let Some(name) = response.read::<Value>()?["behaviour"].as_str()
+                && stored(client, path(name)?).ok().flatten().is_some_and(|definition| definition["run"] == "store")
+            {
+                eprintln!("this behaviour runs in the store: read its state from the agent, at GET /v1/twins/{twin}");
+            }
+            output.document(&response.body)
         }
         BehaviourCommand::Show { name, .. } => output.document(&client.get(path(&name.unwrap_or_default())?)?.body),
         BehaviourCommand::Logs { name } => {
@@ -108,6 +117,14 @@ fn stored(client: &Client, path: ApiPath) -> Result<Option<Value>, CommandError>
     }
 }
 
+/// Is a condition known to select no twin, as after a typo?
+fn matches_nothing(client: &Client, condition: &Value) -> bool {
+    let Some(condition) = condition.as_str() else { return false };
+    let query = json!({"query": format!("SELECT COUNT() AS n FROM devices WHERE {condition}")});
+    let response = client.ask(Request::new(Method::POST, ApiPath::new("query")).json(query).only_reads());
+    response.and_then(|response| response.read::<Value>()).is_ok_and(|result| result["items"][0]["n"] == 0)
+}
+
 fn dry_run(client: &Client, output: ResultPrinter, arguments: BehaviourTestArgs) -> Result<(), CommandError> {
     let BehaviourTestArgs { file, twin, reported, message, event, reminder, state } = arguments;
     let mut body = code(&file)?;
@@ -137,9 +154,10 @@ fn dry_run(client: &Client, output: ResultPrinter, arguments: BehaviourTestArgs)
 fn add_behaviour(table: &mut TextTable, Definition { name, body, .. }: Definition) {
     let text = |member: &str| body.get(member).and_then(Value::as_str).unwrap_or("-").to_owned();
     let on = body.get("on").and_then(Value::as_array).map(|on| on.iter().filter_map(Value::as_str).collect::<Vec<_>>());
-    let default = if text("run") == "store" { "reported" } else { "reported,message,reminder" };
+    let (run, default) =
+        if text("run") == "store" { ("store", "reported") } else { ("cluster", "reported,message,reminder") };
     let on = on.map_or_else(|| default.to_owned(), |on| on.join(","));
-    table.row([name, text("script"), text("sha256").chars().take(12).collect(), on, text("where")]);
+    table.row([name, text("script"), text("sha256").chars().take(12).collect(), on, run.to_owned(), text("where")]);
 }
 
 fn of_twin(twin: &str, resource: &str) -> Result<ApiPath, twin_client::Error> {

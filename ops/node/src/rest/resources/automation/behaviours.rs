@@ -135,7 +135,7 @@ fn parsed(text: Option<&[u8]>) -> Json {
 
 #[utoipa::path(
     post, path = "/api/v1/behaviours/{name}/rollback", tag = "automation", operation_id = "rollBackBehaviour",
-    summary = "Restores the previous version of a behaviour", description = "The twins keep their state. The replaced version is discarded.",
+    summary = "Restores the previous version of a behaviour", description = "Each twin keeps the state that the behaviour has stored. The newer version of the code is discarded.",
     responses(
         (status = 200, description = "Restored", body = DefinitionBody<'_>),
         (status = 404, description = "Behaviour not found"),
@@ -239,7 +239,7 @@ pub(crate) async fn send(
     let has_key = once.is_some();
     let sent = rest.cluster.automation().send_message(&twin, (name, &content), once).await?;
     let (id, is_replayed) = sent.ok_or_else(|| {
-        let detail = format!("twin {twin} has no behaviour (user script) that handles messages: deploy one with `message` in its `on` list");
+        let detail = format!("twin {twin} has no behaviour (user script) that handles messages: deploy one that runs in the cluster, with `message` in its `on` list");
         HttpProblem::new(StatusCode::CONFLICT, "undeliverable", detail)
     })?;
     // An id contains neither quotes nor backslashes.
