@@ -145,7 +145,9 @@ pub enum ChangeError {
     #[error("change {0} already exists with a different definition: choose another id")]
     Exists(ChangeId),
     /// The change has begun, and takes no list any more.
-    #[error("change {0} does not accept a list: it has already started, or selects its twins by a condition")]
+    #[error(
+        "change {0} does not accept a list: it has already started, or selects its twins by a condition; choose another name"
+    )]
     Begun(ChangeId),
     /// The change has ended.
     #[error("change {0} has already ended: start a new change")]

@@ -58,7 +58,7 @@ export const change = {
     const shown = query.has('all') ? open : open.slice(0, STORES_SHOWN);
     const lateShown = query.has('all') ? late : late.slice(0, LATE_SHOWN);
     const heading = !data.begunAt ? data.state === 'scheduled' && data.startAt ? `${id} is scheduled for ${when(data.startAt)}` : `${id}: ${states[data.state].toLowerCase()}`
-      : all ? [method ? [method.name, ' succeeded'] : 'Applied', ` on ${percent(done, all)} of ${many(all, 'device')}`] : 'This change has no devices';
+      : all ? [method ? [method.name, ' succeeded'] : counts.superseded ? 'Applied or superseded' : 'Applied', ` on ${percent(done, all)} of ${many(all, 'device')}`] : 'This change has no devices';
     return [
       h('h1', heading, data.begunAt && open.length > 0 && `; ${many(open.length, 'store')} remaining`),
       h('div', { class: 'row' }, h('p', { class: 'lead' }, h('strong', states[data.state]), ` · ${id} by ${data.by}`, waves.length > 1 && ` · wave ${Math.min(data.wave, waves.length)} of ${waves.length}`,
@@ -75,7 +75,7 @@ export const change = {
           late.length > 0 && section('Remaining devices', lateTable('Remaining devices', lateShown, method),
             late.length > lateShown.length && h('p', link(listAddress(id, 'left'), 'Show all remaining devices'))),
         ),
-        h('div', section('Devices', facts(Object.entries(wordsOf(data)).map(([state, says]) => [says, number(data, state)]))), section('Details', facts(given(data))))),
+        h('div', section('Devices', facts(Object.entries(wordsOf(data)).map(([state, says]) => [says, number(data, state)]))), given(data).length > 0 && section('Details', facts(given(data))))),
     ];
   },
 };

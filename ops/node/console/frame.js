@@ -184,7 +184,7 @@ function askSoon() {
 /** @param {Refusal} refusal */
 const silence = refusal => notice(
   refusal.status === 0 ? `No response from this node since ${when(answeredAt)}` : `The cluster has been unavailable since ${when(answeredAt)}`,
-  'The data below is from that time. Stores keep working, and no reports are lost.',
+  'Any data below is from that time. Stores keep working, and no reports are lost.',
   refusal.status === 0 ? 'Retrying every second. You can also open the console on any other node.'
     : `Retrying every second; run twinctl doctor to diagnose the problem. Last error: ${refusal.message}`);
 

@@ -6,7 +6,6 @@ import { previewParts } from './preview.js';
 const FILE_MIB_MAX = 128;
 const FAULTS_SHOWN = 10;
 const UPLOAD_TIMEOUT_MS = 20 * 60_000;
-const WAVES = [{ percent: 0.01 }, { percent: 10 }, { percent: 100 }];
 
 /** @typedef {import('./types.d.ts').ListReport} ListReport */
 
@@ -16,10 +15,19 @@ export function priceListForm(rule) {
   const file = h('input', { id: 'list', type: 'file', required: true, accept: '.csv,.tsv,.txt,.xlsx', 'aria-describedby': 'list-wrong columns' });
   const id = h('input', { id: 'list-id', required: true, spellcheck: 'false', autocomplete: 'off', maxlength: 64, pattern: '[A-Za-z0-9._\\-]+', placeholder: 'prices-1224', title: 'Letters, digits, dots, dashes and underscores' });
   const pace = h('select', { id: 'list-pace' }, h('option', { value: 'waves' }, 'In waves: one store, then 10 %, then all'), h('option', { value: 'all' }, 'All at once'));
+  const pilot = h('input', { id: 'list-pilot', spellcheck: 'false', autocomplete: 'off', placeholder: 'Default: the first store by id' });
+  const waves = () => [pilot.value.trim() ? { sites: [pilot.value.trim()] } : { percent: 0.01 }, { percent: 10 }, { percent: 100 }];
+  pace.addEventListener('change', () => { pilot.disabled = pace.value !== 'waves'; });
   const options = h('textarea', { id: 'list-options', rows: 2, spellcheck: 'false', placeholder: 'column Notes=ignore\nremoveMarker DELETE' });
   const look = h('button', 'Preview list'), begin = h('button', { class: 'main', hidden: true });
   /** The bytes that were previewed, and the number of their faulty lines. */
   let content = new Blob(), skipped = 0;
+  /** The options that were chosen by a button. They resolve doubts about one file, and would hide those about the next. @type {string[]} */
+  let chosen = [];
+  file.addEventListener('change', () => {
+    options.value = options.value.split('\n').filter((/** @type {string} */ line) => !chosen.includes(line)).join('\n');
+    chosen = [];
+  });
   const back = () => {
     begin.hidden = true;
     found.textContent = wrong.textContent = '';
@@ -33,6 +41,7 @@ export function priceListForm(rule) {
     h('span', { class: 'wrong' }, line && [`Line ${line}`, column && [', column ', column], ': '], detail),
     choices.map(({ name, value }) => [' ', h('button', { type: 'button', onclick: () => {
       options.value = `${options.value.trim()}\n${name} ${value}`.trim();
+      chosen.push(`${name} ${value}`);
       // A placeholder is for the user to replace.
       /HEADER=|\.NAME$/.test(value) ? options.focus() : look.click();
     } }, `${name} ${value}`)]));
@@ -43,15 +52,17 @@ export function priceListForm(rule) {
     const bytes = await file.files[0].arrayBuffer().catch(() => { throw new Refusal(400, 'unreadable', 'The file was changed or moved. Choose it again.'); });
     content = new Blob([bytes], { type: 'application/octet-stream' });
     /** @type {ListReport & { preview: import('./types.d.ts').ChangePreview }} */
-    const report = await ask('POST', `/lists:preview${pace.value === 'waves' ? query(['waves', JSON.stringify(WAVES)]) : query()}`, content, UPLOAD_TIMEOUT_MS);
+    const report = await ask('POST', `/lists:preview${pace.value === 'waves' ? query(['waves', JSON.stringify(waves())]) : query()}`, content, UPLOAD_TIMEOUT_MS);
     const columns = report.columns.map(({ header, role, property, type }) => [header, role === 'key' ? `selects devices by ${property}` : property ?? role, type]);
-    found.replaceChildren(h('div', columns.length > 0 && [table('Columns', [['Column'], ['Used as'], ['Type']], columns), previewParts(report.preview)], faults(report)));
+    const warnings = report.columns.filter(column => column.typeFrom === 'cells').map(({ property }) =>
+      h('p', { class: 'wrong' }, `${property} is a new property, which none of these devices has. Check the column's header.`));
+    found.replaceChildren(h('div', columns.length > 0 && [table('Columns', [['Column'], ['Used as'], ['Type']], columns), warnings, previewParts(report.preview)], faults(report)));
     skipped = report.refused;
     begin.textContent = skipped ? 'Start without these lines' : 'Start rollout';
     begin.hidden = !report.preview.twins;
   };
   const send = async () => {
-    await ask('POST', '/changes', { id: id.value, list: true, ...pace.value === 'waves' && { waves: WAVES, ...rule } });
+    await ask('POST', '/changes', { id: id.value, list: true, ...pace.value === 'waves' && { waves: waves(), ...rule } });
     /** @type {ListReport} */
     const report = await ask('PUT', path`/changes/${id.value}/list` + query(), content, UPLOAD_TIMEOUT_MS);
     if (report.problems.length || report.refused > skipped) return found.replaceChildren(h('div', h('p', 'Devices have changed since the preview. Nothing was started.'), faults(report)));
@@ -77,6 +88,7 @@ export function priceListForm(rule) {
   };
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: back },
     h('label', { for: 'list' }, 'File (CSV or xlsx)'), file, h('label', { for: 'list-id' }, 'Name'), id, h('label', { for: 'list-pace' }, 'Rollout'), pace,
+    h('label', { for: 'list-pilot' }, 'Id of the pilot store'), pilot,
     h('label', { for: 'list-options' }, 'Options, one per line'), options, wrong, found, h('div', { class: 'buttons' }, look, begin),
     h('p', { id: 'columns', class: 'soft' }, 'Select devices with an ', h('code', 'id'), ' column, or with ', h('code', 'site'), ' and tag columns such as ', h('code', 'tags.sku'), '. Other columns, such as ', h('code', 'price'), ', set desired properties.'));
 }

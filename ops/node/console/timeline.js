@@ -11,7 +11,7 @@ const TAIL = 0.08;
 const seconds = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
 
 /** @param {import('./types.d.ts').Change} change @param {number} all Its devices that are still there. */
-export function timelineSection({ timeline: samples, begunAt, endedAt, method }, all) {
+export function timelineSection({ timeline: samples, begunAt, endedAt, method, counts }, all) {
   if (!samples?.length || !begunAt || !all) return null;
   const from = Date.parse(begunAt), at = (/** @type {ChangeSample} */ sample) => Math.max(from, Date.parse(sample.at));
   const last = /** @type {ChangeSample} */ (samples.at(-1));
@@ -26,7 +26,7 @@ export function timelineSection({ timeline: samples, begunAt, endedAt, method },
     class: look, d: `M0 ${HEIGHT}${samples.map(sample => `H${x(at(sample))}V${(HEIGHT * (1 - Math.min(1, top(sample) / all))).toFixed(1)}`).join('')}H${WIDTH}V${HEIGHT}z`,
   });
   const firsts = samples.filter((sample, i) => i === 0 || sample.wave !== samples[i - 1].wave);
-  const names = method ? ['Succeeded', 'Failed', 'In progress'] : ['Applied', 'Rejected', 'In progress'];
+  const names = method ? ['Succeeded', 'Failed', 'In progress'] : [counts.superseded ? 'Applied or superseded' : 'Applied', 'Rejected', 'In progress'];
   const key = (/** @type {string} */ look, /** @type {string} */ text) => h('li', h('span', { class: `key ${look}` }), text);
   return section('Progress',
     h('div', { class: 'timeline' },

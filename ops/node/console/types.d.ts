@@ -97,7 +97,7 @@ export type ChangePreview = {
 };
 type ListProblem = { line: number | null; column: string | null; detail: string; options: { name: string; value: string }[] };
 export type ListReport = {
-  problems: ListProblem[]; refused: number; faults: ListProblem[]; columns: { header: string; role: string; property: string | null; type: string | null }[];
+  problems: ListProblem[]; refused: number; faults: ListProblem[]; columns: { header: string; role: string; property: string | null; type: string | null; typeFrom: string | null }[];
 };
 
 /** An element, a text, or nothing; in lists of any depth. */

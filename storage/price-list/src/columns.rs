@@ -96,6 +96,8 @@ pub(crate) fn read<'a>(
         let given = setting.and_then(|setting| setting.role.as_deref());
         let role = match role_named(given.unwrap_or(header)) {
             _ if header.is_empty() || given == Some("ignore") => ColumnRole::Ignored,
+            // The console's download has these read-only fields.
+            _ if given.is_none() && ["connectionState", "lastActivityTime"].contains(&header) => ColumnRole::Ignored,
             None | Some(ColumnRole::Value(ListField { is_tag: false, .. })) if ignores_rest && setting.is_none() => {
                 ColumnRole::Ignored
             }

@@ -28,7 +28,7 @@ pub enum FrameError {
         message: String,
     },
     /// The stream failed below the frames.
-    #[error("the stream failed: {0}")]
+    #[error("I/O error on the network connection: {0}")]
     Io(#[from] std::io::Error),
 }
 

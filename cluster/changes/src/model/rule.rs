@@ -40,7 +40,7 @@ pub(crate) fn judge(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts, moment: Wav
     if concerned == 0 && wave.twins() > 0 && rule.next_applied.is_some() {
         let ChangeTwinCounts { superseded, gone, .. } = wave;
         return RolloutDecision::Pause(format!(
-            "no device in the wave confirmed the change: {superseded} twins were overwritten, and {gone} no longer exist"
+            "no device in the wave confirmed the change (overwritten twins: {superseded}, deleted or moved: {gone})"
         ));
     }
     if concerned == 0 || rule.next_applied.or(rule.halt_rejected).is_none() {
@@ -154,10 +154,7 @@ mod tests {
     #[test]
     fn a_wave_that_was_overwritten_or_deleted_does_not_pass_next() {
         let undone = ChangeTwinCounts { gone: 5, superseded: 3, ..ChangeTwinCounts::default() };
-        assert!(is_pause(
-            &judge(&RULE, &undone, WavePhase::Settling),
-            "3 twins were overwritten, and 5 no longer exist"
-        ));
+        assert!(is_pause(&judge(&RULE, &undone, WavePhase::Settling), "overwritten twins: 3, deleted or moved: 5"));
         assert_eq!(
             judge(&WaveAdvanceRule { next_applied: None, ..RULE }, &undone, WavePhase::Settling),
             RolloutDecision::Next

@@ -118,7 +118,9 @@ fn twinctl_tries_runs_and_rolls_back_the_example_behaviours() {
     fridge.says("behaviour test --twin fridge-3", Some(&store_js), 1, "store.js:");
 
     fridge.says("behaviour put fridge", Some(&fridge_js), 2, "needs --where");
-    fridge.says("behaviour put fridge --where deviceId='fridge-3'", Some(&fridge_js), 0, "fridge: created");
+    fridge.says("behaviour put fridge --where deviceId='fridge-3'", Some(&fridge_js), 0, "fridge: created\n");
+    fridge.says("behaviour put typo --where deviceId='frige-3'", Some(&fridge_js), 0, "matches no twins yet");
+    fridge.says("behaviour rm typo", None, 0, "deleted");
     fridge.says("behaviour put store --where deviceId='store-17' --on message", Some(&store_js), 0, "store: created");
     fridge.says("behaviour ls", None, 0, "store.js");
     fridge.says("behaviour send store-17 warm true", None, 0, "accepted");

@@ -177,3 +177,10 @@ fn large_numbers_and_real_dates_pass() {
 fn a_name_that_looks_like_a_date_passes_among_other_names() {
     assert_eq!(read("id;x\na;Mars 12\nb;Milk", "{}", ""), r#"a {"x":"Mars 12"}; b {"x":"Milk"}"#);
 }
+
+#[test]
+fn the_read_only_fields_of_a_downloaded_device_list_are_ignored() {
+    let list =
+        "deviceId,site,properties.desired.x,connectionState,lastActivityTime\na,s1,2,Connected,2026-12-24T06:00:00Z";
+    assert_eq!(read(list, "{}", ""), r#"a {"x":2}"#);
+}

@@ -107,6 +107,7 @@ impl<'a> ListFile<'a> {
             output.document(&answer.body)?;
         } else if report.problems.is_empty() {
             super::preview::show(self.start, &format!("{}\n{}", report.column_table().render(), preview.render()))?;
+            warn_of_empty_waves(&preview.waves);
         }
         report.print_problems();
         let change = match report.refused {

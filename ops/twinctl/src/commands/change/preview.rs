@@ -19,7 +19,7 @@ use crate::table::printable;
 pub(super) struct Preview {
     twins: u64,
     sites: u64,
-    waves: Vec<WaveSize>,
+    pub(super) waves: Vec<WaveSize>,
     unchanged: u64,
     refused: u64,
     refusals: Vec<Example>,

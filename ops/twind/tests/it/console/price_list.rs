@@ -22,6 +22,17 @@ fn a_price_list_is_read_as_spreadsheets_save_it_and_its_faults_are_named_before_
     browser.shows("from a price list");
     browser.is_accessible();
 
+    // An option that was chosen for one file does not decide the next.
+    browser.write("list-id", "prices");
+    for price in ["1.299", "2.499"] {
+        let list = dir.path().join(format!("{price}.csv"));
+        std::fs::write(&list, format!("id;price;Preis\nmilk;{price};1\n")).unwrap();
+        browser.write("list", list.to_str().unwrap());
+        browser.press_until("Preview list", &format!("the separator in \"{price}\" is ambiguous"));
+        browser.press("decimal comma");
+        browser.shows("desired.Preis is a new property");
+    }
+
     // Windows-1252, with a line that no device has and a text where a device has a number.
     let list = dir.path().join("prices.csv");
     std::fs::write(
@@ -30,7 +41,7 @@ fn a_price_list_is_read_as_spreadsheets_save_it_and_its_faults_are_named_before_
     )
     .unwrap();
     browser.write("list", list.to_str().unwrap());
-    browser.write("list-id", "prices");
+    browser.write("list-pilot", "default");
     browser.press_until("Preview list", "Line 1, column Store: the column seems to contain site ids");
     browser.press("column Store=site");
     for text in [
