@@ -29,6 +29,7 @@ mod show;
 mod sparkline;
 mod stop;
 mod trio;
+mod webhook;
 mod workplace;
 
 /// The id of the main store.

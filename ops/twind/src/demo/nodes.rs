@@ -37,9 +37,13 @@ pub(crate) struct NodeActivity {
 
 impl DemoNodes {
     /// Starts them. Says whether the REST had to take another port than usual.
-    pub(crate) async fn start(args: &DemoArgs, workplace: &DemoDataDir) -> anyhow::Result<(Self, bool)> {
+    pub(crate) async fn start(
+        args: &DemoArgs,
+        workplace: &DemoDataDir,
+        sink_host: &str,
+    ) -> anyhow::Result<(Self, bool)> {
         if args.nodes == 1 || workplace.has_one_node() {
-            let (node, other_port) = start_one(args, workplace).await?;
+            let (node, other_port) = start_one(args, workplace, sink_host).await?;
             return Ok((Self::One(Box::new(node)), other_port));
         }
         if args.quic.is_some() {
@@ -48,8 +52,9 @@ impl DemoNodes {
         let is_taken = args.http.is_none() && std::net::TcpListener::bind(HTTP_USUAL).is_err();
         let usual = if is_taken { ANY.to_owned() } else { HTTP_USUAL.to_string() };
         let (folder, http) = (workplace.path().to_owned(), args.http.map_or(usual, |http| http.to_string()));
-        let traces = args.traces.clone();
-        let trio = tokio::task::spawn_blocking(move || ThreeNodeCluster::start(&folder, &http, &traces)).await??;
+        let (traces, sink_host) = (args.traces.clone(), sink_host.to_owned());
+        let trio =
+            tokio::task::spawn_blocking(move || ThreeNodeCluster::start(&folder, &http, &traces, sink_host)).await??;
         Ok((Self::Three(Arc::new(trio)), is_taken))
     }
 
@@ -123,8 +128,9 @@ impl DemoNodes {
     }
 }
 
-async fn start_one(args: &DemoArgs, workplace: &DemoDataDir) -> anyhow::Result<(Node, bool)> {
+async fn start_one(args: &DemoArgs, workplace: &DemoDataDir, sink_host: &str) -> anyhow::Result<(Node, bool)> {
     let mut options = NodeOptions::local(workplace.path());
+    options.sink_hosts = vec![sink_host.parse().map_err(anyhow::Error::msg)?];
     options.http = args.http.unwrap_or(HTTP_USUAL);
     if let Some(quic) = args.quic {
         options.quic = quic;

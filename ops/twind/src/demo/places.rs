@@ -81,8 +81,7 @@ fn start(folder: &Path, traces: &TracesArgs) -> anyhow::Result<MultiZoneCluster>
         let at = NodeAddresses { http: ANY.to_owned(), quic: ANY.to_owned(), peer: peer.to_string() };
         let start = NodeStart { name: name.to_owned(), data_dir: folder.join(name), at, join, traces: traces.clone() };
         let (front, wire) = (FRONT.to_string(), wires.to(peer)?.to_string());
-        let (process, url, quic) =
-            start.run_with(&["--zone", zone, "--advertise", &front, "--advertise-peer", &wire])?;
+        let (process, url, quic) = start.run(&["--zone", zone, "--advertise", &front, "--advertise-peer", &wire])?;
         let quic: SocketAddr = quic.parse()?;
         if zone == "berlin" {
             wires.set_apart(quic);

@@ -35,7 +35,7 @@ pub(crate) async fn run(rest: Client, labels: Vec<TwinId>, seed: u64, stop: Canc
         let first = rng.random_range(0..labels.len());
         let prices: Vec<(TwinId, f64)> = (0..count)
             .map(|offset| {
-                let cents = f64::from(rng.random_range(29_u32..4_999));
+                let cents = f64::from(rng.random_range(29_u32..799));
                 let sign = if rng.random_ratio(1, MISTAKE_ONE_IN) { -1.0 } else { 1.0 };
                 (labels[(first + offset) % labels.len()].clone(), sign * cents / 100.0)
             })

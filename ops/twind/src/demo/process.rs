@@ -47,12 +47,9 @@ pub(crate) const ANY: &str = "127.0.0.1:0";
 
 impl NodeStart {
     /// Starts the process, waits until it serves, and says where its REST and its gateways' port are. Blocks.
-    pub(crate) fn run(&self) -> anyhow::Result<(NodeProcess, String, String)> {
-        self.run_with(&[])
-    }
-
-    /// Starts the process as [`Self::run`] does, with more options of `twind serve`.
-    pub(crate) fn run_with(&self, options: &[&str]) -> anyhow::Result<(NodeProcess, String, String)> {
+    ///
+    /// `options` are further flags of `twind serve`.
+    pub(crate) fn run(&self, options: &[&str]) -> anyhow::Result<(NodeProcess, String, String)> {
         let log = self.log_path();
         let log_file = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
         let program = std::env::current_exe().context("cannot find the twind executable")?;

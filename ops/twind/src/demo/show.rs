@@ -35,6 +35,7 @@ use super::prices;
 use super::screen::DemoTerminal;
 use super::sparkline::Sparkline;
 use super::stop::DemoStopSignals;
+use super::webhook;
 use super::workplace::{DemoDataDir, resident_bytes};
 
 /// Between two pictures. Not in step with the gateways, which report twice a second: the pictures would all show the same one in
@@ -61,8 +62,9 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
     options.sample_ratio = args.traces.trace_ratio;
     let telemetry = telemetry::start(&options)?;
     let workplace = DemoDataDir::new(args.data_dir.clone())?;
+    let sink_host = webhook::listen().context("cannot start the webhook receiver")?;
     let (nodes, other_port) = {
-        let mut starting = pin!(DemoNodes::start(&args, &workplace));
+        let mut starting = pin!(DemoNodes::start(&args, &workplace, &sink_host));
         tokio::select! {
             started = &mut starting => started?,
             () = stop.wanted() => {
@@ -76,7 +78,7 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
         }
     };
     let outcome = tokio::select! {
-        outcome = show(&args, &workplace, &nodes, other_port, telemetry.exports(), &mut stop) => outcome,
+        outcome = show(&args, &workplace, &nodes, sink_host, other_port, telemetry.exports(), &mut stop) => outcome,
         failure = nodes.failed() => Err(failure),
     };
     nodes.shutdown().await;
@@ -88,6 +90,7 @@ async fn show(
     args: &DemoArgs,
     workplace: &DemoDataDir,
     nodes: &DemoNodes,
+    sink_host: String,
     other_port: bool,
     traced: bool,
     stop: &mut DemoStopSignals,
@@ -100,6 +103,7 @@ async fn show(
         let site = json!({"title": store_title(0), "enrolment": "open", "uplink": {"mode": "one"}});
         let request = Request::new(Method::PUT, ApiPath::new("sites").segment(SITE)?).json(site).repeatable();
         let site = asking.send(&request).context("failed to create the main store")?.json()?;
+        webhook::define(&asking, &sink_host).context("failed to create the webhook sink")?;
         fridge::define(&asking).context("failed to create the fridge rule")?;
         let prepared = prepare(&asking, &site, &folder, gateways)?;
         fridge::define_behaviours(&asking).context("failed to create the fridge behaviours")?;

@@ -45,12 +45,13 @@ pub(crate) struct ThreeNodeCluster {
     rest: Client,
     first_url: String,
     quic: String,
+    sink_host: String,
     seen: Arc<Mutex<ClusterStatus>>,
 }
 
 impl ThreeNodeCluster {
     /// Starts them, or those of an earlier run again. Blocks until writes survive the loss of any of them.
-    pub(crate) fn start(folder: &Path, http: &str, traces: &TracesArgs) -> anyhow::Result<Self> {
+    pub(crate) fn start(folder: &Path, http: &str, traces: &TracesArgs, sink_host: String) -> anyhow::Result<Self> {
         let known = read_addresses(&folder.join(ADDRESSES_FILE));
         let mut members: Vec<DemoMember> = Vec::new();
         let mut urls = Vec::new();
@@ -68,7 +69,7 @@ impl ThreeNodeCluster {
             };
             let traces = traces.clone();
             let mut start = NodeStart { data_dir: folder.join(&name), name, at, join, traces };
-            let (process, url, quic) = start.run()?;
+            let (process, url, quic) = start.run(&["--sink-hosts", &sink_host])?;
             start.join = None;
             (start.at.http, start.at.quic) = (url.split("//").last().unwrap_or_default().to_owned(), quic);
             urls.push(url);
@@ -88,10 +89,16 @@ impl ThreeNodeCluster {
             copy_private(&folder.join("n1").join(name), &folder.join(name))?;
         }
         let quic = members.iter().map(|member| &*member.start.at.quic).collect::<Vec<_>>().join(",");
+        // The first node serves the console, which should outlive the kill of the active node.
+        for step in ["nodes/n1/drain", "nodes/n1/resume"] {
+            if let Err(error) = rest.send(&Request::new(Method::POST, ApiPath::new(step)).repeatable()) {
+                tracing::warn!(%error, "failed to make the console's node a standby");
+            }
+        }
         let seen = Arc::new(Mutex::new(ClusterStatus::default()));
         look(rest.clone(), Arc::downgrade(&seen));
         let first_url = urls.swap_remove(0);
-        Ok(Self { members: Mutex::new(members), rest, first_url, quic, seen })
+        Ok(Self { members: Mutex::new(members), rest, first_url, quic, sink_host, seen })
     }
 
     /// The REST, through whichever node answers.
@@ -132,7 +139,7 @@ impl ThreeNodeCluster {
             members.iter().filter(|member| member.process.is_none()).map(|member| member.start.clone()).collect()
         };
         for start in missing {
-            let (process, ..) = start.run()?;
+            let (process, ..) = start.run(&["--sink-hosts", &self.sink_host])?;
             let mut members = self.members.lock();
             if let Some(member) = members.iter_mut().find(|member| member.start.name == start.name) {
                 member.process = Some(process);

@@ -1,0 +1,30 @@
+//! A sink that sends the demo's alarms to a receiver in this process.
+
+use std::time::Duration;
+
+use serde_json::json;
+use twin_client::{Client, DefinitionKind};
+use twin_wires::Receiver;
+
+/// Interval at which the received requests are discarded.
+const DISCARD_EVERY: Duration = Duration::from_secs(10);
+
+/// Starts the receiver, and returns its address.
+pub(crate) fn listen() -> std::io::Result<String> {
+    let receiver = Receiver::start()?;
+    let address = receiver.addr.to_string();
+    tokio::spawn(async move {
+        let mut ticks = tokio::time::interval(DISCARD_EVERY);
+        loop {
+            ticks.tick().await;
+            receiver.take();
+        }
+    });
+    Ok(address)
+}
+
+/// Puts the sink, whose address is new in each run. Blocks.
+pub(crate) fn define(rest: &Client, address: &str) -> Result<(), twin_client::Error> {
+    let sink = json!({"format": "webhook", "url": format!("http://{address}/alarms"), "send": ["alarm"]});
+    rest.put_definition(DefinitionKind::Sink, "service-desk", &sink).map(drop)
+}
