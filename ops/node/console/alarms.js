@@ -24,7 +24,7 @@ export const alarms = {
     const unacknowledged = items.filter(alarm => !alarm.acknowledged).length;
     return [
       h('h1', items.length ? `${many(items.length, kind)}${next || query.get('cursor') ? ' on this page' : ''}` : `No ${kind}s`, missingCells && ' in the available cells'),
-      missingNotice(missingCells, 'The alarms of its stores are not listed.'),
+      missingNotice(missingCells, 'Alarms of the affected stores are not listed.'),
       h('p', { class: 'lead' }, !isCleared && items.length > 0 && `${unacknowledged} not acknowledged. `,
         isCleared ? link(address({ state: '' }), 'Show open alarms') : link(address({ state: 'cleared' }), 'Show cleared alarms'), ' or ',
         query.get('severity') ? link(address({ severity: '' }), 'all severities') : link(address({ severity: 'critical' }), 'only critical alarms'), '.'),

@@ -73,7 +73,7 @@ export const answer = {
     if (!question.trim()) return [h('h1', 'Query devices'), form, h('p', 'Example: ', link(asked(EXAMPLE), EXAMPLE))];
     if (wrong) return [h('h1', 'Invalid query'), form, notice('Error', wrong)];
     const [heading, ...rest] = data.sites ? matches(visit, data.sites, form) : resultRows(visit, form);
-    return [heading, missingNotice(data.missingCells, 'The devices of its stores are missing from this result.'), ...rest];
+    return [heading, missingNotice(data.missingCells, 'The devices of the affected stores are missing from this result.'), ...rest];
   },
 };
 

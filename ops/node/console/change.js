@@ -30,7 +30,7 @@ const groups = new Map([
 
 /** What each state means for who waits. @type {Record<string, string>} */
 export const states = {
-  listing: 'Waiting for list', scheduled: 'Scheduled', preparing: 'Selecting devices', running: 'Running', paused: 'Paused', completed: 'Completed', cancelled: 'Cancelled',
+  listing: 'Waiting for list upload', scheduled: 'Scheduled', preparing: 'Selecting devices', running: 'Running', paused: 'Paused', completed: 'Completed', cancelled: 'Cancelled',
 };
 const isOver = (/** @type {import('./types.d.ts').Change} */ change) => change.state === 'completed' || change.state === 'cancelled';
 

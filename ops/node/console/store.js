@@ -94,7 +94,7 @@ export const store = {
       h('h1', name(summary), summary.title && [' ', h('small', id)], criticalHeadline(alarms.items, true)),
       found.length ? h('div', found.map(one => h('div', { class: 'reason' }, mark(one.kind), h('div', h('p', h('strong', told(one))),
         h('p', one.todo, one.device && [' ', link(to('device', one.device), `Open ${one.device}`)]), one.kind === 'silent' && offlineGateways(site)))))
-        : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateways yet.' : counts ? 'No problems: all gateways are online, and no device is late.' : 'Checking devices…'),
+        : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateways yet.' : counts ? 'No problems: all gateways are online, and no device has been out of sync for more than 15 minutes.' : 'Checking devices…'),
       site.gateways.length > 0 ? section('Gateways', picture(site, counts))
         : may('operate') && notice('Add a gateway', h('code', `twinctl gateway add --site ${id} --name gw-01 --out gw-01.json`), 'Then start the gateway with that credentials file.'),
       boxesSection(site, data.boxes),

@@ -24,7 +24,7 @@ export const stores = {
     // Every cluster has `default` from the beginning.
     const sites = all.filter(site => site.id !== 'default' || site.gateways || site.twins?.total).sort((a, b) => byName.compare(name(a), name(b)));
     const unknown = missingCells.reduce((sum, cell) => sum + cell.sites, 0);
-    const missing = missingNotice(missingCells, 'Its stores are not listed below.');
+    const missing = missingNotice(missingCells, 'The affected stores are not listed below.');
     if (!sites.length && !missing) {
       return [h('h1', 'No stores yet'), notice('Create the first store', h('code', 'twinctl site set store-1 --enrolment open'),
         'Then add its gateways with twinctl gateway add. To explore with sample data, run twind demo.')];

@@ -55,7 +55,7 @@ function replaceForm(id) {
 function moveForm(id, again) {
   const site = field('move-site'), keep = h('input', { id: 'move-keep', type: 'checkbox' });
   const desired = h('textarea', { id: 'move-desired', rows: 2, spellcheck: 'false', placeholder: '{"price": 2.49}' });
-  return confirmedForm('Move device', [labelled('move-site', 'New store id'), site, labelled('move-desired', 'Desired properties there (JSON)'), desired,
+  return confirmedForm('Move device', [labelled('move-site', 'New store id'), site, labelled('move-desired', 'Desired properties in the new store (JSON)'), desired,
     h('label', keep, ' Keep the present desired properties')], () => {
     if (keep.checked === (desired.value.trim() !== '')) return 'Either enter desired properties or keep the present ones.';
     const wrong = keep.checked ? '' : fault(desired.value);

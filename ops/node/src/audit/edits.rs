@@ -43,7 +43,7 @@ impl EditLineBudgets {
             records.push(Record {
                 target: Some(gateway.to_string()),
                 detail: Some(format!(
-                    "edits not logged: this gateway exceeded {AUDIT_EDIT_LINES_MAX} audit entries an hour"
+                    "in-store edits not logged: this gateway exceeded {AUDIT_EDIT_LINES_MAX} audit entries an hour"
                 )),
                 count: Some(std::mem::take(&mut edits.omitted)),
                 ..Record::new(Kind::Steering, "edits-omitted")

@@ -25,13 +25,13 @@ pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Re
         ("twinmesh_reminders_fired", "Reminders fired", &counters.reminders_fired),
         (
             "twinmesh_behaviour_turns",
-            "Runs of user code (behaviours), including failed ones",
+            "Runs of behaviours (user scripts), including failed ones",
             &counters.behaviour_turns,
         ),
-        ("twinmesh_behaviour_failures", "Runs of user code (behaviours) that failed", &counters.behaviour_failures),
+        ("twinmesh_behaviour_failures", "Runs of behaviours (user scripts) that failed", &counters.behaviour_failures),
         (
             "twinmesh_messages_undeliverable",
-            "Queued messages that no user code (behaviour) processed",
+            "Queued messages that no behaviour (user script) processed",
             &counters.messages_undeliverable,
         ),
         ("twinmesh_filter_refusals", "Twin writes refused by a validation filter", &counters.filter_refusals),
@@ -61,7 +61,7 @@ pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Re
     gauge("twinmesh_sink_queued_bytes", "Bytes queued for delivery to a sink", |sink| sink.queued_bytes)?;
     gauge(
         "twinmesh_sink_failing_cells",
-        "Number of cells in which the latest delivery to a sink (an external system) failed",
+        "Number of cells (Raft groups) in which the latest delivery to a sink (an external system) failed",
         |sink| sink.failure.is_some().into(),
     )
 }

@@ -105,8 +105,8 @@ impl CellMetricsWriter<'_, '_> {
         let help = "Bytes of twin commands accepted and not yet completed";
         self.gauge("twinmesh_admitted_bytes", help, |cell| Some(cell.stats.admitted_bytes))?;
         self.counter("twinmesh_entries", "Raft entries committed", |stats| stats.entries)?;
-        self.counter("twinmesh_entry_changes", "Row changes in committed entries", |stats| stats.entry_changes)?;
-        self.counter("twinmesh_entry_bytes", "Bytes in committed entries", |stats| stats.entry_bytes)?;
+        self.counter("twinmesh_entry_changes", "Row changes in committed Raft entries", |stats| stats.entry_changes)?;
+        self.counter("twinmesh_entry_bytes", "Bytes in committed Raft entries", |stats| stats.entry_bytes)?;
         let help = "Raft entries proposed and not yet applied";
         self.gauge("twinmesh_entries_in_flight", help, |cell| Some(cell.stats.entries_in_flight))?;
         let help = "Times that a failed Raft entry forced the entries proposed after it to be discarded";

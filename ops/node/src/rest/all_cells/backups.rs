@@ -69,7 +69,8 @@ pub(crate) async fn back_up_all_cells(
     };
     let moving = || {
         let detail =
-            "a site is moving to another cell and could be missing from the backup; retry after the move".to_owned();
+            "a site is moving to another cell (Raft group) and could be missing from the backup; retry after the move"
+                .to_owned();
         HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BACKUP_RETRY_AFTER)
     };
     let sites_held = rest.cluster.registry()?.hold_sites();
@@ -160,7 +161,7 @@ impl BackupAssembler {
         let why = match self.write(head, &mut parts) {
             Ok(()) => {
                 let _ = self.to_client.blocking_send(self.writer.end().into());
-                return tracing::info!("backup of all cells completed");
+                return tracing::info!("backup of all cells (Raft groups) completed");
             }
             Err(BackupAbortReason::ClientLeft) => return tracing::warn!("backup aborted: the client disconnected"),
             Err(BackupAbortReason::Failed(why)) => why,
@@ -179,7 +180,7 @@ impl BackupAssembler {
                     let name = self.rest.cluster.name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
                     self.take_sent(cell, chunks).map_err(|stopped| match stopped {
                         BackupAbortReason::Failed(why) => {
-                            BackupAbortReason::Failed(format!("failed to back up cell {name}: {why}"))
+                            BackupAbortReason::Failed(format!("failed to back up cell {name} (Raft group): {why}"))
                         }
                         BackupAbortReason::ClientLeft => BackupAbortReason::ClientLeft,
                     })?;
@@ -220,7 +221,7 @@ impl BackupAssembler {
                     // Rows that change are read again until here, and what came to a further cell meanwhile is in no part.
                     if self.rest.cluster.placement().map_err(failed)? != Some(self.placement) {
                         return Err(failed(
-                            "a site moved to another cell during the backup and could be missing: take the backup again",
+                            "a site moved to another cell (Raft group) during the backup and could be missing: take the backup again",
                         ));
                     }
                     let floors = self.into_one.floors();

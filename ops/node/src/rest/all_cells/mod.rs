@@ -97,9 +97,8 @@ async fn settled(rest: &RestState) -> Result<u64, HttpProblem> {
 }
 
 fn unsettled() -> HttpProblem {
-    let detail =
-        "sites are moving between cells (groups of nodes) and could be missing from the response; try again later"
-            .to_owned();
+    let detail = "sites are moving between cells (Raft groups) and could be missing from the response; try again later"
+        .to_owned();
     HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(FORWARD_RETRY_AFTER)
 }
 

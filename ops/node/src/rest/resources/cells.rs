@@ -72,7 +72,7 @@ pub(crate) struct AddBody {
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/cells", tag = "nodes", operation_id = "listCells", summary = "Lists the cells (groups of nodes that store sites) and their leaders",
+    get, path = "/api/v1/cells", tag = "nodes", operation_id = "listCells", summary = "Lists the cells (Raft groups that store sites) and their leaders",
     responses((status = 200, description = "The cells", body = CellsBody)),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

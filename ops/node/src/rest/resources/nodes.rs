@@ -266,7 +266,7 @@ pub(crate) async fn remove(
     let name = node_name(&request)?;
     if let Some(id) = super::content::contents(&rest)?.needed_from(&name).await? {
         let message = format!(
-            "other nodes have yet to fetch content {id} from {name}: try again later, and check that they have room"
+            "other nodes have yet to fetch content {id} from {name}: try again later, and check that they have room for the file"
         );
         return Err(NodeChangeError::Needed(message).into());
     }

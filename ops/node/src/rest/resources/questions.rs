@@ -81,7 +81,7 @@ pub(crate) struct AnswerBody {
                    arrived, and each twin is read atomically. Results are never truncated: exceeding 10,000 groups or 16 MiB is an \
                    error.",
     params(
-        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (parts of the cluster) are unavailable, and list those in `missingCells`"),
+        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`"),
         ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
     ),
     request_body(content = QueryBody, content_type = "application/json"),

@@ -28,7 +28,7 @@ use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
     params(
         ("limit" = Option<u64>, Query, description = "Maximum number of sites per page (default: 100 if only `cursor` is given)", minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "`next` from the previous page", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (parts of the cluster) are unavailable, and list those in `missingCells`. The response is then paginated"),
+        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`. The response is then paginated"),
         ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
     ),
     responses((status = 200, description = "The sites", body = SitesBody)),

@@ -194,7 +194,7 @@ impl SiteSummaryBody {
                    by all clients.",
     params(
         ("site" = Option<String>, Query, description = "Only this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (parts of the cluster) are unavailable, and list those in `missingCells`"),
+        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`"),
         ("gatewayTitle" = Option<String>, Query, description = "Only sites with a gateway whose title contains this text (case-insensitive); at most 20 per cell", max_length = 100),
     ),
     responses(

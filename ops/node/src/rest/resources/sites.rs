@@ -50,7 +50,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
         (status = 201, description = "Created", body = SiteBody),
         (status = 404, description = "The gateway named in `uplink.proxy` does not exist in the site"),
         (status = 409, description = "The site is being deleted"),
-        (status = 429, description = "The site is moving to another cell"),
+        (status = 429, description = "The site is moving to another cell (Raft group)"),
     ),
 )]
 pub(crate) async fn put(
@@ -138,7 +138,7 @@ async fn is_placed(rest: &RestState, site: &SiteId, asked: Option<CellId>) -> Re
     while rest.cluster.registry()?.cell_of_site(site)? != Some(asked) {
         if rest.clock.monotonic().saturating_sub(begun) > COPY_PATIENCE {
             let detail = format!(
-                "node {} has not yet replicated the new site's cell assignment; try again",
+                "node {} has not yet replicated the new site's assignment to a cell (Raft group); try again",
                 rest.cluster.node()?.this_node().name
             );
             let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);

@@ -1,4 +1,4 @@
-//! `/api/v1/sites/{id}/gateways/{name}/tunnels`: TCP connections from a box to the targets in its local settings.
+//! `/api/v1/sites/{id}/gateways/{name}/tunnels`: TCP connections from a box (store computer) to the targets in its local settings.
 //!
 //! Each request is one method call on the box's twin, so it reaches the box from any node. The box keeps the connections and their bounds.
 
@@ -45,7 +45,7 @@ pub(crate) struct TunnelBody {
 
 #[utoipa::path(
     post, path = "/api/v1/sites/{id}/gateways/{name}/tunnels", tag = "sites", operation_id = "openTunnel",
-    summary = "Opens a tunnel: a TCP connection from a box to one of the targets in its `--tunnels` setting",
+    summary = "Opens a tunnel: a TCP connection from a box (store computer) to one of the targets in its `--tunnels` setting",
     params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
     request_body(content = OpenBody, content_type = "application/json"),
     responses(
@@ -142,5 +142,5 @@ async fn call<T: serde::de::DeserializeOwned>(
         return Err(refused(&why));
     }
     serde_json::from_str(&payload)
-        .map_err(|_| refused("invalid response to a tunnel request; check that the box runs a current twin-agent"))
+        .map_err(|_| refused("invalid response to a tunnel request; check that the gateway runs a current twin-agent"))
 }

@@ -103,7 +103,7 @@ pub(crate) async fn document_of(
         ("where" = Option<String>, Query, description = "Only twins that match this condition, ordered by id. The syntax is that of `WHERE` in `POST /api/v1/query`", max_length = 8192, example = "tags.kind = 'label' AND properties.reported.battery < 20"),
         ("limit" = Option<u64>, Query, description = "Maximum number of twins per page (default: 100)", minimum = 1, maximum = 1000),
         ("cursor" = Option<String>, Query, description = "`next` from the previous page", max_length = 512),
-        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (parts of the cluster) are unavailable, and list those in `missingCells`"),
+        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`"),
         ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
     ),
     responses((status = 200, description = "One page of results", body = PageBody<'_>), (status = 404, description = "Site not found")),

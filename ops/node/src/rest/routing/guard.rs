@@ -169,7 +169,7 @@ impl MessageBody for TokenCheckedBody {
         if now.saturating_sub(self.checked_at) >= ADMISSION_CHECK_INTERVAL {
             self.checked_at = now;
             if !self.rest.cluster.cell.registry().still_admits(&self.admin) || self.rest.cluster.has_limit_moved() {
-                tracing::info!(token = %self.admin.name, "closing a stream because its token is no longer valid");
+                tracing::info!(token = %self.admin.name, "closing a streaming HTTP response because its token is no longer valid");
                 return Poll::Ready(None);
             }
         }

@@ -127,7 +127,7 @@ fn choice<T: Copy>(query: &QueryParameters, name: &str, choices: &[(&str, T)]) -
         ("acknowledged" = Option<String>, Query, description = "Only acknowledged (`true`) or unacknowledged (`false`) alarms", pattern = "^(true|false)?$"),
         ("limit" = Option<String>, Query, description = "Maximum number of alarms per page, 1 to 1000 (default: 100)", pattern = "^[0-9]*$"),
         ("cursor" = Option<String>, Query, description = "`next` from the previous page"),
-        ("partial" = Option<bool>, Query, description = "`true`: leave out cells (parts of the cluster) that are unavailable, and name them in `missingCells`"),
+        ("partial" = Option<bool>, Query, description = "`true`: leave out cells (Raft groups) that are unavailable, and name them in `missingCells`"),
     ),
     responses((status = 200, description = "One page of results", body = AlarmPageBody<'_>), (status = 404, description = "Site not found")),
 )]

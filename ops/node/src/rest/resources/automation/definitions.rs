@@ -180,7 +180,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 
 #[utoipa::path(
     put, path = "/api/v1/{kinds}/{name}", tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
-    description = "The definition is in effect on all reachable parts (cells) of the cluster when the response arrives. Repeating the request changes nothing.",
+    description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing.",
     request_body(content = ref("#/components/schemas/{Kind}Input"), content_type = "application/json"),
     responses(
         (status = 200, description = "Replaced", body = DefinitionBody<'_>),

@@ -119,7 +119,9 @@ impl MultiCellBatch {
                     self.refuse(
                         queued.line,
                         &ResultSubject::Twin(item.twin),
-                        &HttpProblem::internal("internal error: the batch item was not routed to any cell"),
+                        &HttpProblem::internal(
+                            "internal error: the batch item was not routed to any cell (Raft group)",
+                        ),
                     );
                 }
                 (Err((named, problem)), _) => self.refuse(queued.line, &named, &problem),

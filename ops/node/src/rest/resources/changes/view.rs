@@ -297,7 +297,7 @@ impl ChangeBody {
             PauseReason::Asked => "an operator paused it".to_owned(),
             PauseReason::Rule(why) => why,
             PauseReason::Restored => {
-                "the cluster was restored from a backup, or a cell was recovered: check the state of the devices, then resume or cancel \
+                "the cluster was restored from a backup, or a cell (Raft group) was recovered: check the state of the devices, then resume or cancel \
                  the change".to_owned()
             }
         });

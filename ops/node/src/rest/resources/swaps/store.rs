@@ -98,7 +98,7 @@ pub(super) fn check_is_device(twin: &TwinId, site: &SiteId) -> Result<(), HttpPr
         return Ok(());
     }
     let message = format!(
-        "twin {twin} represents a gateway box, not a device; to replace a box, use `twinctl gateway accept --replace`"
+        "twin {twin} represents a gateway box (store computer), not a device; to replace a box, use `twinctl gateway accept --replace`"
     );
     Err(HttpProblem::rule("box-twin", "", message))
 }

@@ -145,7 +145,7 @@ pub(crate) async fn ask_cell(
 /// A cell gives no part of an answer, and so there is none.
 pub(crate) fn unavailable(rest: &RestState, cell: CellId, why: &str) -> HttpProblem {
     let name = rest.cluster.name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
-    let detail = format!("failed to read from cell {name}, so the response would be incomplete: {why}");
+    let detail = format!("failed to read from cell {name} (Raft group), so the response would be incomplete: {why}");
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail).retry_after(FORWARD_RETRY_AFTER)
 }
 
