@@ -64,7 +64,7 @@ pub(crate) struct RecoverArgs {
     /// The surviving node's data directory, which is left unchanged. The node must be stopped
     #[arg(long, value_name = "DIR", env = "TWIND_DATA_DIR", default_value = DATA_DIR_DEFAULT)]
     pub(crate) data_dir: PathBuf,
-    /// The data directory of another stopped node, for cells that the surviving node has no replica of. Repeatable
+    /// The data directory of another stopped node, for cells (Raft groups) that the surviving node has no replica of. Repeatable
     #[arg(long, value_name = "DIR")]
     pub(crate) also: Vec<PathBuf>,
     /// The new data directory, which must be empty or not exist [default: --data-dir with the suffix -recovered]
@@ -155,7 +155,7 @@ pub(crate) struct ServeArgs {
     /// The node's name, unique within the cluster [default: the stored name, or node-1]
     #[arg(long, value_name = "NAME", env = "TWIND_NODE_NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) node_name: Option<String>,
-    /// The node's zone, from broad to specific, such as eu/berlin. Used to choose the nodes of a new cell
+    /// The node's zone, from broad to specific, such as eu/berlin. Used to choose the nodes of a new cell (Raft group)
     #[arg(long, value_name = "ZONE", env = "TWIND_ZONE")]
     pub(crate) zone: Option<Zone>,
     /// Listen address for other nodes. Without it the node runs standalone

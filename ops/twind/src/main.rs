@@ -45,7 +45,7 @@ fn main() -> ExitCode {
     let files = open_files::raise_limit();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("twinmesh").build() {
         Ok(runtime) => runtime,
-        Err(error) => return failed(&anyhow::Error::from(error).context("cannot start the runtime")),
+        Err(error) => return failed(&anyhow::Error::from(error).context("cannot start the async runtime")),
     };
     let outcome = runtime.block_on(async {
         match cli.command {

@@ -31,7 +31,7 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
     bar.finish_and_clear();
     let recovered = recovered?;
     for id in &recovered.missing_contents {
-        eprintln!("content {id} has no intact file in the given data directories: upload it again");
+        eprintln!("content file {id} has no intact copy in the given data directories: upload it again");
     }
     let line = serde_json::json!({
         "event": "recovered",
@@ -47,7 +47,7 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
     // Also where nobody watches: a script's log is read once something is wrong.
     eprintln!(
         "start a node on {} and join new nodes to it. Never start a node of the old cluster again: its other members could still form a \
-         majority, and two clusters would accept the stores' reports. {} is unchanged",
+         majority, and two clusters would accept reports from the stores' gateways. {} is unchanged",
         options.to.display(),
         options.from.display()
     );

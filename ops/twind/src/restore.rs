@@ -29,7 +29,7 @@ pub(crate) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
     let restored = restored?;
     let manifest = &restored.manifest;
     for id in &restored.missing_contents {
-        eprintln!("content {id} has no intact file in the folder `content` beside the backup: upload it again");
+        eprintln!("content file {id} has no intact copy in the folder `content` beside the backup: upload it again");
     }
     let line = serde_json::json!({
         "event": "restored",
@@ -46,7 +46,7 @@ pub(crate) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
     if std::io::stderr().is_terminal() {
         let size = std::fs::metadata(&args.from).map_or(0, |file| file.len());
         eprintln!(
-            "restored {} from the backup taken at {}, as lineage {}",
+            "restored {} from the backup taken at {}, as lineage (restore count) {}",
             HumanBytes(size),
             manifest.created_at,
             restored.lineage

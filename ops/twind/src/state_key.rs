@@ -18,7 +18,7 @@ const FILE_BYTES_MAX: u64 = 4096;
 /// Sealing what is on the disk.
 #[derive(Debug, Args)]
 pub(crate) struct StateKeyArgs {
-    /// Encrypt all twin values and the log on disk, not just the CA's key. Must be set from the data directory's first start. Ids of
+    /// Encrypt all twin values and the Raft log on disk, not just the CA's key. Must be set from the data directory's first start. Ids of
     /// twins, sites and gateways stay unencrypted. Requires a state key
     #[arg(long)]
     pub(crate) encrypt_state: bool,

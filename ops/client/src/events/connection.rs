@@ -63,10 +63,10 @@ impl EventConnection {
                 self.last_id = Some(id.to_owned());
             }
             let read = match self.stream.read(&mut self.buffer) {
-                Ok(0) => return Err(Disconnected("the stream ended".to_owned())),
+                Ok(0) => return Err(Disconnected("stopped receiving events: the stream ended".to_owned())),
                 Ok(read) => read,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(error) => return Err(Disconnected(format!("the stream was interrupted: {error}"))),
+                Err(error) => return Err(Disconnected(format!("the event stream was interrupted: {error}"))),
             };
             self.has_carried = true;
             self.ready =

@@ -28,7 +28,7 @@ pub(crate) enum AzureCommand {
         /// The site of the devices that are registered with this policy.
         #[arg(long, default_value = "default")]
         site: String,
-        /// Host name or address at which back offices reach the node [default: the host of --url]
+        /// Host name or address at which back-office applications reach the node [default: the host of --url]
         #[arg(long, value_name = "HOST")]
         host: Option<String>,
         /// Write the connection string to this new file (mode 0600); an existing file is never overwritten [default: standard output]

@@ -30,7 +30,7 @@ pub(crate) enum ContentCommand {
         #[arg(value_parser = content_id)]
         content: ContentId,
     },
-    /// Delete a content file. Refused while a twin, a rule or a change references it.
+    /// Delete a content file. Refused while a twin, a rule or a change (rollout) references it.
     Rm {
         /// The reference that `put` printed (content/SHA256), or the SHA-256.
         #[arg(value_parser = content_id)]

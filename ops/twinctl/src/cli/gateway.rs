@@ -66,7 +66,7 @@ pub(crate) enum GatewayCommand {
         #[command(flatten)]
         certificate: GatewayCertificate,
     },
-    /// Create an enrolment invitation, a file to put in the boxes' disk image. It cannot be retrieved later.
+    /// Create an enrolment invitation, a file to put in the disk image of boxes (store computers). It cannot be retrieved later.
     Invite {
         /// How many boxes (store computers) may enrol with the invitation.
         #[arg(long, value_name = "N", default_value_t = 1)]

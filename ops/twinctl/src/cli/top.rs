@@ -91,7 +91,7 @@ pub(crate) enum Command {
     ///
     /// For a device that is already registered, prints its current connection string.
     Device(DeviceCommand),
-    /// Manage devices and back offices that use the Azure IoT SDKs.
+    /// Manage devices and back-office applications that use the Azure IoT SDKs.
     #[command(subcommand)]
     Azure(AzureCommand),
     /// Manage clients of AWS IoT device shadows.

@@ -79,7 +79,9 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Device(DeviceCommand { swap, register }) => match (swap, register) {
             (Some(command), _) => swap::run(&client, output, command),
             (None, Some(device)) => azure::run(&client, output, AzureCommand::Device(device)),
-            (None, None) => Err(CommandError::Usage("expected a device id, replace or move".to_owned())),
+            (None, None) => {
+                Err(CommandError::Usage("expected a device id, or the subcommand `replace` or `move`".to_owned()))
+            }
         },
         Command::Azure(command) => azure::run(&client, output, command),
         Command::Aws(command) => aws::run(&client, output, command),

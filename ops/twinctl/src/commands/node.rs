@@ -332,7 +332,7 @@ fn broken_by_restart(
     Ok(match node.state.as_deref() {
         _ if nodes.len() == 1 => Some("this is the only node, so the service is unavailable while it restarts"),
         Some("away") if node.needed == Some(true) => Some(
-            "the active node cannot reach this node, but a cell may need it for a majority: start it if it is down, otherwise \
+            "the active node cannot reach this node, but a cell (Raft group) may need it for a majority: start it if it is down, otherwise \
              leave it running",
         ),
         Some("away") => None,

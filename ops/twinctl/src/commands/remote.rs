@@ -83,7 +83,7 @@ pub(super) fn forward(
 ) -> Result<(), CommandError> {
     if !listen.ip().is_loopback() {
         return Err(CommandError::Usage(format!(
-            "--listen {listen} would open the target to other machines: use a loopback address"
+            "--listen {listen} would open the tunnel's target to other machines: use a loopback address"
         )));
     }
     let gateway = ApiPath::new("sites").segment(site)?.segment("gateways")?.segment(name)?;

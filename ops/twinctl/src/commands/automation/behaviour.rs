@@ -70,7 +70,9 @@ pub(in crate::commands) fn run(
             if let Some(name) = response.read::<Value>()?["behaviour"].as_str()
                 && stored(client, path(name)?).ok().flatten().is_some_and(|definition| definition["run"] == "store")
             {
-                eprintln!("this behaviour runs in the store: read its state from the agent, at GET /v1/twins/{twin}");
+                eprintln!(
+                    "this behaviour runs in the store: read its state from the agent on the twin's gateway, at GET /v1/twins/{twin}"
+                );
             }
             output.document(&response.body)
         }

@@ -179,7 +179,7 @@ fn add_sink(table: &mut TextTable, sink: Definition) {
     let state = match (&sink.paused, queues().find_map(|queue| queue.error.as_ref()), silent_cell) {
         (Some(why), ..) => format!("paused: {why}"),
         (_, Some(error), _) => format!("failing: {error}"),
-        (.., Some((cell, _))) => format!("unknown: cell {cell} is not responding"),
+        (.., Some((cell, _))) => format!("unknown: cell {cell} (Raft group) is not responding"),
         _ => "ok".to_owned(),
     };
     let format = sink.body.get("format").and_then(Value::as_str).unwrap_or_default().to_owned();

@@ -88,7 +88,9 @@ impl<'a> ListFile<'a> {
             file.take(LIST_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| invalid(&error))?;
         }
         if metadata.len().max(bytes.len() as u64) > LIST_FILE_BYTES_MAX {
-            return Err(invalid(&format_args!("the list exceeds the limit of {LIST_FILE_BYTES_MAX} bytes; split it")));
+            return Err(invalid(&format_args!(
+                "the price list exceeds the limit of {LIST_FILE_BYTES_MAX} bytes; split it"
+            )));
         }
         Ok(Self { path, piped: (!metadata.is_file()).then_some(bytes), start })
     }

@@ -66,18 +66,19 @@ pub(super) fn look(
         let seems_lost = present.len() <= nodes.len() / 2;
         let cut_off: Vec<&str> =
             away.iter().map(String::as_str).filter(|node| seems_lost && is_running(node)).collect();
-        let lost = format!("cell {name} has lost its majority: no response from {}", away.join(", "));
+        let lost = format!("cell {name} (Raft group) has lost its majority: no response from {}", away.join(", "));
         let (level, found, remedy) = match (recovering_from, present.first()) {
             (Some(from), _) => (
                 FindingSeverity::Warning,
-                format!("cell {name} is being recovered from {from}"),
+                format!("cell {name} (Raft group) is being recovered from {from}"),
                 format!("the cell's sites are unavailable until recovery finishes; the log of {from} shows what it is waiting for"),
             ),
             (None, _) if present.len() > nodes.len() / 2 && leader.is_some() => continue,
             (None, _) if present.len() > nodes.len() / 2 => (
                 FindingSeverity::Warning,
                 format!("cell {name} has no leader"),
-                "an election is in progress: retry in a few seconds. If this persists, check the network between the cell's nodes, and their disks"
+                "an election is in progress: retry in a few seconds. If this persists, check the network between the nodes of \
+                 the cell (Raft group), and their disks"
                     .to_owned(),
             ),
             (None, _) if present.len() + cut_off.len() > nodes.len() / 2 => (

@@ -78,8 +78,8 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
     } else {
         "if the unreachable nodes are running, they may have a leader: check the network between the nodes (UDP, the addresses of \
          --peer), and run doctor with their addresses in --url. Otherwise start them with their disks. Only if those are permanently \
-         lost, create a one-node cluster from a remaining disk with `twind recover`, which also recovers additional cells and lists those \
-         that need another disk"
+         lost, create a one-node cluster from a remaining disk with `twind recover`, which also recovers additional cells (Raft \
+         groups) and lists those that need another disk"
     };
     findings.add(FindingSeverity::Wrong, "cluster", &found, remedy)
 }
@@ -182,6 +182,7 @@ fn not_checked(
         _ => format!("can't reach {base}: timed out"),
     };
     let found = format!("node {name} was not checked, although the active node lists it as online: {why}");
-    let remedy = "if it has just failed, doctor says so in a few seconds; otherwise add an address to --url that this machine can reach";
+    let remedy = "if the node has just failed, run doctor again in a few seconds; otherwise add an address to \
+                  --url that this machine can reach";
     findings.add(FindingSeverity::Warning, "reachable", &found, remedy)
 }

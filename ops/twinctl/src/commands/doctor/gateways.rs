@@ -106,7 +106,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
                 return findings.add(
                     FindingSeverity::Warning,
                     "gateways",
-                    "not checked, because the cluster has several cells",
+                    "not checked, because the cluster has several cells (Raft groups)",
                     remedy,
                 );
             }
@@ -119,7 +119,12 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
         };
         for MissingCell { name, sites } in page.missing.into_iter().filter(|_| cursor.is_none()) {
             let found = format!("status unknown in {sites} site(s): cell {name} is unavailable");
-            findings.add(FindingSeverity::Warning, "gateways", &found, "`twinctl cell ls` shows the cell's nodes")?;
+            findings.add(
+                FindingSeverity::Warning,
+                "gateways",
+                &found,
+                "`twinctl cell ls` shows the nodes of the cell (Raft group)",
+            )?;
         }
         sites.extend(page.sites);
         // The same cursor twice would never end.
@@ -265,8 +270,8 @@ fn look_for_firewalls(
     }
     for (address, names) in blocked {
         let found = format!("{} cannot reach their cell's leader at {address}: {}", names.len(), listed(&names));
-        let remedy =
-            "allow that address in the site's firewall, or move the site with `twinctl site move SITE --cell NAME`";
+        let remedy = "allow that address in the site's firewall, or move the site to another cell (Raft group) with \
+                      `twinctl site move SITE --cell NAME`";
         findings.add(FindingSeverity::Wrong, "gateways", &found, remedy)?;
     }
     Ok(())

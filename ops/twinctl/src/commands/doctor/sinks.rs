@@ -55,7 +55,7 @@ pub(super) fn look(
             FindingSeverity::Warning,
             "sinks",
             &found,
-            "give every node the same --sink-hosts list, because any node that leads a cell delivers to sinks",
+            "give every node the same --sink-hosts list, because any node that leads a cell (Raft group) delivers to sinks",
         )?;
     }
     Ok(())
