@@ -62,7 +62,7 @@ pub enum RecoveryError {
         found: u64,
     },
     /// The rows name a further cell, which those of a whole cluster never do.
-    #[error("the data covers only one of several cells (parts of the cluster): use a backup of the whole cluster")]
+    #[error("the data covers only one of several cells (Raft groups): use a backup of the whole cluster")]
     SeveralCells,
     /// Cells that have sites are on none of the disks.
     #[error(

@@ -120,7 +120,7 @@ pub enum OpenError {
     },
     /// The journal was rolled back, or its end was lost.
     #[error(
-        "{path} ends with frame {found}, but {witness} records frame {durable} as durable: the file is an older copy \
+        "{path} ends with log frame {found}, but {witness} records frame {durable} as durable: the file is an older copy \
          of the log, or its end was overwritten, so the last acknowledged writes are missing; put back the newest \
          copy, or {RESTORE_A_BACKUP}"
     )]

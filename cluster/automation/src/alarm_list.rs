@@ -158,7 +158,7 @@ impl Automation {
         }
         // A move may be waiting for the very cell that is missing.
         if missing.is_empty() && (placement.is_none() || self.cell.proven_placement().await? != placement) {
-            let what = "alarms cannot be listed while a site is moving to another cell (group of nodes)".to_owned();
+            let what = "alarms cannot be listed while a site is moving to another cell (Raft group)".to_owned();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_PAUSE.as_millis() as u64 });
         }
         Ok((page.finish(), missing))

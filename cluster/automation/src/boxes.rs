@@ -53,7 +53,7 @@ impl Automation {
                 let behaviour = definitions.behaviours.iter().find(|own| is_assigned && own.revision == revision);
                 let unknown = || Refusal::Invalid {
                     message: format!(
-                        "cannot send behaviour code to the gateway: revision {revision} is not assigned to twin {twin}"
+                        "cannot send behaviour (user script) code to the gateway: revision {revision} is not assigned to twin {twin}"
                     ),
                 };
                 let code = leader.code_of(behaviour.ok_or_else(unknown)?).await?;

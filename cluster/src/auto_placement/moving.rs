@@ -114,7 +114,7 @@ impl AutoPlacement {
             ));
         }
         if from != to {
-            tracing::info!(%site, cell = self.cell.registry().name_of_cell(to)?, "moving site to a cell (group of nodes) with lower latency");
+            tracing::info!(%site, cell = self.cell.registry().name_of_cell(to)?, "moving site to a cell (Raft group) with lower latency");
             self.cell.node.moves.wake.notify_one();
         }
         Ok(AutoMoveAnswer::Begun)

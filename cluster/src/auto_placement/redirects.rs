@@ -24,7 +24,7 @@ impl AutoPlacement {
         };
         if has_become_blocked {
             let address = self.cell.node().this_node().quic;
-            tracing::warn!(%gateway, address, "gateway reaches other nodes but not its cell's leader; check the site's firewall");
+            tracing::warn!(%gateway, address, "gateway reaches other nodes but not the leader of its cell (Raft group); check the site's firewall");
         }
     }
 
@@ -46,7 +46,7 @@ impl AutoPlacement {
         let answer = self.ask_for_nearer_move(wanted).await;
         tracing::debug!(
             ?answer,
-            "moving a site to another cell, because its gateways cannot reach the current cell's leader"
+            "moving a site to another cell (Raft group), because its gateways cannot reach the current cell's leader"
         );
     }
 

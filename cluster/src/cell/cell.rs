@@ -449,7 +449,7 @@ impl LeadershipHooks for Cell {
                 Ok(read) => read,
                 Err(refusal) => {
                     // Without the floors a twin that is made again could get old numbers: the cell stays closed.
-                    tracing::error!(%refusal, "failed to load a cell's data on this node");
+                    tracing::error!(%refusal, "failed to load the data of a cell (Raft group) on this node");
                     return;
                 }
             };

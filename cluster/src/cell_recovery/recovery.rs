@@ -121,7 +121,7 @@ impl CellRecovery {
             return false;
         }
         self.complete(row).await.unwrap_or_else(|refusal| {
-            tracing::debug!(cell = row.name, %refusal, "cell recovery is incomplete: some of the cell's sites or nodes are not \
+            tracing::debug!(cell = row.name, %refusal, "cell recovery is incomplete: some of the sites or nodes of the cell (Raft group) are not \
                  restored yet");
             false
         })

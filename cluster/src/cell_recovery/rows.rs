@@ -91,7 +91,7 @@ impl SurvivingCopy {
             } else {
                 tracing::error!(
                     %site,
-                    "site is missing from the replica used to recover its cell; the site starts without twins and gateways"
+                    "site is missing from the replica used to recover its cell (Raft group); the site starts without twins and gateways"
                 );
             }
             let row = row.unwrap_or_else(|| stub.clone()).recovered(self.into);

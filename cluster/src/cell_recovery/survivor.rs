@@ -33,9 +33,9 @@ impl CellRecovery {
     /// Makes the group `into` of this node's copy of a cell, whose replica is stopped, and tells the registry. Begun again where it fails.
     pub(super) async fn recover_here(self, old: CellRow, into: CellId) {
         match self.copy_and_commit(old.cell, into).await {
-            Ok(()) => tracing::info!(cell = old.name, "recovered cell from this node's replica"),
+            Ok(()) => tracing::info!(cell = old.name, "recovered cell (Raft group) from this node's replica"),
             Err(refusal) => {
-                tracing::warn!(cell = old.name, %refusal, "failed to recover cell; retrying");
+                tracing::warn!(cell = old.name, %refusal, "failed to recover cell (Raft group); retrying");
                 self.node.first_cell().pause(Duration::from_millis(RETRY_RECOVERY_MS)).await;
             }
         }

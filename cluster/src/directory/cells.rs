@@ -38,7 +38,7 @@ record! {
 /// The answer of a cell that is asked about what another one has, as this node's copy of the registry was too old.
 pub(crate) fn in_another_cell(what: impl std::fmt::Display) -> Refusal {
     let message = format!(
-        "{what} belongs to another cell (group of nodes), and this node's routing information is not up to date yet"
+        "{what} belongs to another cell (Raft group), and this node's routing information is not up to date yet"
     );
     Refusal::Unavailable { message, retry_after_ms: RETRY_CELL_MS }
 }

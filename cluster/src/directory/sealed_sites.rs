@@ -63,7 +63,7 @@ fn closed_since(site: &SiteId, since: Instant) -> Refusal {
         return moves(site);
     }
     let message = format!(
-        "site {site} has been moving to another cell for {} s, and nothing was changed. A move needs a majority in both cells and in cell \
+        "site {site} has been moving to another cell (Raft group) for {} s, and nothing was changed. A move needs a majority in both cells and in cell \
          `first`: run `twinctl doctor`. Reads work with ?consistency=stale",
         since.elapsed().as_secs()
     );
@@ -72,10 +72,7 @@ fn closed_since(site: &SiteId, since: Instant) -> Refusal {
 
 /// The answer while a site is between two cells. Gateways of all releases wait and send again.
 pub(crate) fn moves(site: &SiteId) -> Refusal {
-    Refusal::Busy {
-        what: format!("site {site} is moving to another cell (group of nodes)"),
-        retry_after_ms: RETRY_MOVE_MS,
-    }
+    Refusal::Busy { what: format!("site {site} is moving to another cell (Raft group)"), retry_after_ms: RETRY_MOVE_MS }
 }
 
 /// Takes the name of a twin's site out of a temporary refusal. Any site's gateway or token may have asked for the twin.

@@ -187,7 +187,10 @@ impl Directory {
         by: PlacedBy,
     ) -> Result<MoveRequestOutcome, Refusal> {
         if reason.len() > REASON_BYTES_MAX {
-            let message = format!("the reason exceeds the limit of {REASON_BYTES_MAX} bytes: it has {}", reason.len());
+            let message = format!(
+                "the reason for the site move exceeds the limit of {REASON_BYTES_MAX} bytes: it has {}",
+                reason.len()
+            );
             return Err(Refusal::Invalid { message });
         }
         if *site == SiteId::default_site() {

@@ -51,7 +51,7 @@ impl Fleet {
                 match self.ask_site(&row.gateway.site, install).await? {
                     FleetResponse::Install(Some((product_key, devices))) => {
                         self.state.waiting.lock().remove(&request.serial, request.public_key);
-                        tracing::info!(serial = request.serial, gateway = %row.gateway, peer, "box enrolled as a gateway");
+                        tracing::info!(serial = request.serial, gateway = %row.gateway, peer, "box (store computer) enrolled as a gateway");
                         return Ok(EnrolAnswer {
                             accepted: Some((row.gateway, product_key)),
                             devices,

@@ -41,16 +41,18 @@ impl WaitReason {
     /// The explanation for the box's log.
     pub(super) const fn message(self) -> &'static str {
         match self {
-            Self::NotAccepted => "waiting for an operator to accept this box with `twinctl gateway accept`",
+            Self::NotAccepted => {
+                "waiting for an operator to accept this box (store computer) with `twinctl gateway accept`"
+            }
             Self::OtherKey => {
-                "this serial number is already enrolled with a different public key; if this box was reflashed, run `twinctl gateway \
+                "this serial number is already enrolled with a different public key; if this box (store computer) was reflashed, run `twinctl gateway \
                  accept --replace`"
             }
             Self::NeedsKey => {
-                "the invitation is no longer valid: run `twinctl gateway accept --key` with this box's key"
+                "the invitation is no longer valid: run `twinctl gateway accept --key` with the key of this box (store computer)"
             }
             Self::OtherGateway => {
-                "this box was accepted under a new gateway name, but still has the data of its previous gateway: empty its state \
+                "this box (store computer) was accepted under a new gateway name, but still has the data of its previous gateway: empty its state \
                  directory, or accept it under its previous name"
             }
             Self::Revoked => {
@@ -58,7 +60,7 @@ impl WaitReason {
                  this box again"
             }
             Self::Replaced => {
-                "another box is accepted as this gateway: switch this box off, or run `twinctl gateway accept --replace --key` to use it instead"
+                "another box (store computer) is accepted as this gateway: switch this box off, or run `twinctl gateway accept --replace --key` to use it instead"
             }
         }
     }

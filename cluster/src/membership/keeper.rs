@@ -237,7 +237,7 @@ impl Membership {
         let now = self.clock.monotonic();
         let members = members(&raft.metrics().borrow_watched(), &mut VoterAbsences::default(), &BTreeSet::new(), now);
         let Some(step) = next_step(&nodes, &members) else { return Ok(()) };
-        tracing::info!("changing the member nodes of a cell: {}", step.in_words(&nodes));
+        tracing::info!("changing the member nodes of a cell (Raft group): {}", step.in_words(&nodes));
         match step {
             // Of a further cell others could always lead, and this node may have no say in the registry.
             MembershipStep::Voters(voters) => change_members(raft, ChangeMembers::ReplaceAllVoters(voters)).await,

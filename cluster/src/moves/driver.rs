@@ -81,7 +81,7 @@ impl Driver for MoveDriver {
             };
             let is_hopeless = refusal.retry_after().is_none() || drive.progressed_at.elapsed() >= MOVE_PATIENCE;
             if !std::mem::replace(&mut refused_before, true) {
-                tracing::info!(%site, number = row.number, step = ?row.step, %refusal, "the move of a site to another cell is stalled");
+                tracing::info!(%site, number = row.number, step = ?row.step, %refusal, "the move of a site to another cell (Raft group) is stalled");
             }
             if let Some(cancelled) = row.cancelled(&refusal.to_string()).filter(|_| is_hopeless)
                 && directory.step_move(lead, site, &row, cancelled).await.is_ok()

@@ -77,7 +77,7 @@ impl NodeHandle {
                     && !recoveries.uses(group)
                     && let Err(refusal) = self.drop_cell(group).await
                 {
-                    tracing::warn!(%group, %refusal, "failed to delete the files of a removed cell; retrying");
+                    tracing::warn!(%group, %refusal, "failed to delete the files of a removed cell (Raft group); retrying");
                 }
             }
         }
@@ -85,7 +85,7 @@ impl NodeHandle {
 
     pub(crate) async fn reconcile_cell(&self, row: CellRow, turn: usize, recoveries: &mut CellRecoveries) {
         if let Err(refusal) = self.reconcile_voters(&row).await {
-            tracing::debug!(cell = row.name, %refusal, "failed to update the voting nodes of a cell");
+            tracing::debug!(cell = row.name, %refusal, "failed to update the voting nodes of a cell (Raft group)");
         }
         let me = self.membership.own.replica;
         if row.voters.contains(&me) {
@@ -93,7 +93,7 @@ impl NodeHandle {
                 let founds = row.voters.first() == Some(&me) && !row.has_other_voters;
                 let founders = founds.then(|| row.voters.iter().copied().collect());
                 if let Err(error) = self.start_cell(row.cell, founders, row.voters.clone()).await {
-                    tracing::error!(cell = row.name, %error, "failed to start this node's replica of a cell; retrying");
+                    tracing::error!(cell = row.name, %error, "failed to start this node's replica of a cell (Raft group); retrying");
                 }
             }
             return;

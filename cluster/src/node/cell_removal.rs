@@ -22,7 +22,7 @@ impl NodeHandle {
         let drop_group = move || node.storage.lock().as_ref().map(|storage| storage.drop_group(cell));
         let dropped = tokio::task::spawn_blocking(drop_group).await.ok().flatten();
         dropped.ok_or_else(owner_changed)?.map_err(|failure| failed(&failure))?;
-        tracing::info!(%cell, "deleted the files of a removed cell");
+        tracing::info!(%cell, "deleted the files of a removed cell (Raft group)");
         Ok(())
     }
 

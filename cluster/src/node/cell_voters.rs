@@ -29,7 +29,7 @@ impl NodeHandle {
             let members: Vec<(ReplicaId, String)> =
                 registry.node_table().nodes()?.into_iter().map(|(_, node)| (node.replica, node.zone)).collect();
             if let Some(voters) = replaced(row, &registry.cells()?, &members) {
-                tracing::info!(cell = row.name, "replacing a removed voter of the cell with another node");
+                tracing::info!(cell = row.name, "replacing a removed voter of the cell (Raft group) with another node");
                 return registry.set_voters_of_cell(row.cell, voters).await;
             }
         }

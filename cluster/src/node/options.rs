@@ -35,7 +35,7 @@ pub enum StartError {
     UnsupportedFeature(String),
     /// The node has a copy of a cell that stays within a zone, and is started outside that zone.
     #[error(
-        "this node has a copy of cell {cell}, which must stay within {within}: start the node with a --zone in that region, or remove the \
+        "this node has a copy of cell (Raft group) {cell}, which must stay within {within}: start the node with a --zone in that region, or remove the \
          node from the cluster"
     )]
     OutsideZone {

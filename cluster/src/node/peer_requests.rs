@@ -114,7 +114,7 @@ impl NodeHandle {
         match timeout(QUESTION_TIMEOUT, peers.ask(node, question)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => {
-                tracing::debug!(%error, node, "request to a cell's replica on another node failed");
+                tracing::debug!(%error, node, "request to a replica of a cell (Raft group) on another node failed");
                 Err(owner_changed())
             }
             Err(_) => Err(owner_changed()),

@@ -82,7 +82,7 @@ impl LeadershipHooks for GroupHosts {
         }
         if let Err(refusal) = self.directory.learn_sealed() {
             // A site that moves could be changed in two cells: the cell stays closed.
-            tracing::error!(%refusal, "failed to load a cell's data on this node");
+            tracing::error!(%refusal, "failed to load the data of a cell (Raft group) on this node");
             return;
         }
         // The cell first: who finds the directory ready finds the cell ready as well.

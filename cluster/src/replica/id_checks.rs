@@ -105,7 +105,9 @@ async fn is_listed_in(local: &CellHandle, cell: CellId, twin: &TwinId, site: &Si
     }
     let name = local.registry().name_of_cell(cell)?;
     Err(Refusal::Unavailable {
-        message: format!("cell {name} could not check whether twin id {twin} is in use; nothing was changed"),
+        message: format!(
+            "cell (Raft group) {name} could not check whether twin id {twin} is in use; nothing was changed"
+        ),
         retry_after_ms: RETRY_CELL_MS,
     })
 }

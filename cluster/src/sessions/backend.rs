@@ -145,7 +145,7 @@ impl GatewayBackend {
             self.cell.directory.site(&gateway.site).map_err(|refusal| match refusal {
                 // Gateways take a busy node for overloaded, and let their pauses grow to half a minute.
                 Refusal::Busy { retry_after_ms, .. } => Refusal::Unavailable {
-                    message: format!("site {} is moving to this cell", gateway.site),
+                    message: format!("site {} is moving to this cell (Raft group)", gateway.site),
                     retry_after_ms,
                 },
                 other => other,

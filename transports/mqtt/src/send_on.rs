@@ -65,7 +65,7 @@ async fn reach(
     match sent_on.stream.read_buf(&mut answer).await? {
         0 => Err(io::Error::new(
             io::ErrorKind::UnexpectedEof,
-            "the active node closed the stream; its release may not support forwarded MQTT connections",
+            "the active node closed the forwarding stream; its release may not support forwarded MQTT connections",
         )),
         _ => Ok((sent_on, answer)),
     }

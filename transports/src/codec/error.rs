@@ -14,7 +14,7 @@ pub enum FrameError {
         limit_bytes: usize,
     },
     /// The stream ended inside a frame.
-    #[error("the stream ended after {got_bytes} of a frame's {expected_bytes} bytes")]
+    #[error("incomplete network frame: the stream ended after {got_bytes} of a frame's {expected_bytes} bytes")]
     Truncated {
         /// Bytes that arrived, the length prefix included.
         got_bytes: usize,

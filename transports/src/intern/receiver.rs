@@ -20,24 +20,26 @@ use crate::limits::{INTERNED_BYTES_MAX, INTERNED_PATHS_MAX, INTERNED_TWINS_MAX};
 pub enum InternError {
     /// Too many twin ids.
     #[error(
-        "the batch grows the stream's dictionary to {0} twin ids, the limit is {INTERNED_TWINS_MAX}; the gateway \
+        "the gateway's message batch grows its stream's dictionary to {0} twin ids, the limit is {INTERNED_TWINS_MAX}; the gateway \
          must reset the dictionary first"
     )]
     TooManyTwins(usize),
     /// Too many paths.
     #[error(
-        "the batch grows the stream's dictionary to {0} property paths, the limit is {INTERNED_PATHS_MAX}; the \
+        "the gateway's message batch grows its stream's dictionary to {0} property paths, the limit is {INTERNED_PATHS_MAX}; the \
          gateway must reset the dictionary first"
     )]
     TooManyPaths(usize),
     /// Too many bytes.
     #[error(
-        "the batch grows the stream's dictionaries of ids and paths to {0} bytes, the limit is \
+        "the gateway's message batch grows its stream's dictionaries of ids and paths to {0} bytes, the limit is \
          {INTERNED_BYTES_MAX}; the gateway must reset them first"
     )]
     TooManyBytes(usize),
     /// An index that no id was added under.
-    #[error("twin id index {index} is out of range: the stream's dictionary has {known} entries")]
+    #[error(
+        "twin id index {index} is out of range: the dictionary of the gateway's message stream has {known} entries"
+    )]
     UnknownTwin {
         /// The index.
         index: u32,
@@ -45,7 +47,7 @@ pub enum InternError {
         known: usize,
     },
     /// An index that no path was added under.
-    #[error("path index {index} is out of range: the stream's dictionary has {known} entries")]
+    #[error("path index {index} is out of range: the dictionary of the gateway's message stream has {known} entries")]
     UnknownPath {
         /// The index.
         index: u32,

@@ -166,7 +166,7 @@ impl AnswerSink for AttachAnswerSink {
                 let never = || {
                     (
                         Err(Refusal::Invalid {
-                            message: "the node did not process the request to attach the device".into(),
+                            message: "the node did not process the request to attach the device to this gateway".into(),
                         }),
                         None,
                     )
@@ -222,8 +222,11 @@ impl AnswerSink for DetachAnswerSink {
     fn finish(&self) {
         let (results, permit) = std::mem::take(&mut *self.open.lock());
         let Some(permit) = permit else { return };
-        let never =
-            || Err(Refusal::Invalid { message: "the node did not process the request to detach the device".into() });
+        let never = || {
+            Err(Refusal::Invalid {
+                message: "the node did not process the request to detach the device from this gateway".into(),
+            })
+        };
         let results = results.into_iter().map(|result| result.unwrap_or_else(never)).collect();
         self.downlink.out.send(DetachResults { request: self.request, results }, permit);
     }

@@ -42,7 +42,9 @@ pub enum QueryResultError {
         name: String,
     },
     /// A cell's part that is of another question.
-    #[error("a cell returned a result that does not match the query: its node may run a different release")]
+    #[error(
+        "a cell (Raft group) returned a result that does not match the query: its node may run a different release"
+    )]
     Part,
 }
 

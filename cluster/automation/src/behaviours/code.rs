@@ -100,7 +100,7 @@ fn read_code(leader: &Leader, script: &str, sha256: &str) -> Result<Code, Refusa
         Ok(())
     })?;
     Code::new(script, bytes.into()).ok().filter(|code| sha256_text(code) == sha256).ok_or_else(|| {
-        let message = format!("the behaviour code {script} is not available on this node yet; retry");
+        let message = format!("the behaviour (user script) code {script} is not available on this node yet; retry");
         Refusal::Unavailable { message, retry_after_ms: 1000 }
     })
 }

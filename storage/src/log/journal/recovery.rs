@@ -334,7 +334,7 @@ fn look(
             if let Some(found) = found.filter(tells) {
                 let (missing, number) = (last + 1, found.head.number);
                 return Err(JournalOpenError::Damaged(format!(
-                    "frame {missing} is unreadable, although it was flushed to disk before frame {number}"
+                    "log frame {missing} is unreadable, although it was flushed to disk before frame {number}"
                 )));
             }
         }

@@ -125,7 +125,7 @@ impl GatewayCore {
             // An answer that is too short is as good as one that says: not now.
             let result = results.next().unwrap_or_else(|| {
                 Err(Refusal::Unavailable {
-                    message: "the node did not respond to the request to attach the device".into(),
+                    message: "the node did not respond to the request to attach the device to this gateway".into(),
                     retry_after_ms: 1000,
                 })
             });

@@ -114,7 +114,7 @@ impl Enrolment {
         }
         if key.serial != serial {
             let why = format!(
-                "the key file was created for serial number {}, but this box has {serial}: if the disk was cloned from another box, empty \
+                "the key file was created for serial number {}, but this box (store computer) has {serial}: if the disk was cloned from another box, empty \
                  the state directory",
                 key.serial
             );

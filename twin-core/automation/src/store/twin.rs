@@ -103,7 +103,7 @@ impl StoreTwin {
             return Err(Overruling::new(
                 "busy",
                 format_args!(
-                    "{PEOPLES_EDITS_MAX} edits of this twin are pending, which is the limit; retry when the box is online"
+                    "{PEOPLES_EDITS_MAX} edits of this twin are pending, which is the limit; retry when the box (store computer) is online"
                 ),
             ));
         }
@@ -119,7 +119,7 @@ impl StoreTwin {
         if self.assignment.is_none() {
             return Err(Overruling::new(
                 "not-synced",
-                "this box has not received the twin's validation filters from the cluster yet; retry when it is online",
+                "this box (store computer) has not received the twin's validation filters from the cluster yet; retry when it is online",
             ));
         }
         let mut after = before.clone();
