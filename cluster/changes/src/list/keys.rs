@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twin_cluster::rows::decode;
 use twin_cluster::rows::unreadable;
@@ -119,17 +120,18 @@ impl Changes {
 
     /// Deletes the stored lines of a change's list.
     pub(crate) async fn delete_list_lines(&self, lead: &LeaderHandle, number: u64) -> Result<(), Refusal> {
+        // Without a cursor, each scan would pass over all deletions since the last checkpoint.
+        let mut after: Option<Bytes> = None;
         loop {
             let read = move |this: &Self| {
                 this.cell
                     .reader()
-                    .scan(list_line::FAMILY, &list_line::prefix(number), None, usize::MAX)
+                    .scan(list_line::FAMILY, &list_line::prefix(number), after.as_deref(), usize::MAX)
                     .map_err(|error| unreadable("a list", error))
             };
             let lines = self.read_blocking(read).await?.rows;
-            if lines.is_empty() {
-                return Ok(());
-            }
+            let Some((last, _)) = lines.last() else { return Ok(()) };
+            after = Some(last.clone());
             commit_in_parts(lead, lines.into_iter().map(|(key, _)| RowChange::delete(list_line::FAMILY, key))).await?;
         }
     }
