@@ -1,6 +1,7 @@
 //! L1: the cost of a price list beside one with a tenth of the lines and twins, each on a new node.
 //!
-//! The node's CPU time is taken from the upload until the change has completed. The node is restarted after the import, so that both
+//! The node's CPU time is taken from the upload until the completed change is in the state file.
+//! The node is restarted after the import, so that both
 //! lists find their twins on disk. Otherwise only the small list's twins would still be in memory.
 
 use std::fmt::Write as _;
@@ -17,6 +18,8 @@ use crate::output::figure::ratios;
 use crate::output::{FigureTarget, MeasuredFigure};
 
 const SITES: u64 = 20;
+/// Time for the checkpoint that writes the last rows, which are most of a small list's.
+const LAST_CHECKPOINT: Duration = Duration::from_secs(2);
 const TIMES_MAX: f64 = 12.0;
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
@@ -33,6 +36,14 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
             MeasuredFigure::new("L1", format!("CPU for {lines} lines, by {key}"), "s", large),
         ]);
     }
+    // The smaller list above fits into the node's caches. Neither of these does.
+    let lines = bench.plan.registered_large[1];
+    let (small, large) = (cpu_s(bench, lines / 10, true)?, cpu_s(bench, lines, true)?);
+    let name = format!("CPU for {lines} lines / for a tenth of them, by ids");
+    bench.figures.extend([
+        MeasuredFigure::once("L1", name, "x", large / small).target(FigureTarget::AtMost(TIMES_MAX)),
+        MeasuredFigure::once("L1", format!("CPU for the largest list, {lines} lines"), "s", large),
+    ]);
     Ok(())
 }
 
@@ -67,6 +78,7 @@ fn cpu_s(bench: &mut BenchmarkContext, lines: u64, has_ids: bool) -> anyhow::Res
         }
         std::thread::sleep(Duration::from_millis(100));
     }
+    std::thread::sleep(LAST_CHECKPOINT);
     let used = meter.end()?;
     bench.saw(&used);
     node.stop()?;
