@@ -29,7 +29,7 @@ async fn run_rounds(leader: &Leader, runner: usize) {
                 pause(RUNNER_RETRY_PAUSE).await;
             }
             Err(refusal) => {
-                tracing::debug!(%refusal, "failed to read the queued input of behaviours (user scripts); retrying")
+                tracing::debug!(%refusal, "failed to read the queued input of behaviours (user scripts); retrying");
             }
         }
     }

@@ -175,7 +175,11 @@ impl<H: LeadershipHooks> Committer<H> {
                     Ok(outcome) => match self.outcome_of_barrier(term, outcome, queue).await {
                         Some(Ok(response)) if matches!(response.data, ApplyOutcome::Applied) => return chain,
                         other => {
-                            tracing::debug!(term, ?other, "the new leader's first Raft entry was not applied; retrying")
+                            tracing::debug!(
+                                term,
+                                ?other,
+                                "the new leader's first Raft entry was not applied; retrying"
+                            );
                         }
                     },
                     Err(broken) => {

@@ -40,7 +40,7 @@ pub(crate) enum SiteCommand {
         /// Remove the preferred proxy, so that any gateway may become the proxy.
         #[arg(long, conflicts_with = "proxy")]
         any_proxy: bool,
-        /// The cell (group of nodes) that stores the site. List cells with `twinctl cell ls`.
+        /// The cell (Raft group) that stores the site. List cells with `twinctl cell ls`.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
         /// Bandwidth limit for the site's file downloads, such as 2Mbit/s; 0 pauses them. `auto`, the initial setting, uses spare
@@ -63,7 +63,7 @@ pub(crate) enum SiteCommand {
         #[arg(long)]
         overruled: bool,
     },
-    /// Move a site to another cell (group of nodes), with its twins and gateways.
+    /// Move a site to another cell (Raft group), with its twins and gateways.
     Move(SiteMoveArgs),
     /// Explain which cell stores a site and why, with the round-trip time to each cell.
     Explain {

@@ -145,7 +145,7 @@ pub(crate) enum Command {
     Import {
         /// The input file, or - for standard input.
         file: PathBuf,
-        /// Send all items to this cell (group of nodes). By default each item goes to the cell that stores its twin.
+        /// Send all items to this cell (Raft group). By default each item goes to the cell that stores its twin.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
     },
@@ -161,7 +161,7 @@ pub(crate) enum Command {
         /// that byte if the file does not have one item per line.
         #[arg(long, value_name = "NAME:POSITION")]
         run: Option<ApplyRunId>,
-        /// Send all items to this cell (group of nodes). By default each item goes to the cell that stores its twin.
+        /// Send all items to this cell (Raft group). By default each item goes to the cell that stores its twin.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
     },

@@ -63,7 +63,7 @@ pub(crate) enum TwinCommand {
         /// Watch all twins whose id starts with this prefix.
         #[arg(long)]
         prefix: Option<String>,
-        /// Show only events from this cell (group of nodes), instead of all cells.
+        /// Show only events from this cell (Raft group), instead of all cells.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
         /// Show only events that affect this path, such as `desired/price` or `reported`.

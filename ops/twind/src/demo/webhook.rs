@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use twin_client::{Client, DefinitionKind};
-use twin_wires::Receiver;
+use twin_wires::receiver::Receiver;
 
 /// Interval at which the received requests are discarded.
 const DISCARD_EVERY: Duration = Duration::from_secs(10);

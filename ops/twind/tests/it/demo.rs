@@ -125,6 +125,11 @@ fn the_chain_has_an_offline_store_an_alarm_and_a_late_rollout() {
         || get("alarms"),
         |alarms| alarms["items"][0]["deviceId"] == "store-03-fridge-1",
     );
+    wait_for(
+        "the sink has delivered the alarm",
+        || get("sinks/service-desk"),
+        |sink| sink["cells"]["first"]["queue"]["items"] == 0,
+    );
     assert!(Command::new("kill").args(["-TERM", &running.id().to_string()]).status().unwrap().success());
     assert!(running.wait().unwrap().success());
 }
