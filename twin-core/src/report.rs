@@ -21,7 +21,9 @@ pub enum ReportError {
     #[error("a report's operations cannot be read: {0}")]
     Malformed(#[from] MalformedMsgpack),
     /// An index that no path was added under.
-    #[error("unknown path index {index}: the path table has {known} entries")]
+    #[error(
+        "malformed report from the gateway: it refers to property number {index}, but has declared only {known} property names"
+    )]
     UnknownPath {
         /// The index.
         index: u64,

@@ -257,9 +257,11 @@ impl Twin {
                         .to_owned(),
             }),
             TwinCommand::InSite { site, command } => self.effect_of(self.unwrap_in_site(&site, *command)?, context),
-            TwinCommand::Hook(_) => {
-                Err(Refusal::Invalid { message: "this node's release does not support the request".to_owned() })
-            }
+            TwinCommand::Hook(_) => Err(Refusal::Invalid {
+                message:
+                    "the node that hosts this twin runs a release that does not support the request: upgrade all nodes"
+                        .to_owned(),
+            }),
             TwinCommand::Read => Ok(CommandEffect::unchanged(self.document_answer(false)?)),
             TwinCommand::View { audience } => Ok(CommandEffect::unchanged(self.view_answer(&audience)?)),
             TwinCommand::ReadDelta { since } => {

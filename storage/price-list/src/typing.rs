@@ -300,8 +300,12 @@ pub(crate) fn convert(cell: Cell<'_>, column: &Column, column_type: ColumnType) 
         ColumnType::Text => Ok(cell.text.into()),
         ColumnType::Boolean => cell.flag().map(Value::Bool).ok_or_else(|| conflict("type-conflict", "true or false")),
         ColumnType::Number(mark) => cell.number(mark).ok_or_else(|| match mark.filter(|_| cell.spelling().is_some()) {
-            Some(DecimalSeparator::Point) => conflict("decimal-mark", "a number with a decimal point"),
-            Some(DecimalSeparator::Comma) => conflict("decimal-mark", "a number with a decimal comma"),
+            Some(DecimalSeparator::Point) => {
+                conflict("decimal-mark", "in this column's number format, which is 1234.50")
+            }
+            Some(DecimalSeparator::Comma) => {
+                conflict("decimal-mark", "in this column's number format, which is 1234,50")
+            }
             None => conflict("text-for-number", "a number"),
         }),
     }

@@ -255,7 +255,11 @@ impl<B: SessionBackend> GatewayServer<B> {
         let too_late = || SessionRefusal::new(RefusalCode::HandshakeTimeout, "the handshake timed out");
         let serving = &self.handle.serving;
         let refuse = |refusal: &SessionRefusal| {
-            tracing::info!(code = refusal.code.as_str(), message = refusal.message, "connection refused");
+            tracing::info!(
+                code = refusal.code.as_str(),
+                message = refusal.message,
+                "incoming gateway connection refused"
+            );
             stats.count_refusal(refusal.code);
         };
 

@@ -140,7 +140,7 @@ async fn an_unknown_index_is_refused_with_the_whole_batch() {
     )
     .await;
     let unknown_path = message(0, WireBody::Report(vec![(5, WireOp::Remove)]));
-    bad_batch(vec![batch(1, vec!["esl-1"], vec![good, unknown_path])], "unknown path index 5").await;
+    bad_batch(vec![batch(1, vec!["esl-1"], vec![good, unknown_path])], "property number 5").await;
 }
 
 #[tokio::test]
