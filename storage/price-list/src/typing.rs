@@ -117,7 +117,8 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
             numbers.filter(|number| !is_serial_of_short_date(*number)).fold(self.held.magnitude, Magnitude::with);
         // In a column of another type, a date is a fault of its line.
         let is_date = |text| {
-            column_type == ColumnType::Text && (is_short_date(text) || usual.has_fraction && is_date_or_time(text))
+            column_type == ColumnType::Text
+                && (is_short_date(text) || self.held.magnitude.has_fraction && is_date_or_time(text))
         };
         let is_serial = |number| usual.is_outlier(number) && is_serial_of_short_date(number);
         let mut cells = self.all_cells.clone().filter(|(_, cell)| cell.kind != CellKind::Literal);
