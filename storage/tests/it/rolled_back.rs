@@ -38,7 +38,7 @@ fn is_behind(directory: &Path, when: &str) {
     let error = Storage::open(small(directory)).map(drop).expect_err(when);
     assert!(matches!(error, OpenError::LogBehind { found, durable, .. } if found < durable), "{when}: {error}");
     let said = error.to_string();
-    for text in ["log.journal ends with frame", "state.redb records", "older copy", "twind restore --from"] {
+    for text in ["log.journal ends with log frame", "state.redb records", "older copy", "twind restore --from"] {
         assert!(said.contains(text), "{when}: {said}");
     }
 }

@@ -58,7 +58,7 @@ async fn requests_for_other_sites_work_and_partial_answers_name_the_cell() {
         until(|| answered(|| client.get(path), &[503]), is_named);
     }
     let create = || answered(|| store.put("twins/unheard-of", json!({"site": "up", "desired": {}})), &[503]);
-    until(create, |problem| says(problem, "cell berlin could not check"));
+    until(create, |problem| says(problem, "cell (Raft group) berlin could not check"));
 
     let completed = |id: &str, price: u32| {
         until(|| answered(|| client.get(&format!("changes/{id}")), &[200]), |change| change["state"] == "completed");

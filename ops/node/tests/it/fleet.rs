@@ -92,7 +92,7 @@ async fn only_its_gateway_and_tokens_without_a_site_change_a_boxs_twin() {
 
     store.gateway.attach(&TwinId::new("g2@store").unwrap()).unwrap();
     let audit = || admin.get("audit?kind=security").expect(200).json().to_string();
-    until(audit, |audit| audit.contains("the configuration of another gateway"));
+    until(audit, |audit| audit.contains("represents another gateway"));
     assert_eq!(admin.get("twins/g2@store").json()["connectionState"], "Disconnected");
 
     let rule = json!({"when": "properties.reported.price > 0", "desired": {"fan": true}});

@@ -149,7 +149,7 @@ fn an_older_copy_of_the_journal() {
     let newest = std::fs::read(&journal).unwrap();
     std::fs::write(&journal, older).unwrap();
     let said = refused(&["--data-dir", dir.path().to_str().unwrap()]);
-    for text in ["log.journal ends with frame", "state.redb records", "older copy", "twind restore --from FILE"] {
+    for text in ["log.journal ends with log frame", "state.redb records", "older copy", "twind restore --from FILE"] {
         assert!(said.contains(text), "{said}");
     }
     std::fs::write(&journal, newest).unwrap();
