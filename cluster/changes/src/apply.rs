@@ -1,4 +1,4 @@
-//! A cell changes some twins of a site.
+//! A cell changes some twins of its sites.
 
 use std::sync::Arc;
 
@@ -20,6 +20,7 @@ use twin_transports::server::SubmittedMessage;
 use crate::feature::Changes;
 use crate::limits::{CHANGE_PAGES_PASSED_MAX, CHANGE_TWINS_AT_ONCE_MAX};
 use crate::model::{ChangeRow, ChangeTwinRow};
+use crate::site_cursors::SiteCursor;
 use crate::stored::{about, commit_in_parts, twin_row};
 
 /// An order to change the next twins of a site that wait.
@@ -34,26 +35,66 @@ pub struct SiteChangeOrder {
     pub(crate) calls_max: usize,
 }
 
+/// An order to patch the next waiting twins of several sites.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PatchOrder {
+    pub(crate) id: ChangeId,
+    pub(crate) change: ChangeRow,
+    pub(crate) cursors: Vec<SiteCursor>,
+}
+
 /// Twins that wait, each with its own work; `None`: as the plan says.
-type WaitingTwins = Vec<(TwinId, Option<FleetChangeAction>)>;
+type WaitingTwins = Vec<(SiteId, TwinId, Option<FleetChangeAction>)>;
 
 impl Changes {
-    /// Changes some twins of a site. Gives the key behind which others may wait; `None`: none does.
+    /// Changes some twins of a site. Returns the key after which others may wait; `None`: none does.
     pub(crate) async fn step_site(&self, lead: &LeaderHandle, step: SiteChangeOrder) -> Result<Option<Bytes>, Refusal> {
-        let _writing = self.write_twin_rows(lead).await?;
-        self.cell.site_epoch(&step.site)?;
-        let prefix = cluster_family::change_twins_of(step.change.number, &step.site);
-        let after = step.after.clone();
-        let read = move |this: &Self| this.waiting_twins(&prefix, after, CHANGE_TWINS_AT_ONCE_MAX);
-        let (waiting, next) = self.read_blocking(read).await?;
-        match &step.change.plan.method {
-            _ if waiting.is_empty() => {}
-            Some(method) => {
-                self.call_devices(lead, &step, method, waiting.into_iter().map(|(twin, _)| twin).collect()).await?;
+        let cursors = vec![SiteCursor { site: step.site.clone(), after: step.after.clone() }];
+        let mut unfinished = if let Some(method) = &step.change.plan.method {
+            let _writing = self.write_twin_rows(lead).await?;
+            let (waiting, unfinished) = self.next_twins(step.change.number, cursors).await?;
+            if !waiting.is_empty() {
+                self.call_devices(lead, &step, method, waiting.into_iter().map(|(_, twin, _)| twin).collect()).await?;
             }
-            None => self.change_twins(lead, &step, waiting).await?,
+            unfinished
+        } else {
+            self.patch_sites(lead, PatchOrder { id: step.id, change: step.change, cursors }).await?
+        };
+        Ok(unfinished.pop().and_then(|cursor| cursor.after))
+    }
+
+    /// Patches some twins of each site. Returns the cursors of the sites in which others may wait.
+    pub(crate) async fn patch_sites(&self, lead: &LeaderHandle, order: PatchOrder) -> Result<Vec<SiteCursor>, Refusal> {
+        let _writing = self.write_twin_rows(lead).await?;
+        let (waiting, unfinished) = self.next_twins(order.change.number, order.cursors).await?;
+        if !waiting.is_empty() {
+            self.change_twins(lead, &order.id, &order.change, waiting).await?;
         }
-        Ok(next)
+        Ok(unfinished)
+    }
+
+    /// Reads the twins of one step, an equal share from each site, and the cursors of the unfinished sites. Refused if a site is moving, or
+    /// in another cell.
+    async fn next_twins(
+        &self,
+        number: u64,
+        cursors: Vec<SiteCursor>,
+    ) -> Result<(WaitingTwins, Vec<SiteCursor>), Refusal> {
+        let limit = CHANGE_TWINS_AT_ONCE_MAX.div_ceil(cursors.len().max(1));
+        let read = move |this: &Self| {
+            let (mut waiting, mut unfinished) = (Vec::new(), Vec::new());
+            for SiteCursor { site, after } in cursors {
+                this.cell.site_epoch(&site)?;
+                let (of_site, after) =
+                    this.waiting_twins(&cluster_family::change_twins_of(number, &site), after, limit)?;
+                waiting.extend(of_site);
+                if after.is_some() {
+                    unfinished.push(SiteCursor { site, after });
+                }
+            }
+            Ok((waiting, unfinished))
+        };
+        self.read_blocking(read).await
     }
 
     /// At most `limit` twins of a site that wait, and the key behind which the others come. Blocks.
@@ -67,9 +108,9 @@ impl Changes {
         for _ in 0..CHANGE_PAGES_PASSED_MAX {
             let scan = self.scan_change_rows(prefix, after.as_deref(), limit)?;
             for (key, value) in &scan.rows {
-                let cluster_family::ClusterRowKind::ChangeTwin(_, _, twin) = about(key)? else { continue };
+                let cluster_family::ClusterRowKind::ChangeTwin(_, site, twin) = about(key)? else { continue };
                 if let ChangeTwinRow::Waiting(own) = twin_row(&twin, value)? {
-                    waiting.push((twin, own));
+                    waiting.push((site, twin, own));
                 }
             }
             after = scan.rows.into_iter().last().map(|(key, _)| key).filter(|_| scan.more);
@@ -85,16 +126,16 @@ impl Changes {
     async fn change_twins(
         &self,
         lead: &LeaderHandle,
-        step: &SiteChangeOrder,
+        id: &ChangeId,
+        change: &ChangeRow,
         waiting: WaitingTwins,
     ) -> Result<(), Refusal> {
-        let SiteChangeOrder { id, change, site, .. } = step;
         let author = Arc::new(Author { change: Some(id.as_str().into()), ..self.cell.author(&change.by) });
         let (sender, mut answers) = mpsc::unbounded_channel();
         let sender: Arc<dyn AnswerReceiver> = Arc::new(IndexedAnswerSender(sender));
         let of_plan =
             || FleetChangeAction::Merge { tags: change.plan.tags.clone(), desired: change.plan.desired.clone() };
-        let batch = waiting.iter().zip(0..).map(|((twin, own), index)| {
+        let batch = waiting.iter().zip(0..).map(|((site, twin, own), index)| {
             let work = own.clone().unwrap_or_else(of_plan);
             let bytes = work.size_bytes();
             let step = FleetChangeStep { change: change.number, order: change.order, site: site.clone(), work };
@@ -109,7 +150,7 @@ impl Changes {
         drop(sender);
         let (mut marked, mut refused) = (Vec::new(), None);
         while let Some((index, answer)) = answers.recv().await {
-            let Some((twin, _)) = waiting.get(index as usize) else { continue };
+            let Some((site, twin, _)) = waiting.get(index as usize) else { continue };
             let row = match answer {
                 Ok(_) => continue,
                 Err(Refusal::NotFound { .. } | Refusal::OtherSite { .. }) => ChangeTwinRow::Gone,

@@ -4,39 +4,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
-use twin_cluster::limits::QUESTION_PAGE_TWINS;
-use twin_cluster::rows::unreadable;
-use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
-use twin_content::Contents;
-use twin_core::fleet_change::FleetChangedProperty;
-use twin_core::ids::{ChangeId, GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::ids::{ChangeId, SiteId};
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::refusal::Refusal;
-use twin_core::view::{StoredTwin, ViewError};
-use twin_storage::families::{Family, cluster as cluster_family, twin_head};
 
 use crate::ChangeView;
-use crate::confirmation::ConfirmationRules;
 use crate::feature::Changes;
 use crate::limits::{
     CHANGE_COUNT_PAUSE_TIMES, CHANGE_COUNTS_AGE_MAX, CHANGE_LATE_SHOWN_MAX, CHANGES_ENDED_MAX, CHANGES_OPEN_MAX,
 };
 use crate::limits::{LISTED_COUNT_PAUSE_TIMES, LISTED_COUNTS_MAX, LISTED_COUNTS_WAIT};
-use crate::model::{ChangeRow, ChangeSample, ChangeTwinCounts, ChangeTwinRow, SiteChangeShare, TwinRolloutState};
-use crate::model::{RolloutOptions, TwinVerdict, UNCONFIRMED, overdue_reason};
-use crate::stored::{CachedChangeCounts, about};
+use crate::model::{ChangeRow, ChangeSample, ChangeTwinCounts, SiteChangeShare, TwinRolloutState};
+use crate::model::{UNCONFIRMED, overdue_reason};
+use crate::stored::CachedChangeCounts;
 use crate::tasks::{ChangeTask, ChangeTaskDone};
-use crate::view::{ChangeCounts, ChangeError, LateTwin};
-
-/// A twin whose rows are still to be read.
-struct ChangedTwin {
-    twin: TwinId,
-    touched: Vec<FleetChangedProperty>,
-}
+use crate::view::{ChangeCounts, ChangeError};
 
 impl Changes {
     /// How far the twins of a change are. Of a large one this may be some seconds old: the next count begins after some times as long as one takes.
@@ -209,147 +194,5 @@ impl Changes {
         if timelines.len() > CHANGES_OPEN_MAX + CHANGES_ENDED_MAX {
             timelines.pop_first();
         }
-    }
-
-    /// Counts the twins of some of this cell's sites. Refused for a moment where one of them moves.
-    pub(crate) async fn count_sites(
-        &self,
-        lead: &LeaderHandle,
-        number: u64,
-        sites: Vec<SiteId>,
-        options: &RolloutOptions,
-    ) -> Result<ChangeTaskDone, Refusal> {
-        let (counted, has_unknown_content) = self.scan_sites(lead, number, sites.clone(), options).await?;
-        if !has_unknown_content {
-            return Ok(counted);
-        }
-        // This node's copy of the registry may lag, and an acknowledgement of uploaded content must not count as applied.
-        let contents = self.cell.feature::<Contents>();
-        contents.catch_up().await?;
-        Ok(self.scan_sites(lead, number, sites, options).await?.0)
-    }
-
-    /// Counts once. Also returns whether a twin names a content that this node does not know.
-    async fn scan_sites(
-        &self,
-        lead: &LeaderHandle,
-        number: u64,
-        sites: Vec<SiteId>,
-        options: &RolloutOptions,
-    ) -> Result<(ChangeTaskDone, bool), Refusal> {
-        let rules = ConfirmationRules::parse(options)?;
-        let permit = self.cell.scan_permit().await?;
-        lead.confirmed_committed().await?;
-        let count = move |this: &Self| {
-            let (mut tallies, mut late) = (Vec::with_capacity(sites.len()), Vec::new());
-            for site in &sites {
-                let epoch = this.cell.site_epoch(site)?;
-                tallies.push(this.count_site(number, site, &rules, &mut late)?);
-                // The rows of a site that left meanwhile were being deleted.
-                if this.cell.site_epoch(site)? != epoch {
-                    return Err(owner_changed());
-                }
-            }
-            drop(permit);
-            Ok((ChangeTaskDone::Counted(tallies, late), rules.has_unknown_content.get()))
-        };
-        self.read_blocking(count).await
-    }
-
-    /// Blocks.
-    fn count_site(
-        &self,
-        number: u64,
-        site: &SiteId,
-        rules: &ConfirmationRules,
-        late: &mut Vec<LateTwin>,
-    ) -> Result<ChangeTwinCounts, Refusal> {
-        let (mut tally, mut after): (ChangeTwinCounts, Option<Bytes>) = Default::default();
-        let prefix = cluster_family::change_twins_of(number, site);
-        loop {
-            let scan = self.scan_change_rows(&prefix, after.as_deref(), QUESTION_PAGE_TWINS)?;
-            let mut changed = Vec::new();
-            for (key, value) in &scan.rows {
-                let cluster_family::ClusterRowKind::ChangeTwin(_, _, twin) = about(key)? else { continue };
-                let (state, reason) = match self.present_twin_row(number, &twin, key, value)? {
-                    ChangeTwinRow::Changed(touched) => {
-                        changed.push(ChangedTwin { twin, touched });
-                        continue;
-                    }
-                    ChangeTwinRow::Waiting(_) | ChangeTwinRow::Withdrawn => (TwinRolloutState::Waiting, None),
-                    ChangeTwinRow::Gone => (TwinRolloutState::Gone, None),
-                    ChangeTwinRow::Refused(reason) => {
-                        tally.unfit += 1;
-                        (TwinRolloutState::Rejected, Some(reason))
-                    }
-                    ChangeTwinRow::Calling => (TwinRolloutState::Pending, Some(String::new())),
-                    ChangeTwinRow::Answered { status: 200..300, .. } => (TwinRolloutState::Applied, None),
-                    ChangeTwinRow::Answered { status, .. } => {
-                        (TwinRolloutState::Rejected, Some(format!("status {status}")))
-                    }
-                    ChangeTwinRow::Failed(reason) => (TwinRolloutState::Failed, Some(reason)),
-                    ChangeTwinRow::Unknown(reason) => (TwinRolloutState::Unknown, Some(reason)),
-                };
-                tally.add(state, false);
-                if let Some(reason) = reason {
-                    let state = state.name().to_owned();
-                    show(late, || LateTwin { twin, site: site.clone(), gateway: None, state, reason });
-                }
-            }
-            self.count_changed(site, changed, rules, &mut tally, late)?;
-            match scan.rows.last() {
-                Some((key, _)) if scan.more => after = Some(key.clone()),
-                _ => return Ok(tally),
-            }
-        }
-    }
-
-    fn count_changed(
-        &self,
-        site: &SiteId,
-        changed: Vec<ChangedTwin>,
-        rules: &ConfirmationRules,
-        tally: &mut ChangeTwinCounts,
-        late: &mut Vec<LateTwin>,
-    ) -> Result<(), Refusal> {
-        let keys: Vec<Bytes> = changed.iter().map(|changed| twin_head::key(&changed.twin)).collect();
-        let families = [Family::TwinHead, Family::TwinHot, Family::TwinDesired];
-        let rows = self.cell.reader().join_keys(&families, &keys);
-        let rows = rows.map_err(|error| unreadable("twins", error))?;
-        for (ChangedTwin { twin, touched }, rows) in changed.into_iter().zip(&rows) {
-            let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
-            let readable = |error: ViewError| unreadable(&twin, error);
-            if stored.head.is_none() || stored.site().map_err(readable)? != site.as_str() {
-                tally.add(TwinRolloutState::Gone, false);
-                continue;
-            }
-            let (evidence, lacks_previous) = rules.evidence(&self.cell, &twin, stored, &touched)?;
-            let TwinVerdict { state, is_unconfirmed, reason } = evidence.verdict();
-            let gateway = if state.is_open() || state == TwinRolloutState::Rejected {
-                stored.gateway().map_err(readable)?
-            } else {
-                None
-            };
-            let serves = |(site, name): (&str, &str)| {
-                let (site, name) = (SiteId::new(site).ok()?, GatewayName::new(name).ok()?);
-                Some(self.cell.is_connected_through(&GatewayId { site, name }, &twin))
-            };
-            let is_away = gateway.and_then(serves) != Some(true);
-            tally.add(state, is_away);
-            tally.unconfirmed += u64::from(is_unconfirmed);
-            tally.unconfirmed_away += u64::from(is_unconfirmed && is_away);
-            tally.without_previous += u64::from(lacks_previous);
-            if state.is_open() || state == TwinRolloutState::Rejected {
-                let gateway = gateway.map(|(_, name)| name.to_owned());
-                show(late, || LateTwin { twin, site: site.clone(), gateway, state: state.name().to_owned(), reason });
-            }
-        }
-        Ok(())
-    }
-}
-
-fn show(late: &mut Vec<LateTwin>, twin: impl FnOnce() -> LateTwin) {
-    if late.len() < CHANGE_LATE_SHOWN_MAX {
-        late.push(twin());
     }
 }

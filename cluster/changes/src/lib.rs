@@ -7,10 +7,11 @@
 //! - `model` has the rows and the pure rules, and `stored` reads and writes the rows;
 //! - `control` starts, pauses, resumes, cancels and reverts a change, `list` receives its list, and `preview` does a dry run;
 //! - `driver` advances one change through its stages: `schedule`, `gather`, `prefetch`, `wave`, and finally `retention`;
-//! - `tasks` are the driver's requests to cells: `find`, `apply` or `calls` (within `call_slots`), `count` (with `confirmation`) and `outcomes`;
+//! - `tasks` are the driver's requests to cells: `find`, `apply` or `calls` (within `call_slots`), `site_counts` (with `confirmation`) and `outcomes`;
+//! - `count` sums and caches the cells' counts;
 //! - `open_changes` orders changes, so that none overwrites a later write, and `pending` finds one that has yet to reach a twin;
 //! - `pins` keeps prefetched and replaced contents in the gateways' caches;
-//! - `site_rows` keeps a site's rows consistent while the site moves;
+//! - `site_rows` keeps a site's rows consistent while the site moves, and `site_cursors` orders the passes over sites;
 //! - `device_jobs` lists the devices of Azure's jobs.
 //!
 //! **Invariant:** a twin's step and its progress row are in one entry, and a driver reads the rows only after everything in flight is applied.
@@ -38,6 +39,8 @@ mod prefetch;
 mod preview;
 mod retention;
 mod schedule;
+mod site_counts;
+mod site_cursors;
 mod site_rows;
 mod stored;
 mod target_cells;

@@ -22,6 +22,12 @@ pub const CHANGE_TWINS_MAX: u64 = 10_000_000;
 pub const CHANGE_GATHERED_TWINS: usize = 4096;
 /// Twins of a change that are under way at a time: as many as a busy disk takes in some rounds.
 pub const CHANGE_TWINS_AT_ONCE_MAX: usize = 256;
+/// Sites that share one step of a wave. With 16 twins from each, 500 sites stay within [`CHANGE_PASS_WINDOW_TWINS`].
+pub const CHANGE_STEP_SITES_MAX: usize = 16;
+/// Twins that a count reads from all sites together before it returns to the first: their pages fit into the state file's cache.
+pub const CHANGE_PASS_WINDOW_TWINS: usize = 8192;
+/// Fewest twins that a count reads from a site at a time, so that finding its rows stays a small part of the work.
+pub const CHANGE_COUNT_PAGE_TWINS_MIN: usize = 16;
 /// Pages of twins that are changed already which one step passes over: a new leader finds its place in a large site within a few steps.
 pub const CHANGE_PAGES_PASSED_MAX: usize = 16;
 /// How long the leader of another cell may take for a task of a change: counting ten million twins takes minutes on a small machine.

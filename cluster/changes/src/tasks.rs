@@ -16,7 +16,7 @@ use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_price_list::{HeldValues, ListField};
 
-use crate::apply::SiteChangeOrder;
+use crate::apply::{PatchOrder, SiteChangeOrder};
 use crate::feature::Changes;
 use crate::list::{ListedTwin, ListedTwinOutcome};
 use crate::list::{TaggedTwin, TwinLocation};
@@ -25,6 +25,7 @@ use crate::model::{ChangeTwinCounts, RolloutOptions};
 use crate::outcomes::{DeviceOutcome, OutcomesRequest};
 use crate::prefetch::{PrefetchOrder, SitePrefetch};
 use crate::preview::ChangePreview;
+use crate::site_cursors::SiteCursor;
 use crate::view::LateTwin;
 
 /// Work of a cell's leader. `number` is that of the change.
@@ -64,6 +65,8 @@ pub enum ChangeTask {
     Prefetch(PrefetchOrder),
     /// End the prefetch of this change in all sites.
     EndPrefetch(ChangeId),
+    /// Patch some twins of each of several sites. A node of an earlier release refuses it.
+    PatchSites(Box<PatchOrder>),
 }
 
 /// Outcome of a [`ChangeTask`].
@@ -93,6 +96,8 @@ pub enum ChangeTaskDone {
     PreviewedListed(Vec<TwinLocation>, Box<ChangePreview>),
     /// The progress of each site that was asked to prefetch.
     Prefetched(BTreeMap<SiteId, SitePrefetch>),
+    /// The cursors of the sites in which twins may still wait.
+    PatchedSites(Vec<SiteCursor>),
 }
 
 impl Changes {
@@ -124,6 +129,7 @@ impl Changes {
             ChangeTask::Preview { plan, after } => self.preview_page(*plan, after).await,
             ChangeTask::Sites { number } => self.twins_by_site(lead, number).await.map(ChangeTaskDone::Sites),
             ChangeTask::Step(step) => self.step_site(lead, *step).await.map(ChangeTaskDone::Stepped),
+            ChangeTask::PatchSites(order) => self.patch_sites(lead, *order).await.map(ChangeTaskDone::PatchedSites),
             ChangeTask::Count { number, sites } => {
                 self.count_sites(lead, number, sites, &RolloutOptions::default()).await
             }

@@ -1,9 +1,8 @@
-//! The present wave of a change goes out: in all cells at once, and in each of them site by site.
+//! Applies the current wave of a change, in all cells at once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use twin_cluster::FIRST_CELL;
@@ -14,23 +13,32 @@ use twin_core::ids::{ChangeId, SiteId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 
-use crate::apply::SiteChangeOrder;
+use crate::apply::{PatchOrder, SiteChangeOrder};
 use crate::driver::ChangeDriverStep;
 use crate::feature::Changes;
-use crate::limits::{CHANGE_CALLS_MAX, CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL};
+use crate::limits::{CHANGE_CALLS_MAX, CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL, CHANGE_STEP_SITES_MAX};
 use crate::model::{ChangeRow, ChangeStage, PauseReason};
+use crate::site_cursors::{PassOrder, SiteCursor, SiteCursors};
 use crate::tasks::{ChangeTask, ChangeTaskDone};
 
-/// Sites of a wave that are changed one after the other: those that one cell had when the wave began.
-#[derive(Default)]
+/// The sites of a wave that one cell had when the wave began.
 struct SiteQueue {
-    sites: VecDeque<SiteId>,
-    /// Key behind which twins of the first site may still wait.
-    after: Option<Bytes>,
+    sites: SiteCursors,
     /// This queue's part of the method calls that may be under way.
     calls_max: usize,
+    /// A step for several sites was refused, so the next is for one: they may be in different cells by now, or on a node of an earlier release.
+    steps_one_site: bool,
     /// The log says already that the first site waits.
     has_warned: bool,
+}
+
+/// A change that may halt, or that calls devices, goes site by site, so that a failure affects few sites.
+fn pass_order(row: &ChangeRow) -> PassOrder {
+    if row.plan.rule.halt_rejected.is_some() || row.plan.method.is_some() {
+        PassOrder::BySite
+    } else {
+        PassOrder::ByTwinId
+    }
 }
 
 impl Changes {
@@ -99,22 +107,28 @@ impl Changes {
 
     /// The sites of the present wave, by their cells.
     async fn site_queues(&self, row: &ChangeRow) -> Result<Vec<SiteQueue>, Refusal> {
-        let (number, present) = (row.number, row.wave);
+        let (number, present, order) = (row.number, row.wave, pass_order(row));
         let first = if row.is_restored { 0 } else { present };
         let read = move |this: &Self| {
-            let mut queues: BTreeMap<CellId, SiteQueue> = BTreeMap::new();
+            let mut queues: BTreeMap<CellId, Vec<SiteId>> = BTreeMap::new();
             for (site, share) in this.change_shares(number)? {
                 if (first..=present).contains(&share.wave) {
-                    queues.entry(this.cell_with_rows_of(&site)?).or_default().sites.push_back(site);
+                    queues.entry(this.cell_with_rows_of(&site)?).or_default().push(site);
                 }
             }
             let calls_max = (CHANGE_CALLS_MAX / queues.len().max(1)).max(1);
-            Ok(queues.into_values().map(|queue| SiteQueue { calls_max, ..queue }).collect())
+            let queue = |sites| SiteQueue {
+                sites: SiteCursors::new(number, order, sites),
+                calls_max,
+                steps_one_site: false,
+                has_warned: false,
+            };
+            Ok(queues.into_values().map(queue).collect())
         };
         self.read_blocking(read).await
     }
 
-    /// Has some twins of the queue's first site changed, in whichever cell it is by now. After a refusal the queue stays as it was.
+    /// Changes some twins of the queue's next sites, in the cell that has the first of them now. A refusal leaves their cursors unchanged.
     /// `begun` is when this leader began the wave, by its monotonic clock.
     async fn advance(
         &self,
@@ -124,7 +138,10 @@ impl Changes {
         begun: Duration,
         mut queue: SiteQueue,
     ) -> SiteQueue {
-        let Some(site) = queue.sites.front().cloned() else { return queue };
+        let is_alone = queue.steps_one_site || pass_order(row) == PassOrder::BySite;
+        let sites_max = if is_alone { 1 } else { CHANGE_STEP_SITES_MAX };
+        let cursors: Vec<_> = std::iter::from_fn(|| queue.sites.pop()).take(sites_max).collect();
+        let Some(SiteCursor { site, after }) = cursors.first().cloned() else { return queue };
         let stepped = async {
             let cell = self.cell_with_rows_of(&site)?;
             if cell != FIRST_CELL {
@@ -136,31 +153,38 @@ impl Changes {
                 let elapsed = self.cell.clock().monotonic().saturating_sub(begun);
                 job.connect_timeout_ms = job.connect_timeout_ms.saturating_sub(elapsed.as_millis() as u64);
             }
-            let step = SiteChangeOrder {
-                id: id.clone(),
-                change,
-                site: site.clone(),
-                after: queue.after.clone(),
-                calls_max: queue.calls_max,
+            let (id, calls_max) = (id.clone(), queue.calls_max);
+            let task = if cursors.len() == 1 {
+                ChangeTask::Step(Box::new(SiteChangeOrder { id, change, site: site.clone(), after, calls_max }))
+            } else {
+                ChangeTask::PatchSites(Box::new(PatchOrder { id, change, cursors: cursors.clone() }))
             };
-            match self.cell.ask::<Self>(cell, ChangeTask::Step(Box::new(step))).await? {
-                ChangeTaskDone::Stepped(next) => Ok(next),
+            match self.cell.ask::<Self>(cell, task).await? {
+                ChangeTaskDone::Stepped(None) => Ok(Vec::new()),
+                ChangeTaskDone::Stepped(after) => Ok(vec![SiteCursor { site: site.clone(), after }]),
+                ChangeTaskDone::PatchedSites(unfinished) => Ok(unfinished),
                 _ => Err(owner_changed()),
             }
         };
-        match stepped.await {
-            Ok(next) => {
-                if next.is_none() {
-                    queue.sites.pop_front();
-                }
-                (queue.after, queue.has_warned) = (next, false);
+        let unfinished = match stepped.await {
+            Ok(unfinished) => {
+                (queue.steps_one_site, queue.has_warned) = (false, false);
+                unfinished
+            }
+            Err(_) if cursors.len() > 1 => {
+                queue.steps_one_site = true;
+                cursors
             }
             Err(refusal) => {
                 if !matches!(refusal, Refusal::Busy { .. }) && !std::mem::replace(&mut queue.has_warned, true) {
                     tracing::warn!(change = %id, %site, %refusal, "failed to apply a bulk change to a site's twins; retrying");
                 }
                 self.cell.pause(refusal.retry_after().unwrap_or(Duration::from_millis(RETRY_UNAVAILABLE_MS))).await;
+                cursors
             }
+        };
+        for cursor in unfinished {
+            queue.sites.push(cursor);
         }
         queue
     }

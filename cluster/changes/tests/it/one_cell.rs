@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use twin_changes::Changes;
-use twin_changes::limits::CHANGES_WHOLE_MAX;
+use twin_changes::limits::{CHANGE_LATE_SHOWN_MAX, CHANGES_WHOLE_MAX};
 use twin_changes::{ChangeError, ChangePlan, ChangeState, ChangeView, PauseReason, RolloutWave};
 use twin_cluster::security::SecurityEvent;
 use twin_cluster::{CellHandle, ClusterOptions, EnrolmentPolicy, NodeHandle};
@@ -350,4 +350,29 @@ async fn a_change_resumes_after_its_driver_panics() {
     in_state(&world.cluster, &change, &[ChangeState::Completed]).await;
     assert!(has_panicked.load(Ordering::Relaxed));
     assert_eq!(read(&world, "l-0-2").await, (Some(2.into()), 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sites_advance_together_unless_the_change_may_halt() {
+    /// More than a step or a count takes from a site at a time.
+    const LABELS: usize = 260;
+    let world = World::new().await;
+    furnish(&world.cluster, 2, LABELS).await;
+    let changes = world.cluster.feature::<Changes>();
+    let labels = |store| (0..LABELS).map(|label| twin(&format!("l-{store}-{label}"))).collect::<BTreeSet<_>>();
+    let changed_at = |store| {
+        let histories = world.cluster.feature_context().histories(&Vec::from_iter(labels(store))).unwrap();
+        histories.into_iter().map(|history| history.entries().unwrap().iter().map(|entry| entry.at).max())
+    };
+    for (price, halt_rejected) in [(2, None), (3, Some(200))] {
+        let (change, mut plan) = (id(&format!("price-{price}")), plan("true", &format!(r#"{{"price": {price}}}"#)));
+        plan.rule.halt_rejected = halt_rejected;
+        changes.start(&change, plan, "tester").await.unwrap();
+        in_state(&world.cluster, &change, &[ChangeState::Completed]).await;
+        assert_eq!(changed_at(0).max() <= changed_at(1).min(), halt_rejected.is_some());
+        let counts = changes.counts(&change).await.unwrap();
+        assert!(counts.sites.iter().map(|(_, _, tally)| tally.pending).eq([LABELS as u64; 2]), "{:?}", counts.sites);
+        assert!(counts.late.iter().map(|late| &late.twin).eq(labels(0).iter().take(CHANGE_LATE_SHOWN_MAX)));
+    }
+    world.cluster.node().shutdown().await;
 }

@@ -167,6 +167,33 @@ fn gateways_with_cell_support_find_a_further_cell_through_a_wrong_node_also_behi
     find_cell_through_wrong_node(WITH_CELLS);
 }
 
+#[test]
+fn a_change_reaches_all_sites_of_a_cell_that_an_earlier_release_leads() {
+    let Some(released) = WITH_CELLS.programs() else { return };
+    let mut three = Three::start_program(&released.join("twind"), None, &[]);
+    restart_as(&mut three, 0, program());
+    move_to_new_cell(&three);
+    let sites = ["north", "south"];
+    for site in sites {
+        answer(three.any(), "PUT", &format!("sites/{site}"), Some(json!({"place": {"cell": "berlin"}})));
+        answer(three.any(), "PUT", &format!("twins/{site}"), Some(json!({"site": site})));
+    }
+    let cells = || {
+        three.any().request("POST", "nodes/n1/prefer", None);
+        three.any().request("GET", "cells", None).1["cells"].take()
+    };
+    wait_for("only the first cell has an upgraded leader", cells, |cells| {
+        cells[0]["leader"] == "n1" && cells[1]["leader"] == "n2" && cells[1]["sites"] == 3
+    });
+    let change = json!({"id": "prices", "where": "true", "desired": {"price": 2}});
+    let (status, started) = answer(three.any(), "POST", "changes", Some(change));
+    assert!(status < 300, "{started}");
+    for site in sites {
+        let desired = || answer(three.any(), "GET", &format!("twins/{site}/desired"), None).1;
+        wait_for("the twin has the price", desired, |desired| desired["price"] == 2);
+    }
+}
+
 fn upgrade_node_by_node(release: Release) {
     let Some(released) = release.programs() else { return };
     let mut three = Three::start_program(&released.join("twind"), None, &[]);

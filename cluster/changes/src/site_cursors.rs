@@ -1,0 +1,95 @@
+//! The position of a pass over a change's twins in each site.
+//!
+//! A change's rows are stored by site, and the twins themselves by id. If the ids of sites are mixed, as MAC addresses are, a pass that
+//! finishes one site first reads most pages of the state file again for each further site. A pass that always continues the site with the
+//! lowest id stays within a few pages.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use twin_core::ids::SiteId;
+use twin_storage::families::cluster::change_twins_of;
+
+/// The position of a pass in one site.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SiteCursor {
+    pub(crate) site: SiteId,
+    /// The key of the last row that was passed; `None` at the start.
+    pub(crate) after: Option<Bytes>,
+}
+
+/// The order in which a pass visits twins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PassOrder {
+    /// One site is finished before the next begins.
+    BySite,
+    /// All sites advance together, roughly in the order of twin ids.
+    ByTwinId,
+}
+
+/// The sites that a pass has not finished.
+pub(crate) struct SiteCursors {
+    change: u64,
+    order: PassOrder,
+    /// Each cursor with the id of its last twin, which is left empty for [`PassOrder::BySite`].
+    open: BTreeSet<(Bytes, SiteCursor)>,
+}
+
+impl SiteCursors {
+    /// Starts a pass over these sites of the change with this number.
+    pub(crate) fn new(change: u64, order: PassOrder, sites: impl IntoIterator<Item = SiteId>) -> Self {
+        let open = sites.into_iter().map(|site| (Bytes::new(), SiteCursor { site, after: None })).collect();
+        Self { change, order, open }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Removes the cursor that is next. Unless it is pushed back, its site is finished.
+    pub(crate) fn pop(&mut self) -> Option<SiteCursor> {
+        self.open.pop_first().map(|(_, cursor)| cursor)
+    }
+
+    /// Returns the cursor of a site that has more twins.
+    pub(crate) fn push(&mut self, cursor: SiteCursor) {
+        let prefix = change_twins_of(self.change, &cursor.site);
+        let key = cursor.after.as_deref().filter(|_| self.order == PassOrder::ByTwinId);
+        let twin = key.and_then(|key| key.strip_prefix(&prefix[..])).unwrap_or_default();
+        self.open.insert((Bytes::copy_from_slice(twin), cursor));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twin_core::ids::TwinId;
+    use twin_storage::families::cluster::change_twin;
+
+    use super::*;
+
+    /// Visits one twin at a time, of two sites whose ids are mixed.
+    fn visited(order: PassOrder) -> String {
+        let mut cursors = SiteCursors::new(7, order, ["north", "south-east"].map(|site| SiteId::new(site).unwrap()));
+        let mut visited = String::new();
+        while let Some(SiteCursor { site, after }) = cursors.pop() {
+            let twins = if site.as_str() == "north" { ["a", "e", "g", "h"] } else { ["b", "c", "d", "f"] };
+            let keys = twins.map(|twin| (twin, Some(change_twin(7, &site, &TwinId::new(twin).unwrap()))));
+            if let Some((twin, after)) = keys.into_iter().find(|(_, key)| *key > after) {
+                visited.push_str(twin);
+                cursors.push(SiteCursor { site, after });
+            }
+        }
+        visited
+    }
+
+    #[test]
+    fn a_pass_by_site_finishes_one_site_first() {
+        assert_eq!(visited(PassOrder::BySite), "aeghbcdf");
+    }
+
+    #[test]
+    fn a_pass_by_twin_id_continues_the_site_that_is_furthest_behind() {
+        assert_eq!(visited(PassOrder::ByTwinId), "abecdfgh");
+    }
+}
