@@ -113,10 +113,10 @@ pub(crate) struct ChangeStartArgs {
     pub(crate) waves: Vec<String>,
     /// Start the next wave only if at least this percentage of devices has applied the change. Offline devices that have not responded do
     /// not count.
-    #[arg(long, value_name = "PERCENT")]
+    #[arg(long, value_name = "PERCENT", value_parser = percent)]
     pub(crate) next: Option<f64>,
     /// Pause the change if more than this percentage of the responding devices reject it.
-    #[arg(long, value_name = "PERCENT")]
+    #[arg(long, value_name = "PERCENT", value_parser = percent)]
     pub(crate) halt: Option<f64>,
     /// Number of devices in a rollout wave that must respond before --next or --halt is evaluated. In a smaller wave, all must respond.
     #[arg(long, value_name = "N")]
@@ -142,4 +142,8 @@ pub(crate) enum DecimalMark {
     Point,
     /// Decimal comma, as in 1.234,5
     Comma,
+}
+
+fn percent(text: &str) -> Result<f64, &'static str> {
+    text.strip_suffix('%').unwrap_or(text).parse().map_err(|_| "expected a percentage, such as 98 or 2.5%")
 }

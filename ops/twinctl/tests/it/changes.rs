@@ -36,7 +36,7 @@ fn a_change_is_begun_as_it_was_typed() {
         "--wave",
         "12.5%",
         "--next",
-        "98",
+        "98%",
         "--halt",
         "2",
         "--at-least",
