@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use twin_automation_engine::{AllowedHost, RunnerCommand};
 use twin_cluster::ClusterOptions;
@@ -11,7 +12,7 @@ use twin_storage::{Disk, StateKey, StorageOptions};
 use twin_transports::swap::CertificateFiles;
 use twin_transports::tls::SERVER_NAME;
 
-use crate::limits::OBSERVERS_MAX;
+use crate::limits::{OBSERVERS_MAX, UNREAD_TIMEOUT};
 
 /// Options of [`Node::start`](crate::Node::start).
 #[derive(Clone)]
@@ -34,6 +35,8 @@ pub struct NodeOptions {
     pub state_cache_bytes: usize,
     /// Event streams that may be open at a time; [`OBSERVERS_MAX`] at most.
     pub observers_max: usize,
+    /// How long a REST client may leave a response unread before it is disconnected. Backups have a longer timeout.
+    pub unread_timeout: Duration,
     /// Most bytes of the audit log's files; the oldest go first. Less than 12 MiB counts as that.
     pub audit_bytes_max: u64,
     /// The quota for all contents together; `None`: half of the disk.
@@ -122,6 +125,7 @@ impl NodeOptions {
             encrypt_state: false,
             state_cache_bytes: twin_storage::limits::CACHE_BYTES,
             observers_max: OBSERVERS_MAX,
+            unread_timeout: UNREAD_TIMEOUT,
             audit_bytes_max: crate::limits::AUDIT_BYTES_DEFAULT,
             content_bytes_max: None,
             http: any,

@@ -171,6 +171,7 @@ fn rest_state(
         observers,
         observers_of_all_cells: Arc::new(Semaphore::new(observers_max)),
         observers_max,
+        unread_timeout: options.unread_timeout,
         site_streams: SiteStreams::default(),
         batches,
         split_batches: Arc::new(Semaphore::new(BATCHES_MAX)),

@@ -18,6 +18,7 @@ mod resources;
 mod routing;
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use answer_memory::AnswerMemory;
 use tokio::sync::{Semaphore, watch};
@@ -73,6 +74,8 @@ pub(crate) struct RestState {
     pub(crate) observers_of_all_cells: Arc<Semaphore>,
     /// Places of each of these two.
     pub(crate) observers_max: usize,
+    /// How long a client may leave a response unread.
+    pub(crate) unread_timeout: Duration,
     /// Bounds the event streams and exports of each site's tokens.
     pub(crate) site_streams: SiteStreams,
     /// Bounds the batches under way.

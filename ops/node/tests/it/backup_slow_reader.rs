@@ -1,22 +1,20 @@
-//! A backup is read as slowly as the line allows on which it is sent on. Tests begin in the order of their names, and this one waits for half
-//! a minute: among the last, it would be waited for alone.
+//! A client may read a backup as slowly as it can upload it elsewhere.
 
 use std::io::Write as _;
 use std::time::Duration;
 
 use serde_json::json;
 use socket2::{Domain, Socket, Type};
-use twin_node::limits::UNREAD_TIMEOUT;
 
 use crate::http::read_response;
-use crate::world::World;
+use crate::world::{SHORT_TIMEOUT, World};
 
 /// Twins of 28 KB: more than the buffers of both ends hold.
 const TWINS: usize = 300;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_waits_longer_than_other_answers_for_a_client_that_sends_it_on() {
-    let world = World::start().await;
+    let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
     let client = world.client();
     let texts: serde_json::Map<_, _> = (0..7).map(|key| (format!("k{key}"), json!("x".repeat(4_000)))).collect();
     for twin in 0..TWINS {
@@ -33,7 +31,7 @@ async fn a_backup_waits_longer_than_other_answers_for_a_client_that_sends_it_on(
     )
     .unwrap();
     // Its part of the object store's upload takes that long.
-    tokio::time::sleep(UNREAD_TIMEOUT + Duration::from_secs(5)).await;
+    tokio::time::sleep(SHORT_TIMEOUT + Duration::from_secs(5)).await;
     let backup = tokio::task::block_in_place(|| read_response(stream)).expect(200).body;
     assert!(backup.len() > TWINS * 28_000, "{} bytes", backup.len());
     assert!(backup.starts_with(b"TWINBKUP"));

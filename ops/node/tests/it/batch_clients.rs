@@ -8,47 +8,59 @@ use twin_node::{Node, NodeOptions};
 use twin_testkit::blocking::until;
 
 use crate::batch_stream::{Batch, Results, head, register, setting};
-use crate::exclusive::ExclusiveCpu;
-use crate::world::World;
+use crate::world::{NO_TIMEOUT, SHORT_TIMEOUT, World};
 
 /// Longer than a node waits for a client that takes nothing, and the system for one that acknowledges nothing.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_reads_nothing_is_bounded_then_cut_off_and_holds_up_nobody() {
-    // Results must fill the sockets and the window before the node's `UNREAD_TIMEOUT` cuts the connection.
-    let exclusive = ExclusiveCpu::acquire();
-    let world = World::start().await;
-    register(&world.node, "t", 1_000).await;
-    let client = world.client();
-    let batch = Batch::open(&client);
+/// Sends updates of 1,000 twins until the connection is closed. The thread returns how many it has sent.
+fn send_endlessly(batch: &Batch) -> std::thread::JoinHandle<u64> {
     let mut to = batch.to().try_clone().unwrap();
     let text: String = (0..1_000).map(|n| setting(&format!("t-{n}"), n)).collect();
     let chunk = format!("{:x}\r\n{text}\r\n", text.len()).into_bytes();
     // Socket buffers and the window, and then no more, until the connection is cut.
-    let sender = std::thread::spawn(move || {
+    std::thread::spawn(move || {
         let mut sent = 0_u64;
         while to.write_all(&chunk).is_ok() {
             sent += 1_000;
             assert!(sent < 10_000_000, "it takes everything, though nothing is read");
         }
         sent
-    });
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_reads_nothing_is_bounded_and_holds_up_nobody() {
+    let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
+    register(&world.node, "t", 1_000).await;
+    let client = world.client();
+    let batch = Batch::open(&client);
+    let sender = send_endlessly(&batch);
     until("a window, full", || client.metric::<u64>("twinmesh_batch_update_items_in_flight") >= 4_096);
     assert_eq!(client.metric::<u64>("twinmesh_batch_update_items_in_flight"), 4_096, "and no fuller");
-    drop(exclusive);
 
     // Others go on, in a batch as well.
     client.patch("twins/t-0", json!({"desired": {"other": 1}})).expect(200);
     let body: String = (0..1_000).map(|n| setting(&format!("t-{n}"), 7)).collect();
     assert_eq!(Batch::open(&client).exchange(body).len(), 1_000);
     until("at most the first is open", || client.metric::<u64>("twinmesh_batch_updates_open") <= 1);
-    let done = client.metric::<u64>("twinmesh_batch_update_items_total{outcome=\"ok\"}");
+    batch.to().shutdown(std::net::Shutdown::Both).unwrap();
+    sender.join().unwrap();
+    drop(batch);
+    world.node.shutdown().await;
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_reads_nothing_is_disconnected() {
+    let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
+    register(&world.node, "t", 1_000).await;
+    let client = world.client();
+    let batch = Batch::open(&client);
+    let sender = send_endlessly(&batch);
+    until("the connection is closed", || sender.is_finished());
     until("the batch ends", || client.metric::<u64>("twinmesh_batch_updates_open") == 0);
     assert_eq!(client.metric::<u64>("twinmesh_batch_update_items_in_flight"), 0);
-    // The connection, too: the system does not wait for ever for an acknowledgement.
-    until("the connection is cut", || sender.is_finished());
+    let done = client.metric::<u64>("twinmesh_batch_update_items_total{outcome=\"ok\"}");
     let sent = sender.join().unwrap();
     assert!(done < sent, "{done} of {sent}");
     world.node.shutdown().await;
@@ -56,7 +68,7 @@ async fn a_client_that_reads_nothing_is_bounded_then_cut_off_and_holds_up_nobody
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_reads_late_gets_every_result() {
-    let world = World::start().await;
+    let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     register(&world.node, "t", 1_000).await;
     let client = world.client();
     let batch = Batch::open(&client);
@@ -69,8 +81,7 @@ async fn a_client_that_reads_late_gets_every_result() {
         to.write_all(b"0\r\n\r\n").unwrap();
     });
     let items = || client.metric::<u64>("twinmesh_batch_update_items_total{outcome=\"ok\"}");
-    // Until nothing moves any more, as nothing is read, or far more is done than a window. Not longer: the system waits for 30 s
-    // for what lies in the sockets, which a slow machine takes long to fill.
+    // Until nothing moves any more, as nothing is read, or far more is done than a window.
     let mut before = 0;
     until("the batch stands still", || {
         std::thread::sleep(Duration::from_millis(300));

@@ -37,7 +37,6 @@ pub(super) async fn three(folder: &Path) -> (Vec<Node>, Vec<Client>) {
 
 /// Starts three nodes, each with options adjusted by `change`.
 pub(super) async fn three_with(folder: &Path, change: impl Fn(&mut NodeOptions)) -> (Vec<Node>, Vec<Client>) {
-    crate::exclusive::share_cpu();
     twin_testkit::acquire_cluster_slot();
     let first = start(folder, "n1", None, &change).await;
     first.ready().await;

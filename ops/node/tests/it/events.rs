@@ -7,7 +7,7 @@ use twin_core::numbers::{Boot, OutboxId, Seq, Stay};
 use twin_core::value::Value;
 use twin_node::NodeOptions;
 
-use crate::world::{World, client_of, start_in};
+use crate::world::{NO_TIMEOUT, World, client_of, start_in};
 
 /// Observers at a time in tests of their bound.
 const PLACES: usize = 16;
@@ -243,9 +243,7 @@ async fn an_observer_that_hardly_reads_is_told_how_much_it_missed_and_can_have_i
     /// More than an observer may be behind (8,192), and than the buffers of both sides hold, with events of so many bytes.
     const EVENTS: usize = 16_000;
     const EVENT_BYTES: usize = 500;
-    // The observer's window stays closed while the events are made, and the node allows that for only 30 s.
-    let alone = crate::exclusive::ExclusiveCpu::acquire();
-    let world = World::start().await;
+    let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     let mut events = client.observe_narrowly("events");
@@ -273,10 +271,9 @@ async fn an_observer_that_hardly_reads_is_told_how_much_it_missed_and_can_have_i
         let lines = (0..500).map(line).collect::<Vec<_>>().join("\n");
         let ndjson = [("Content-Type", "application/x-ndjson")];
         client.send("POST", "twins:batchUpdate", &ndjson, Some(lines.as_bytes())).expect(200);
-        // One of 500: of who reads nothing the node closes the connection after a while.
+        // The observer reads one event in 500.
         hear();
     }
-    drop(alone);
     while hear() < EVENTS as u64 {}
     println!("{told} told, {missed} missed");
     let (heard, gap) = before_the_gap.expect("it was told of a gap");
@@ -295,9 +292,7 @@ async fn an_observer_that_hardly_reads_misses_no_event_that_a_device_was_acknowl
     /// both sides hold.
     const EVENTS: i64 = 600;
     const NUMBERS: usize = 10_000;
-    // As above: all events must be made and read before the node's 30 s timeout for a closed window.
-    let alone = crate::exclusive::ExclusiveCpu::acquire();
-    let world = World::start().await;
+    let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     let mut events = client.observe_narrowly("events");
@@ -330,7 +325,6 @@ async fn an_observer_that_hardly_reads_misses_no_event_that_a_device_was_acknowl
         }
     }
     while hear() < EVENTS {}
-    drop(alone);
     assert!(gaps > 0, "it was told of a gap in what else happened");
     world.node.shutdown().await;
 }

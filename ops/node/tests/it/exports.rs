@@ -6,7 +6,7 @@ use twin_core::ids::SiteId;
 
 use crate::batch_stream::{Batch, register, setting};
 use crate::http::Client;
-use crate::world::World;
+use crate::world::{SHORT_TIMEOUT, World};
 
 fn lines(body: &[u8]) -> Vec<Value> {
     body.split(|byte| *byte == b'\n')
@@ -131,7 +131,7 @@ async fn a_prefix_is_found_in_every_one_of_many_sites() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_export_that_nobody_reads_holds_little_and_ends() {
     const TWINS: usize = 600;
-    let world = World::start().await;
+    let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
     let client = world.client();
     let large: serde_json::Map<String, Value> = (0..8).map(|n| (format!("k{n}"), json!("x".repeat(4_000)))).collect();
     let body = (0..TWINS).map(|n| json!({"id": format!("t-{n:03}"), "desired": large}).to_string() + "\n").collect();

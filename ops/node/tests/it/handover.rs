@@ -21,7 +21,6 @@ async fn start(folder: &Path, name: &str, join: Option<JoinOptions>) -> Node {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_lead_is_handed_over_before_anything_ends() {
-    crate::exclusive::share_cpu();
     twin_testkit::acquire_cluster_slot();
     let folder = tempfile::tempdir().unwrap();
     let mut nodes = vec![start(folder.path(), "n1", None).await];

@@ -33,7 +33,6 @@ mod credit;
 mod deployment;
 mod device_lists;
 mod events;
-mod exclusive;
 mod exports;
 mod firmware;
 mod fleet;

@@ -8,10 +8,9 @@ use twin_node::limits::ANSWERS_UNSENT_BYTES_MAX;
 use twin_query::limits::ANSWER_BYTES_MAX;
 
 use crate::cells::{answered, leader, put, three};
-use crate::exclusive::ExclusiveCpu;
 use crate::http::{Client, read_head};
 use crate::looks::until;
-use crate::world::World;
+use crate::world::{NO_TIMEOUT, World};
 
 /// Twins of [`inflating`] that are together longer than an answer.
 const TWINS: usize = 20;
@@ -121,9 +120,7 @@ fn unread(client: &Client, text: &str) -> (u16, BufReader<TcpStream>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_answers_of_a_store_fill_only_its_share() {
-    // All answers must be built before the node's `UNREAD_TIMEOUT` frees the first.
-    let exclusive = ExclusiveCpu::acquire();
-    let world = World::start().await;
+    let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     let admin = world.client();
     let token = admin.post("tokens", json!({"name": "store", "scope": "read", "site": "default"})).expect(201).json();
     let store = Client { addr: admin.addr, token: token["token"].as_str().unwrap().to_owned() };
@@ -135,7 +132,6 @@ async fn unread_answers_of_a_store_fill_only_its_share() {
     let held: Vec<_> = (0..ANSWERS_UNSENT_BYTES_MAX / 2 / ANSWER_BYTES_MAX).map(|_| unread(&store, &text)).collect();
     assert!(held.iter().all(|(status, _)| *status == 200));
     assert_eq!(unread(&store, &text).0, 429);
-    drop(exclusive);
     assert_eq!(unread(&admin, &text).0, 200);
     store.post("query", json!({"query": "SELECT COUNT() FROM devices"})).expect(200);
     drop(held);

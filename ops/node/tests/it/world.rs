@@ -2,18 +2,23 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tempfile::TempDir;
 use twin_core::clock::{Clock, SystemClock};
 use twin_node::{Node, NodeOptions};
 
-use crate::exclusive::share_cpu;
 use crate::http::Client;
 
 pub struct World {
     dir: TempDir,
     pub node: Node,
 }
+
+/// An unread timeout for tests of what happens before it.
+pub const NO_TIMEOUT: Duration = Duration::from_secs(86_400);
+/// An unread timeout for tests that wait for it.
+pub const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl World {
     pub async fn start() -> Self {
@@ -25,9 +30,13 @@ impl World {
         Self::start_with(|options| NodeOptions { clock, ..options }).await
     }
 
+    /// Starts a node that disconnects a client after it has read nothing for this long.
+    pub async fn start_with_unread_timeout(unread_timeout: Duration) -> Self {
+        Self::start_with(|options| NodeOptions { unread_timeout, ..options }).await
+    }
+
     /// With other options.
     pub async fn start_with(change: impl FnOnce(NodeOptions) -> NodeOptions) -> Self {
-        share_cpu();
         let dir = tempfile::tempdir().unwrap();
         let options = change(NodeOptions::local(data_dir(dir.path())));
         let node = Node::start(options).await.unwrap();

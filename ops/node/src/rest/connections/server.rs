@@ -5,6 +5,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use actix_http::error::DispatchError;
 use actix_http::{HttpService, Protocol};
@@ -82,6 +83,13 @@ impl ServiceKind {
         }
     }
 
+    fn unread_timeout(&self) -> Duration {
+        match self {
+            Self::Node(rest) | Self::Azure(rest) => rest.unread_timeout,
+            Self::Starting(_) => UNREAD_TIMEOUT,
+        }
+    }
+
     /// The service for clients on the port of Azure's back offices.
     fn for_azure(&self) -> Self {
         match self {
@@ -152,7 +160,7 @@ async fn serve(
     started: oneshot::Sender<ServerHandle>,
 ) -> io::Result<()> {
     // Inherited by what is accepted. actix waits for ever for a client that reads nothing; the system does not.
-    socket2::SockRef::from(&listener).set_tcp_user_timeout(Some(UNREAD_TIMEOUT))?;
+    socket2::SockRef::from(&listener).set_tcp_user_timeout(Some(serves.unread_timeout()))?;
     // Once more, as the library's own queue of those to be accepted is short, and who finds it full asks again a second later.
     socket2::SockRef::from(&listener).listen(BACKLOG)?;
     let builder = Server::build()

@@ -5,6 +5,7 @@
 
 use std::io::Write as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix_web::http::{Method, StatusCode, header};
 use actix_web::web::{Bytes, Data};
@@ -29,7 +30,7 @@ use super::history::EntryBody;
 use super::questions::not_understood;
 use crate::limits::{
     BATCH_CHUNKS_MAX, BATCH_PATIENCE, BATCH_RESULT_BYTES, BATCH_RETRY_AFTER, CURSOR_BYTES_MAX, EXPORT_PAGE_TWINS,
-    EXPORTS_MAX, PREFIX_BYTES_MAX, UNREAD_TIMEOUT,
+    EXPORTS_MAX, PREFIX_BYTES_MAX,
 };
 use crate::metrics::BatchMetrics;
 use crate::rest::request::body::NDJSON;
@@ -173,6 +174,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
         cluster: rest.cluster.clone(),
         metrics: rest.metrics.batches.clone(),
         closing: rest.closing.clone(),
+        unread_timeout: rest.unread_timeout,
         failure: rest.failure.clone(),
         query,
         cursor_site_missing,
@@ -220,6 +222,7 @@ struct RunningExport {
     cluster: ClusterAccess,
     metrics: BatchMetrics,
     closing: CancellationToken,
+    unread_timeout: Duration,
     failure: watch::Receiver<Option<StorageFailure>>,
     query: ExportQuery,
     cursor_site_missing: bool,
@@ -320,7 +323,7 @@ impl RunningExport {
 
     async fn send(&mut self) -> Result<(), ClientGone> {
         let chunk = std::mem::take(&mut self.out).into();
-        match timeout(UNREAD_TIMEOUT, self.to_client.send(chunk)).await {
+        match timeout(self.unread_timeout, self.to_client.send(chunk)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(ClientGone),
         }

@@ -28,7 +28,7 @@ use super::tally::BatchTally;
 use super::window::ResultSubject;
 use crate::limits::{
     BATCH_PART_RESULT_BYTES_MAX, BATCH_RESULT_BYTES, BATCH_WINDOW_ITEMS_MAX, FORWARD_REPEAT_INTERVAL,
-    FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER, UNREAD_TIMEOUT,
+    FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER,
 };
 use crate::metrics::ItemCounts;
 use crate::rest::RestState;
@@ -45,7 +45,7 @@ struct CellBatchResponse {
     lines: LineSplitter,
 }
 
-/// The client has read nothing for [`UNREAD_TIMEOUT`].
+/// The client has read nothing for [`RestState::unread_timeout`].
 struct ClientReadTimeout;
 
 /// A batch whose items go to several cells.
@@ -91,7 +91,7 @@ impl MultiCellBatch {
             waiting = left;
             if self.carry_out(round).await.is_err() {
                 tracing::warn!(
-                    timeout_s = UNREAD_TIMEOUT.as_secs(),
+                    timeout_s = self.rest.unread_timeout.as_secs(),
                     "batch aborted: the client is not reading the results"
                 );
                 return;
@@ -209,7 +209,7 @@ impl MultiCellBatch {
         if self.out.is_empty() {
             return Ok(());
         }
-        match self.results.send_timeout(std::mem::take(&mut self.out).into(), UNREAD_TIMEOUT).await {
+        match self.results.send_timeout(std::mem::take(&mut self.out).into(), self.rest.unread_timeout).await {
             Ok(()) | Err(SendTimeoutError::Closed(_)) => Ok(()),
             Err(SendTimeoutError::Timeout(_)) => Err(ClientReadTimeout),
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix_web::http::StatusCode;
 use actix_web::web::Bytes;
@@ -28,9 +29,7 @@ use super::stall::BusyRetry;
 use super::tally::BatchTally;
 use super::window::{BatchWindow, ResultSubject};
 use super::{item, result};
-use crate::limits::{
-    BATCH_CHUNK_ITEMS_MAX, BATCH_IDLE_TIMEOUT, BATCH_PATIENCE, BATCH_RESULT_BYTES, REQUEST_BYTES, UNREAD_TIMEOUT,
-};
+use crate::limits::{BATCH_CHUNK_ITEMS_MAX, BATCH_IDLE_TIMEOUT, BATCH_PATIENCE, BATCH_RESULT_BYTES, REQUEST_BYTES};
 use crate::metrics::{BatchMetrics, ItemCounts};
 use crate::rest::RestState;
 use crate::rest::request::problem::HttpProblem;
@@ -84,6 +83,7 @@ pub(super) struct BatchRun<J: BatchOperation> {
     counts: ItemCounts,
     tally: BatchTally,
     closing: CancellationToken,
+    unread_timeout: Duration,
     chunks: Receiver<BodyFeedEvent>,
     results: Sender<Bytes>,
     answers: Arc<BatchAnswerQueue>,
@@ -136,6 +136,7 @@ impl<J: BatchOperation> BatchRun<J> {
             counts,
             tally,
             closing: rest.closing.clone(),
+            unread_timeout: rest.unread_timeout,
             chunks,
             results,
             answers: Arc::default(),
@@ -187,7 +188,7 @@ impl<J: BatchOperation> BatchRun<J> {
             let has_more_to_do = has_lines && self.takes_items();
             if !has_more_to_do && !self.wait().await {
                 tracing::warn!(
-                    timeout_s = UNREAD_TIMEOUT.as_secs(),
+                    timeout_s = self.unread_timeout.as_secs(),
                     "batch aborted: the client is not reading the results"
                 );
                 return false;
@@ -395,7 +396,7 @@ impl<J: BatchOperation> BatchRun<J> {
                     self.unread_at = None;
                 }
                 Err(TrySendError::Full(())) => {
-                    self.unread_at.get_or_insert_with(|| Instant::now() + UNREAD_TIMEOUT);
+                    self.unread_at.get_or_insert_with(|| Instant::now() + self.unread_timeout);
                     return;
                 }
                 Err(TrySendError::Closed(())) => {
