@@ -74,7 +74,7 @@ pub enum RecoveryError {
         cells: String,
     },
     /// A further disk does not belong to the first one.
-    #[error("--also directory number {number} does not belong to a node of this cluster")]
+    #[error("the directory given with --also (position {number}) does not belong to a node of this cluster")]
     OtherCluster {
         /// Position of the disk among the further disks, from 1.
         number: usize,

@@ -13,7 +13,7 @@ const FORMAT: u8 = 1;
 #[derive(Debug, thiserror::Error)]
 pub enum RowError {
     /// The row is empty.
-    #[error("a {what} row is empty")]
+    #[error("stored data is corrupt: a {what} row is empty")]
     Empty {
         /// The kind of row.
         what: &'static str,

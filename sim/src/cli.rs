@@ -72,7 +72,7 @@ pub(crate) enum DeadLettersCommand {
     List {
         #[command(flatten)]
         state: StateDirectoryArgs,
-        /// Print one JSON object per line, including each letter's content
+        /// Print one JSON object per line, including the content of each dead letter (undeliverable message)
         #[arg(long)]
         json: bool,
     },
@@ -142,7 +142,7 @@ pub(crate) struct StoreArgs {
     /// CA certificate (PEM) to trust for https
     #[arg(long, value_name = "FILE", env = "TWINMESH_CA")]
     pub(crate) ca: Option<PathBuf>,
-    /// The store's site
+    /// Site id of the simulated store
     #[arg(long, value_name = "SITE")]
     pub(crate) site: SiteId,
     /// Directory for the gateways' credentials and outboxes [default: SITE.store]

@@ -93,7 +93,7 @@ pub enum OpenError {
     },
     /// The state was lost or rolled back: the log has already let go of entries that it lacks.
     #[error(
-        "{path} was emptied, or is older than the log: for group {group} it has {}, but the log starts after entry \
+        "{path} was emptied, or is older than the log: for Raft group {group} it has {}, but the log starts after entry \
          {purged}: put back a consistent copy of all data files, or {RESTORE_A_BACKUP}",
         checkpoint.map_or_else(|| "nothing".to_owned(), |index| format!("entries up to {index}"))
     )]

@@ -6,7 +6,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MalformedMsgpack {
     /// The bytes end inside a value.
-    #[error("the data ends in the middle of a value")]
+    #[error("the MessagePack data is truncated")]
     Truncated,
     /// Extension types have no meaning here.
     #[error("unsupported MessagePack marker {0:#04x}")]
@@ -15,7 +15,7 @@ pub enum MalformedMsgpack {
     #[error("{0} was expected")]
     Expected(&'static str),
     /// Beyond what a twin's numbers hold.
-    #[error("integer {0} is beyond +-2^52")]
+    #[error("integer {0} is beyond +-2^52, the supported range")]
     Integer(u64),
 }
 

@@ -35,7 +35,7 @@ pub enum Refusal {
         twin: String,
     },
     /// No property exists at the path.
-    #[error("there is nothing at {pointer}")]
+    #[error("there is no property at {pointer}")]
     PathNotFound {
         /// JSON pointer.
         pointer: String,
@@ -121,14 +121,14 @@ pub enum Refusal {
     #[error("superseded: the device has since reconnected, through this or another gateway")]
     Superseded,
     /// Earlier sequence numbers are missing: resend from `next`.
-    #[error("gap in sequence numbers: resend from {next}")]
+    #[error("gap in sequence numbers: the gateway must resend from {next}")]
     Gap {
         /// The first sequence number that the twin has not seen.
         next: Seq,
     },
     /// A newer attachment exists than the gateway knew of: attach again after hearing the device again.
     #[error(
-        "the device has a newer connection to a gateway (number {last}): retry when this gateway next receives \
+        "the device has a newer connection to a gateway (connection {last}): retry when this gateway next receives \
          data from the device"
     )]
     Conflict {

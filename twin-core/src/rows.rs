@@ -257,7 +257,7 @@ pub enum RowError {
     },
     /// Rows of different lives.
     #[error(
-        "the twin's stored rows are inconsistent (from different creations of this twin id, {home} and {head}): restore a backup \
+        "the twin's stored rows are inconsistent (they mix two twins that had this id, incarnations {home} and {head}): restore a backup \
          with `twind restore --from FILE --data-dir DIR`"
     )]
     Torn {

@@ -55,7 +55,7 @@ impl<'a> JsonPointerStack<'a> {
 
 fn check_key(key: &str, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     if key.len() > KEY_BYTES_MAX {
-        let message = format!("a key of {} bytes exceeds the limit of {KEY_BYTES_MAX}", key.len());
+        let message = format!("a property name of {} bytes exceeds the limit of {KEY_BYTES_MAX}", key.len());
         return Err(here.broken("key", message, Some(KEY_BYTES_MAX)));
     }
     if let Some(character) = key.chars().find(|c| c.is_control() || matches!(c, '.' | '$' | ' ')) {
@@ -163,7 +163,7 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
 /// (never null, never members), a `Replace` an object without nulls, and the section itself is not removed.
 pub fn check_ops(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     if ops.len() > OPS_MAX {
-        let message = format!("a change of {} operations exceeds the limit of {OPS_MAX}", ops.len());
+        let message = format!("the update sets or removes {} properties; the limit is {OPS_MAX}", ops.len());
         return Err(JsonPointerStack::section(kind).broken("operations", message, Some(OPS_MAX)));
     }
     check_ops_unbounded(ops, kind)

@@ -176,7 +176,7 @@ impl Changes {
     ) -> Result<ChangeTaskDone, Refusal> {
         let ChangeTargets::Where(condition) = &plan.targets else {
             return Err(Refusal::Invalid {
-                message: "only a change with `where` can be previewed here; preview a price list by uploading its file"
+                message: "only a change with `where` can be previewed from its JSON definition; preview a price list by uploading its file"
                     .to_owned(),
             });
         };

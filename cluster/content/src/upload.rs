@@ -145,7 +145,9 @@ impl ContentUpload {
     }
 
     fn take_writer(&mut self) -> Result<FileWriter, ContentError> {
-        self.writer.take().ok_or_else(|| invalid("the upload has already failed"))
+        self.writer
+            .take()
+            .ok_or_else(|| invalid("an earlier write of this content upload failed: upload the file again"))
     }
 
     fn wrong_size(&self) -> ContentError {

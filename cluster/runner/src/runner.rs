@@ -49,7 +49,7 @@ impl Runner {
     pub async fn run(&mut self, code: &Code, input: &[u8]) -> Turn {
         let (mut logs, begun) = (Vec::new(), Instant::now());
         let output = if input.len() > INPUT_BYTES_MAX {
-            let message = format!("the input has {} bytes; the limit is {INPUT_BYTES_MAX}", input.len());
+            let message = format!("the behaviour's input has {} bytes; the limit is {INPUT_BYTES_MAX}", input.len());
             Err(Fault::new(FailureKind::Invalid, message))
         } else {
             self.call(code, Some(input), &mut logs).await.and_then(validated)
@@ -79,7 +79,7 @@ impl Runner {
             }
         };
         timeout(REPLY_TIMEOUT, call).await.unwrap_or_else(|_| {
-            let message = format!("the runner process did not answer within {} s", REPLY_TIMEOUT.as_secs());
+            let message = format!("the user script's process did not respond within {} s", REPLY_TIMEOUT.as_secs());
             tracing::warn!(script = code.name(), "{message}; killing the process");
             Err(Fault::new(FailureKind::Unavailable, message))
         })

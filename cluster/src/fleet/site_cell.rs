@@ -33,8 +33,8 @@ impl Fleet {
         let (cell, twin, GatewayId { site, name }) = (&self.context.cell, twin_of(gateway)?, gateway);
         let twin_exists = || {
             let message = format!(
-                "twin {twin} already exists, and the new box would take its configuration from it: delete the twin, or check its desired \
-                 properties and use replace to keep it"
+                "twin {twin} already exists, and the enrolling gateway would use that twin's desired properties as its configuration: \
+                 delete the twin, or check those properties and use replace to keep it"
             );
             violation("twin-exists", "/replace", message)
         };

@@ -114,7 +114,7 @@ pub enum JoinError {
         peer: String,
     },
     /// Gateways are served there.
-    #[error("{peer} is not a peer address: use the address that a member has in --peer")]
+    #[error("{peer} is not a peer address: use the --peer address of a cluster node, not its gateway address")]
     NotForNodes {
         /// The address that was tried.
         peer: String,

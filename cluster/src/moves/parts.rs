@@ -30,7 +30,9 @@ pub(super) fn read_site_part(
         return part(rows, site_row_types().next().map(|row_type| (row_type, Bytes::new())));
     };
     if site_row_types().all(|row_type| row_type.name != name) {
-        return Err(Refusal::Invalid { message: format!("this release does not support rows of type {name}") });
+        return Err(Refusal::Invalid {
+            message: format!("cannot copy the site: this node's release does not support record type {name}"),
+        });
     }
     let rows_per_twin = 1 + twin_row_types().count();
     let (mut rows, mut bytes, mut seen) = (Vec::new(), 0, 0);

@@ -97,7 +97,7 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     if let Some(address) = handhelds.filter(|address| !address.is_empty()) {
         let handhelds = api::Handhelds::bind(&address, &state_dir).await?;
         served = serde_json::json!({"address": handhelds.address.to_string(), "pin": handhelds.pin});
-        tracing::info!(address = %handhelds.address, pin = %handhelds.pin, "serving handhelds");
+        tracing::info!(address = %handhelds.address, pin = %handhelds.pin, "serving the API for handheld terminals");
         tasks.spawn(handhelds.serve(Arc::clone(&agent)));
     }
     if !served.is_null() || agent.twins.lock().served(&agent.own_id).reported.contains_key("handhelds") {

@@ -254,6 +254,6 @@ fn announce(node: &Node) {
     let mut stdout = std::io::stdout().lock();
     if let Err(error) = writeln!(stdout, "{line}").and_then(|()| stdout.flush()) {
         // The program that started us does not listen; the node is of use all the same.
-        tracing::warn!(%error, "failed to write the ready line");
+        tracing::warn!(%error, "failed to write the `ready` event to standard output; the node keeps running");
     }
 }

@@ -159,7 +159,10 @@ fn check(columns: &[Column]) -> Result<(), ListProblem> {
             return invalid(format!("the header is not a valid property name: {}", violation.message));
         }
         if let Some(other) = used[..index].iter().find(|other| conflicts(&other.role, &column.role)) {
-            return invalid(format!("the column conflicts with column {}", quoted(&other.header)));
+            return invalid(format!(
+                "the column has the same role as column {}, or sets an overlapping property",
+                quoted(&other.header)
+            ));
         }
     }
     Ok(())

@@ -86,7 +86,9 @@ impl ListOptions {
                 }
             };
             if is_repeated {
-                return Err(invalid("the column already has a setting of this kind"));
+                return Err(invalid(
+                    "a column can have only one type (such as number) and one role (such as id or desired.NAME)",
+                ));
             }
         }
         Ok(settings)

@@ -80,7 +80,7 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
                 let types: Vec<_> =
                     types.iter().map(|(held, twin)| format!("{} (such as {twin})", held.plural())).collect();
                 let detail = format!(
-                    "the twins hold {} in {}: choose the type that the devices expect, which all listed twins then get",
+                    "the twins have a mix of {} in {}: set the column's type to the one that the devices expect; it applies to all listed twins",
                     types.join(" and "),
                     self.field
                 );
@@ -155,8 +155,10 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         if is_quantity || 2 * sites < all {
             return Ok(());
         }
-        let detail =
-            format!("the column holds site ids, such as {}, but would be read as a value", quoted(example.text));
+        let detail = format!(
+            "the column holds site ids, such as {}, but would be written to the twins as a property",
+            quoted(example.text)
+        );
         Err(self.problem("site-column", line, detail, &["site", "ignore", &self.field.to_string()]))
     }
 
@@ -183,7 +185,7 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         }
         if let Some((line, amount)) = cells().next().filter(|_| cells().all(|(_, cell)| cell.is_amount())) {
             let detail = format!(
-                "{} is not a number: remove the currency, or choose text if the devices expect text",
+                "{} is not a number: remove the currency, or set the column's type to text if the devices expect text",
                 quoted(amount.text)
             );
             return Err(self.problem("type-conflict", line, detail, &["text"]));
@@ -211,8 +213,11 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         let is_number = |cell: Cell<'_>| cell.spelling().is_some() && !cell.is_code();
         if let Some((line, other)) = cells().find(|(_, cell)| is_number(*cell) != is_number(typed) || !is_typed(*cell))
         {
-            let detail =
-                format!("{} has a different type than {} in line {typed_line}", quoted(other.text), quoted(typed.text));
+            let detail = format!(
+                "the column mixes types: {} has a different type than {} in line {typed_line}",
+                quoted(other.text),
+                quoted(typed.text)
+            );
             return Err(self.problem("type-conflict", line, detail, choices));
         }
         if let Some((line, cell)) = cells().find(|(_, cell)| self.quotes_mark_text && cell.kind == CellKind::Quoted) {

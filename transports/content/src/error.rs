@@ -11,10 +11,12 @@ pub enum ContentError {
     #[error("this site may not download the content: none of its twins references it in its desired properties")]
     NotNamed,
     /// The cluster does not have the content.
-    #[error("the content has not been uploaded; upload it with `twinctl content put`")]
+    #[error("the content file has not been uploaded; upload it with `twinctl content put`")]
     Missing,
     /// The cache or its disk is full of contents that are in use.
-    #[error("the content needs {needed_bytes} bytes, but only {free_bytes} can be freed; raise the cache's size limit")]
+    #[error(
+        "the download needs {needed_bytes} bytes, but only {free_bytes} can be freed; raise the cache's size limit"
+    )]
     NoRoom {
         /// The room that the content needs.
         needed_bytes: u64,

@@ -72,7 +72,7 @@ impl fmt::Debug for ContentFile {
 
 /// Blocks.
 fn verify(stored: &StoredContent, key: &SigningKey) -> Result<String, ContentError> {
-    let file = stored.signature.lock().clone().ok_or_else(|| invalid("the content has no signature"))?;
+    let file = stored.signature.lock().clone().ok_or_else(|| invalid("the content file has no signature"))?;
     let signature = Signature::decode(std::str::from_utf8(&file).map_err(invalid)?).map_err(invalid)?;
     let mut verifier = key.0.verify_stream(&signature).map_err(invalid)?;
     (0..stored.index.chunks()).try_for_each(|chunk| stored.verify_chunk(chunk, |part| verifier.update(part)))?;

@@ -93,7 +93,7 @@ pub(crate) fn alarm(name: &str, message: Value, now: WallTime) -> Result<Alarm, 
     let Some(severity) = severity else { return invalid("severity must be info, warning, major or critical") };
     let payload = members.remove("payload").unwrap_or_default();
     if !members.is_empty() {
-        return invalid("only the members severity and payload are allowed");
+        return invalid("an alarm may have only the JSON members `severity` and `payload`");
     }
     Ok(Alarm { name: name.to_owned(), severity, raised_at: now, payload })
 }

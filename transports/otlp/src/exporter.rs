@@ -38,7 +38,7 @@ pub enum OtlpError {
         cause: String,
     },
     /// The ratio.
-    #[error("the sample ratio must be a number from 0 to 1, not {0:?}")]
+    #[error("the trace sample ratio must be a number from 0 to 1, not {0:?}")]
     Ratio(String),
 }
 
@@ -78,7 +78,7 @@ impl SpanExporterHandle {
         // Blocks until the exporter, which runs on this runtime, is done.
         let stopped = tokio::task::spawn_blocking(move || self.provider.shutdown()).await;
         if !matches!(stopped, Ok(Ok(()))) {
-            tracing::warn!(?stopped, "some spans were not exported");
+            tracing::warn!(?stopped, "some trace spans were not exported before shutdown");
         }
     }
 }

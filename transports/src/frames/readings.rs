@@ -154,7 +154,7 @@ enum ReadingDecodeError {
     Serde(#[from] rmp_serde::decode::Error),
     #[error(transparent)]
     Record(#[from] BadRecord),
-    #[error("the frame has {0} twins, the limit is {READ_TWINS_MAX}")]
+    #[error("a read request or response lists {0} twins, the limit is {READ_TWINS_MAX}")]
     TooMany(usize),
 }
 

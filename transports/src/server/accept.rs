@@ -98,7 +98,7 @@ impl ServerHandle {
     /// one end with [`RefusalCode::Unavailable`] and a short retry time, which is longer where they are thousands.
     pub fn serve_gateways(&self, serves: bool) {
         if self.serving.set(serves) {
-            tracing::info!(serves, "node started or stopped accepting gateway connections");
+            tracing::info!(serves, "node {} accepting gateway connections", if serves { "started" } else { "stopped" });
         }
     }
 

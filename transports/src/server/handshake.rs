@@ -199,7 +199,7 @@ async fn by_certificate<B: SessionBackend>(
     }
     if credential.product_key != hello.product_key {
         let message =
-            "the certificate is valid, but the product key belongs to another cluster: get a new credentials file";
+            "the certificate is valid, but the credentials file has another cluster's product key: get a new file";
         return Err(refused(RefusalCode::BadCredential, message.into()));
     }
     if shown.ends_at.is_some_and(|ends_at| ends_at <= credential.now) {

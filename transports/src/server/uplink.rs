@@ -296,7 +296,9 @@ impl<B: SessionBackend> AnswerSink for BatchAnswerSink<B> {
         let refusal = match result {
             Ok(CommandAnswer::Done) => return,
             Ok(CommandAnswer::Duplicate) => return self.session.downlink.stats.messages_duplicate.add(1),
-            Ok(other) => Refusal::Invalid { message: format!("unexpected response to a message: {other:?}") },
+            Ok(other) => Refusal::Invalid {
+                message: format!("internal error: unexpected result for a gateway message: {other:?}"),
+            },
             Err(refusal) => refusal,
         };
         self.open.lock().0.push((index as u32, clipped(refusal)));

@@ -92,7 +92,8 @@ impl Condition {
         };
         if !query.fields().iter().all(is_allowed) {
             let sections: Vec<&str> = sections.iter().map(|kind| section_name(*kind)).collect();
-            let message = format!("{member} may read only deviceId, site and values of {}", sections.join(", "));
+            let message =
+                format!("{member} may refer only to deviceId, site, and property values in {}", sections.join(", "));
             return Err(body.invalid(member, message));
         }
         Ok(Some(Self(query)))

@@ -51,7 +51,7 @@ impl Drop for ReplyHandle {
     fn drop(&mut self) {
         if self.0.is_some() {
             self.tell(Err(Refusal::Unavailable {
-                message: "the leader changed while the command was waiting".into(),
+                message: "the Raft leader changed while the request was pending".into(),
                 retry_after_ms: 100,
             }));
         }

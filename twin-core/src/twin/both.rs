@@ -42,7 +42,7 @@ impl Twin {
             return life.change_both(changes, context);
         }
         if let Some(expected) = changes.state_version {
-            let message = format!("version {expected} was given, but there is no twin {}", self.id);
+            let message = format!("the update expects version {expected}, but there is no twin {}", self.id);
             return Err(Refusal::PreconditionFailed { message });
         }
         let mut life = ExistingTwin::begin(site, context.floor, context.now);
@@ -68,7 +68,8 @@ impl ExistingTwin {
         let before = self.state_version();
         let is_other = |expected: &u64| short_version(*expected) != short_version(before);
         if let Some(expected) = state_version.filter(is_other) {
-            let message = format!("version {expected} was given, but the current version is {}", short_version(before));
+            let message =
+                format!("version {expected} was given, but the twin's current version is {}", short_version(before));
             return Err(Refusal::PreconditionFailed { message });
         }
         let next = match reported {

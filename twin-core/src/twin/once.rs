@@ -47,7 +47,7 @@ impl Twin {
         let is_call = matches!(change, TwinCommand::CallMethod { .. });
         let is_brief = matches!(change, TwinCommand::PutBriefly { .. } | TwinCommand::SteerBriefly { .. });
         if !is_call && !is_brief && !matches!(change, TwinCommand::Put { .. } | TwinCommand::Steer { .. }) {
-            let message = "only a change of tags and desired, or a method call, accepts an idempotency key".to_owned();
+            let message = "idempotency keys apply only to method calls and to updates of tags or desired".to_owned();
             return Err(Refusal::Invalid { message });
         }
         if let Some(life) = self.life.as_deref() {

@@ -170,8 +170,7 @@ async fn authenticate(agent: &Agent, headers: &HeaderMap) -> Result<EditAuthor, 
             Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", "the token is missing, unknown, expired or blocked")
         }
         TokenRefusal::OfflineTooLong => {
-            let detail =
-                "the box has been offline for longer than the site's limit, and refuses tokens until it reconnects";
+            let detail = "the gateway has been offline longer than the site's --offline-for: it refuses tokens until reconnected";
             Problem::new(StatusCode::UNAUTHORIZED, "offline-too-long", detail)
         }
     };

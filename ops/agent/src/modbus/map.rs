@@ -86,7 +86,7 @@ pub(crate) fn parse_maps(body: Object, site: &str) -> Result<Vec<Bus>, String> {
             .find(|bus| bus.name == unit.bus)
             .ok_or_else(|| invalid(format!("there is no bus {:?}", unit.bus)))?;
         let model = models.get(&unit.model).filter(|model| !model.is_empty());
-        let model = model.ok_or_else(|| invalid(format!("there is no model {:?} with registers", unit.model)))?;
+        let model = model.ok_or_else(|| invalid(format!("model {:?} is undefined or has no registers", unit.model)))?;
         if unit.unit == 0 && bus.link.is_rtu() {
             return Err(invalid("unit 0 is the broadcast address: use the device's own unit id".to_owned()));
         }

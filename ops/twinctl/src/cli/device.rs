@@ -23,7 +23,7 @@ pub(crate) enum DeviceSwapCommand {
         old: String,
         /// The id of the device that takes its place.
         new: String,
-        /// Also copy tags.model and properties that reference content, such as firmware, even if one of the twins has no tags.model.
+        /// Assume the same model if a twin has no tags.model: also copy that tag and properties that reference files, such as firmware.
         #[arg(long)]
         same_model: bool,
         /// Proceed even if an unfinished bulk change has yet to reach the old device, or the new one has desired properties.

@@ -157,8 +157,8 @@ pub(crate) enum Command {
     Apply {
         /// The input file, or - for standard input.
         file: PathBuf,
-        /// Resume an interrupted run, using the value that it printed. The input must start at line POSITION of the original file, or at
-        /// that byte if the file does not have one item per line.
+        /// Resume an interrupted run, using the --run value that it printed. The input must be the rest of the original file, starting
+        /// at POSITION: a line number, or a byte position if the file does not have one item per line.
         #[arg(long, value_name = "NAME:POSITION")]
         run: Option<ApplyRunId>,
         /// Send all items to this cell (Raft group). By default each item goes to the cell that stores its twin.
@@ -258,7 +258,8 @@ pub(crate) enum NodeCommand {
         /// Replace this lost node with the new one. Refused while the node still responds.
         #[arg(long, value_name = "NAME")]
         replace: Option<String>,
-        /// Invite only if no node of this name exists, so that scripts can repeat the command. Replaces a join token in the --out file.
+        /// Do nothing if the node NAME is already a member; otherwise write a new join token, replacing any old token in the --out
+        /// file. Makes the command safe to repeat in scripts.
         #[arg(long = "for", value_name = "NAME", conflicts_with = "replace")]
         newcomer: Option<String>,
     },

@@ -101,7 +101,11 @@ pub(super) fn accept(client: &Client, output: ResultPrinter, args: AcceptArgs) -
         let request = Request::new(Method::POST, ApiPath::new("gateways:accept")).json(body).repeatable();
         let answer = client.ask(request).inspect_err(|_| {
             if boxes.len() > 1 {
-                eprintln!("stopped at box {}, after {done} of {}", printable(serial), boxes.len());
+                eprintln!(
+                    "failed to accept box {}; stopped after accepting {done} of {} boxes",
+                    printable(serial),
+                    boxes.len()
+                );
             }
         })?;
         let Accepted { changed } = answer.read()?;

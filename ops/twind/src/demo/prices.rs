@@ -46,7 +46,9 @@ pub(crate) async fn run(rest: Client, labels: Vec<TwinId>, seed: u64, stop: Canc
             tokio::task::spawn_blocking(move || prices.iter().try_for_each(|(label, price)| set(&rest, label, *price)));
         match set.await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) if !stop.is_cancelled() => tracing::warn!(%error, "failed to set a price"),
+            Ok(Err(error)) if !stop.is_cancelled() => {
+                tracing::warn!(%error, "the demo failed to set a simulated label's price")
+            }
             _ => return,
         }
     }

@@ -76,7 +76,7 @@ impl NodeStart {
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log_file);
         let mut child = command.spawn().context("cannot start a node")?;
         let (Some(alive), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-            bail!("cannot connect to the node's standard streams")
+            bail!("cannot open the stdin and stdout of the demo node's process")
         };
         let mut line = String::new();
         BufReader::new(stdout).read_line(&mut line)?;

@@ -92,7 +92,7 @@ impl ThreeNodeCluster {
         // The first node serves the console, which should outlive the kill of the active node.
         for step in ["nodes/n1/drain", "nodes/n1/resume"] {
             if let Err(error) = rest.send(&Request::new(Method::POST, ApiPath::new(step)).repeatable()) {
-                tracing::warn!(%error, "failed to make the console's node a standby");
+                tracing::warn!(%error, "failed to move leadership away from demo node n1, which serves the console");
             }
         }
         let seen = Arc::new(Mutex::new(ClusterStatus::default()));

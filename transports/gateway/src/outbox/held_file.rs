@@ -55,7 +55,8 @@ impl DeferredWrites {
             self.bytes += data.len();
         }
         if self.bytes > HELD_BACK_BYTES_MAX {
-            let message = format!("opening the file would write more than {HELD_BACK_BYTES_MAX} bytes");
+            let message =
+                format!("deferred writes to the outbox file exceed the memory limit of {HELD_BACK_BYTES_MAX} bytes");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         self.steps.push(step);

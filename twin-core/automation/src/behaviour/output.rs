@@ -91,7 +91,7 @@ impl BehaviourOutput {
         let body = Body::new(&value, Path::root(), "the output", &MEMBERS)?;
         let state = body.get("state").map(to_compact);
         if let Some(bytes) = state.as_ref().map(String::len).filter(|bytes| *bytes > STATE_BYTES_MAX) {
-            let message = format!("state has {bytes} bytes; the limit is {STATE_BYTES_MAX}");
+            let message = format!("the behaviour's state has {bytes} bytes; the limit is {STATE_BYTES_MAX}");
             return Err(beyond("/state", STATE_BYTES_MAX, message));
         }
         let desired = body.read("desired", "a JSON object", |patch| patch.as_object().map(|_| patch.clone()))?;

@@ -72,7 +72,7 @@ fn find<'a>(section: &'a Value, path: &Path) -> Option<&'a Value> {
 
 #[utoipa::path(
     get, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "get",
-    summary = "Reads the section, or a property in it",
+    summary = "Reads this section of a twin, or a property in it",
     params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
     responses(
         (status = 200, description = "The value; a whole `desired` or `reported` section includes `$version` and `$metadata`", body = serde_json::Value),
@@ -98,7 +98,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 
 #[utoipa::path(
     put, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "put",
-    summary = "Replaces the section, or a property in it",
+    summary = "Replaces this section of a twin, or a property in it",
     request_body(content = ValueInput, content_type = "application/json"),
     responses(
         (status = 200, description = "The updated twin", body = TwinBody<'_>),
@@ -116,7 +116,7 @@ pub(crate) async fn put(
 
 #[utoipa::path(
     patch, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "patch",
-    summary = "Updates the section, or a property in it, with an RFC 7396 merge patch",
+    summary = "Updates this section of a twin, or a property in it, with an RFC 7396 merge patch",
     request_body(content((ValueInput = "application/json"), (ValueInput = "application/merge-patch+json"))),
     responses(
         (status = 200, description = "The updated twin", body = TwinBody<'_>),
@@ -134,7 +134,7 @@ pub(crate) async fn patch(
 
 #[utoipa::path(
     delete, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "delete",
-    summary = "Clears the section, or removes a property from it",
+    summary = "Clears this section of a twin, or removes a property from it",
     responses(
         (status = 200, description = "The updated twin", body = TwinBody<'_>),
         (status = 404, description = "Twin or property not found"),

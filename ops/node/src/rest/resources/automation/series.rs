@@ -57,7 +57,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/twins/{id}/series/{name}", tag = "automation", operation_id = "getTwinSeries", summary = "Reads one series of a twin",
+    get, path = "/api/v1/twins/{id}/series/{name}", tag = "automation", operation_id = "getTwinSeries", summary = "Reads one time series of a twin",
     responses(
         (status = 200, description = "The series", body = SeriesBody<'_>),
         (status = 404, description = "Twin not found, or no time series with this name is recorded for the twin"),

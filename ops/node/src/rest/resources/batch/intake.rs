@@ -114,7 +114,7 @@ pub(super) fn broken_body(why: &str) -> HttpProblem {
 
 /// Refusal of a line whose end did not come in time.
 pub(super) fn late_line() -> HttpProblem {
-    let detail = format!("the rest of the line was not received within {} s", BATCH_IDLE_TIMEOUT.as_secs());
+    let detail = format!("timed out after {} s waiting for the rest of this batch line", BATCH_IDLE_TIMEOUT.as_secs());
     HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
 }
 

@@ -114,8 +114,10 @@ pub(crate) async fn put(
     let mut payload = payload.into_inner();
     loop {
         let chunk = timeout(BODY_TIMEOUT, payload.next()).await.map_err(|_| {
-            let detail =
-                format!("no list data was received for {} s: send the whole list again", BODY_TIMEOUT.as_secs());
+            let detail = format!(
+                "the upload of the change's list was idle for {} s: send the whole list again",
+                BODY_TIMEOUT.as_secs()
+            );
             HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
         })?;
         let is_last = chunk.is_none();

@@ -38,7 +38,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 
 #[utoipa::path(
     get, path = "/api/v1/content/{id}/{name}", tag = "content", operation_id = "getNamedContent",
-    summary = "Downloads a content file under any name, which sets the media type",
+    summary = "Downloads a content file with the media type of the file name in the URL",
     params(("id" = String, Path, description = "The content's SHA-256, in hex"), ("name" = String, Path, description = "A file name")),
     responses(
         (status = 200, description = "The content", content_type = "*/*", body = String),
