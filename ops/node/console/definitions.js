@@ -1,6 +1,6 @@
 // The screens for rules (with filters and series) and for sinks.
 import { Refusal, ask, get, may, path } from './node.js';
-import { confirm, count, enable, h, link, many, say, scrolling, section, setText, table, to } from './parts.js';
+import { confirm, count, enable, h, link, many, say, section, setText, stacking, table, to } from './parts.js';
 
 /** @typedef {import('./types.d.ts').Definition} Definition */
 /** @typedef {import('./types.d.ts').Child} Child */
@@ -73,7 +73,7 @@ function listing(collection, all, address, reload) {
     [may('operate') ? link(`${address}?kind=${collection}&name=${one.name}`, one.name) : one.name, one.endpoint && h('small', one.endpoint)],
     Object.entries(members(one)).map(([key, value]) => h('div', h('span', { class: 'soft' }, key, ' '), h('code', typeof value === 'string' ? value : JSON.stringify(value)))),
     [stateOf(one), may('operate') && buttons(one)]];
-  return section(title, all.length ? scrolling(table(title, [['Name', 'name'], ['Definition'], ['State']], all.map(row))) : h('p', { class: 'soft' }, 'None.'),
+  return section(title, all.length ? stacking(table(title, [['Name', 'name'], ['Definition'], ['State']], all.map(row))) : h('p', { class: 'soft' }, 'None.'),
     may('operate') && h('p', link(`${address}?kind=${collection}`, `New ${noun}`)));
 }
 
@@ -81,7 +81,7 @@ function listing(collection, all, address, reload) {
 const testResult = ({ matches, holdsNow, unknown, examples, conflicts, notEditable, withoutAgent }) => [
   `The rule selects ${many(matches, 'device')}. Its condition is currently true for ${count(holdsNow)}`,
   examples.map((/** @type {string} */ id, /** @type {number} */ at) => [at ? ', ' : ': ', link(to('device', id), id)]), '. ',
-  unknown > 0 && `On ${many(unknown, 'device')}, a value is missing or has a different type. `, conflicts.length > 0 && `These rules write the same properties: ${conflicts.join(', ')}. `,
+  unknown > 0 && `On ${many(unknown, 'device')}, the condition cannot be evaluated: a value is missing or has a different type. `, conflicts.length > 0 && `These rules write the same properties: ${conflicts.join(', ')}. `,
   notEditable && `Not editable in the store: ${notEditable.join(', ')}. `,
   withoutAgent && `The rule will not run for devices that twin-agent does not serve, such as ${withoutAgent.join(', ')}.`];
 

@@ -3,7 +3,7 @@ import { columnChooser, shownColumns, titleOf, valueOf } from './columns.js';
 import { downloadCsv } from './csv.js';
 import { loadRows, sortOf } from './device-pages.js';
 import { Refusal, may } from './node.js';
-import { enable, h, link, many, say, scrolling, state, table, to, when } from './parts.js';
+import { enable, h, link, many, say, stacking, state, table, to, when } from './parts.js';
 import { convergence } from './progress.js';
 import { storeLink } from './trouble.js';
 import { isEditable, valueField } from './value-field.js';
@@ -53,7 +53,7 @@ export function deviceList({ query, again }, selection, page, showsStore, empty)
   return h('div', { class: 'devices' },
     twins.length ? [
       h('div', { class: 'tools' }, columnChooser(twins, reload), h('button', { onclick: download }, 'Download CSV')),
-      scrolling(table('Devices', [...columns.map(column => /** @type {[Child]} */ ([heading(column)])), ['Sync status']],
+      stacking(table('Devices', [...columns.map(column => /** @type {[Child]} */ ([heading(column)])), ['Sync status']],
         twins.map(twin => [...columns.map(column => cell(twin, column, reload)), syncStatus(twin)]))),
     ] : h('p', { class: 'soft' }, next ? 'No match among the devices checked so far.' : query.get('after') ? 'No more devices.' : empty),
     h('p', { class: 'buttons' }, !!query.get('after') && link(pageAddress(''), 'First page'), next && link(pageAddress(next), 'Next page')));

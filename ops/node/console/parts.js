@@ -132,6 +132,13 @@ export const table = (name, columns, rows) => h('table', { 'aria-label': name },
     h(at ? 'td' : 'th', { class: columns[at][1], scope: at ? null : 'row' }, cell))))));
 /** Lets a table of any number of columns scroll sideways, by arrow keys too. @param {Element} wide */
 export const scrolling = wide => h('div', { class: 'scrolls', role: 'group', tabindex: 0, 'aria-label': wide.getAttribute('aria-label') }, wide);
+/** Like `scrolling`, but on a phone each row becomes a block of labelled cells. @param {HTMLTableElement} wide */
+export function stacking(wide) {
+  const [head, ...rows] = wide.rows;
+  for (const row of rows) for (const cell of row.cells) cell.dataset.label = head.cells[cell.cellIndex].textContent ?? '';
+  wide.classList.add('stacks');
+  return scrolling(wide);
+}
 /** @param {Child[][]} list Name and value. */
 export const facts = list => h('dl', list.map(([name, ...value]) => h('div', h('dt', name), h('dd', ...value))));
 /** An empty or a broken state: what is so, and what to do. @param {string} title @param {...Child} what */

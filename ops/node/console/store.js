@@ -95,6 +95,7 @@ export const store = {
       found.length ? h('div', found.map(one => h('div', { class: 'reason' }, mark(one.kind), h('div', h('p', h('strong', told(one))),
         h('p', one.todo, one.device && [' ', link(to('device', one.device), `Open ${one.device}`)]), one.kind === 'silent' && offlineGateways(site)))))
         : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateways yet.' : counts ? 'No problems: all gateways are online, and no device has been out of sync for more than 15 minutes.' : 'Checking devices…'),
+      devices,
       site.gateways.length > 0 ? section('Gateways', picture(site, counts))
         : may('operate') && notice('Add a gateway', h('code', `twinctl gateway add --site ${id} --name gw-01 --out gw-01.json`), 'Then start the gateway with that credentials file.'),
       boxesSection(site, data.boxes),
@@ -122,7 +123,6 @@ export const store = {
         ]))),
       overruledEdits(id, data.edits),
       contentTransfers(id, data.transfers),
-      devices,
     ];
   },
 };
