@@ -1,10 +1,10 @@
 // A device: its desired and reported properties, charts, alarms, reminders and history, and method calls.
-import { alarmTable } from './alarms.js';
+import { alarmDetails, alarmTable } from './alarms.js';
 import { chart } from './timeline.js';
 import { isLive } from './live.js';
 import { Refusal, ask, get, may, ownStore, path } from './node.js';
 import { criticalHeadline } from './open-alarms.js';
-import { enable, facts, h, link, notice, say, section, setText, state, table, to, when } from './parts.js';
+import { enable, facts, h, link, notice, say, section, setText, stacking, state, table, to, when } from './parts.js';
 import { fault } from './rules.js';
 import { convergence, keys, plain, properties } from './progress.js';
 import { swapSections } from './swap.js';
@@ -63,16 +63,16 @@ export const device = {
         : desired.size ? 'In sync. ' : 'No desired properties. ',
         'Store: ', storeLink(twin.site), twin.connectionState === 'Connected' ? '. Online' : '. Offline',
         twin.lastActivityTime ? `, last active ${when(twin.lastActivityTime)}.` : ', no activity yet.'),
-      data.openAlarms.length > 0 && section('Open alarms', alarmTable(data.openAlarms, visit.again, false)),
+      data.openAlarms.length > 0 && section('Open alarms', alarmTable(data.openAlarms, visit.again)),
       data.series.length > 0 && h('div', { class: 'even' }, data.series.map(chart)),
-      section('Properties', pointers.length ? table('Properties', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
+      section('Properties', pointers.length ? stacking(table('Properties', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
         const one = progress.get(pointer), value = desired.get(pointer);
         return [h('code', pointer.slice(1)), may('steer') && isEditable(value) ? valueField(id, keys(pointer), value, visit.again) : shown(value),
           one && one.state !== 'applied' ? h('mark', shown(reported.get(pointer))) : shown(reported.get(pointer)),
           one ? state(one.state, one.reason && `: ${one.reason}`) : h('span', { class: 'soft' }, 'reported only')];
-      })) : h('p', { class: 'soft' }, 'No properties yet.')),
+      }))) : h('p', { class: 'soft' }, 'No properties yet.')),
       h('div', { class: 'even' },
-        section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), alarm.name, `, ${alarm.severity}`, alarm.payload != null && h('p', shown(alarm.payload))])) : h('p', { class: 'soft' }, 'None.')),
+        section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), alarm.name, `, ${alarm.severity}`, alarmDetails(alarm.payload)])) : h('p', { class: 'soft' }, 'None.')),
         data.behaviour.behaviour !== null && section('Behaviour', facts([
           ['Name', data.behaviour.behaviour], ['Successful runs', String(data.behaviour.turns)], ['State', h('code', {}, JSON.stringify(data.behaviour.state))],
           ['Last error', data.behaviour.lastErrorAt ? `${data.behaviour.lastError} (${when(data.behaviour.lastErrorAt)})` : 'None'],
@@ -187,6 +187,6 @@ function author({ token, parent, policy, change, rule, behaviour, gateway, clien
 
 /** The section of a device's screen, the latest change first. @param {HistoryEntry[]} history */
 const historySection = history => section('History', history.length
-  ? table('History', [['Time'], ['Changed by'], ['Change']], history.toReversed().map(entry =>
-    [when(entry.at), author(entry.by), [changed('desired', entry.desired), changed('tags', entry.tags)]]))
+  ? stacking(table('History', [['Time'], ['Changed by'], ['Change']], history.toReversed().map(entry =>
+    [when(entry.at), author(entry.by), [changed('desired', entry.desired), changed('tags', entry.tags)]])))
   : h('p', { class: 'soft' }, 'No changes recorded.'));

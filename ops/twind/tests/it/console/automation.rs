@@ -25,6 +25,7 @@ fn an_operator_saves_a_rule_acknowledges_its_alarm_and_sees_the_chart() {
 
     browser.follow("Alarms");
     browser.shows("1 open alarm");
+    browser.shows("temperature: 9");
     browser.is_accessible();
     browser.press_until("Acknowledge", "Acknowledged by admin");
     browser.follow("fridge-3");
