@@ -15,6 +15,7 @@ import { changes } from './changes.js';
 import { alarms } from './alarms.js';
 import { rules, sinks } from './definitions.js';
 import { forgetTitles } from './trouble.js';
+import { forgetSaves } from './value-field.js';
 
 /** @typedef {import('./types.d.ts').Screen<any>} Screen */
 
@@ -61,6 +62,7 @@ function show(parts) {
 /** Shows the form that signs in, ready for typing. @param {string} [why] */
 function askForToken(why) {
   forgetTitles();
+  forgetSaves();
   page.replaceChildren();
   show(signInForm(open, why));
   page.querySelector('input')?.focus();

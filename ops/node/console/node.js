@@ -90,6 +90,9 @@ export async function observe(path, lastId, signal) {
 /** @param {string} path */
 export const get = path => ask('GET', path);
 
+/** A PATCH that fails with 412 if the twin has changed since `etag`. @param {string} path @param {string} etag @param {unknown} body */
+export const patchIfMatch = (path, etag, body) => send('PATCH', `api/v1${path}`, { ...authentication(secret), 'If-Match': `"${etag}"` }, body);
+
 /** Puts ids and names into a path. @param {TemplateStringsArray} texts @param {...string} values */
 export const path = (texts, ...values) => String.raw({ raw: texts }, ...values.map(encodeURIComponent));
 

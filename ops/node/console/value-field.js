@@ -1,9 +1,16 @@
-// A desired property as a field in a table. The value keeps its type, and an ambiguous number is refused.
-import { Refusal, ask, path } from './node.js';
+// A desired property as a field in a table, with Undo. The value keeps its type, and an ambiguous number is refused.
+import { valueOf } from './columns.js';
+import { Refusal, get, patchIfMatch, path } from './node.js';
 import { h, say, setText } from './parts.js';
 
 /** A double holds this many digits exactly. */
 const DIGITS_MAX = 15;
+
+/** Each field's last save, with the twin's etag after it. @type {Map<string, { before: unknown, after: unknown, etag: string }>} */
+const saves = new Map();
+
+/** Forgets the saves, so that the next user cannot undo them. */
+export const forgetSaves = () => saves.clear();
 
 /** Can a one-line field hold this value? @param {unknown} value @returns {value is string | number | boolean} */
 export const isEditable = value => typeof value === 'number' || typeof value === 'boolean' || typeof value === 'string' && !/[\r\n]/.test(value);
@@ -26,7 +33,15 @@ export function parse(typed, old) {
  * @param {string} deviceId @param {string[]} keys @param {string | number | boolean} old @param {() => void} reload
  */
 export function valueField(deviceId, keys, old, reload) {
-  const name = `${keys.join('.')} of ${deviceId}`;
+  const property = keys.join('.'), name = `${property} of ${deviceId}`, id = `value/${deviceId}/${property}`;
+  const address = path`/twins/${deviceId}`, saved = saves.get(id);
+  /** Writes the value unless the twin has changed since `etag`, and returns the new etag. @param {any} form @param {unknown} value @param {string} etag */
+  const write = async (form, value, etag) => {
+    const twin = await patchIfMatch(address, etag, { desired: keys.reduceRight((inner, key) => ({ [key]: inner }), value) });
+    form.querySelector('input').defaultValue = String(value);
+    release(form);
+    return twin.etag;
+  };
   const oninput = (/** @type {any} */ { currentTarget: form }) => {
     form.dataset.own = '';
     showError(form, '');
@@ -42,22 +57,43 @@ export function valueField(deviceId, keys, old, reload) {
     if (error) return showError(form, error);
     input.readOnly = true;
     try {
-      await ask('PATCH', path`/twins/${deviceId}`, { desired: keys.reduceRight((inner, key) => ({ [key]: inner }), value) });
-      input.defaultValue = String(value);
-      release(form);
+      // `old` may be stale, and Undo must restore the value that this write replaces.
+      const twin = await get(address), before = valueOf(twin, `desired.${property}`);
+      const etag = await write(form, value, twin.etag);
+      if (before !== value) saves.set(id, { before, after: value, etag });
       say(`Saved ${name}: `, String(value));
       reload();
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
-      showError(form, refusal.message);
+      showError(form, refusal.status === 412 ? 'Not saved: the device was changed at the same time. Try again.' : refusal.message);
     } finally {
       input.readOnly = false;
     }
   };
+  const undo = async (/** @type {any} */ { currentTarget: { form } }) => {
+    const input = form.querySelector('input');
+    if (input.readOnly || !saved || saved !== saves.get(id)) return;
+    input.readOnly = true;
+    // The button is about to disappear, and focusing the input would open a phone's keyboard.
+    form.focus();
+    try {
+      await write(form, saved.before, saved.etag);
+      saves.delete(id);
+      say(`Restored ${name}: `, String(saved.before));
+    } catch (refusal) {
+      if (!(refusal instanceof Refusal)) throw refusal;
+      say(refusal.status === 412 ? `Not undone: ${deviceId} was changed after you saved.` : refusal.message);
+    } finally {
+      input.readOnly = false;
+      reload();
+    }
+  };
   // With its own id, a field that is being edited never ends up in another device's row.
-  return h('form', { id: `value/${deviceId}/${keys.join('.')}`, class: 'value', oninput, onkeydown, onsubmit },
+  return h('form', { id, class: 'value', tabindex: -1, oninput, onkeydown, onsubmit },
     h('input', { value: String(old), 'aria-label': `Desired ${name}`, class: typeof old, autocomplete: 'off', spellcheck: 'false' }),
-    h('button', { class: 'main' }, 'Save'), h('p', { class: 'wrong', role: 'alert' }));
+    h('button', { class: 'main' }, 'Save'), h('p', { class: 'wrong', role: 'alert' }),
+    saved?.after === old && isEditable(saved.before) && h('div', { class: 'undo' }, h('span', { class: 'soft' }, 'Was ', String(saved.before) || 'empty'),
+      h('button', { type: 'button', onclick: undo, 'aria-label': `Undo ${name}` }, 'Undo')));
 }
 
 /** @param {any} form @param {string} text */

@@ -42,6 +42,25 @@ fn a_manager_finds_labels_changes_a_price_and_downloads_the_list() {
     assert_eq!(desired("price"), 2);
     browser.enter_value("price of a", "2,49");
     wait_for("the price is a number", || desired("price"), |price| *price == 2.49);
+    browser.shows("Was 2");
+    browser.press("Undo");
+    browser.shows("Restored price of a: 2");
+    assert_eq!(desired("price"), 2);
+
+    // Search results do not follow events, so the page misses both writes of another user.
+    wait_for("the list has reloaded", || browser.text(), |text| !text.contains("Was 2"));
+    let set_price = |price: f64| {
+        assert_eq!(node.request("PATCH", "twins/a", Some(json!({ "desired": { "price": price } }))).0, 200);
+    };
+    set_price(3.5);
+    browser.enter_value("price of a", "4");
+    browser.shows("Was 3.5");
+    browser.is_accessible();
+    set_price(2.49);
+    browser.press("Undo");
+    browser.shows("Not undone: a was changed after you saved");
+    assert_eq!(desired("price"), 2.49, "Undo keeps a newer write");
+
     browser.keys(("css selector", "summary"), ENTER);
     browser.keys(("css selector", "[id='column/desired.code']"), " ");
     browser.enter_value("code of a", "8");
