@@ -52,7 +52,7 @@ impl Driver for ChangeDriver {
     async fn drive(&self, id: &ChangeId) {
         let mut refused_before = false;
         loop {
-            let pause = match self.changes.next_step(&self.lead, id).await {
+            let pause = match self.next_step(id).await {
                 Ok(ChangeDriverStep::Over) => return,
                 Ok(ChangeDriverStep::Next) => continue,
                 Ok(ChangeDriverStep::After(pause)) => pause,
@@ -70,17 +70,17 @@ impl Driver for ChangeDriver {
     }
 }
 
-impl Changes {
-    async fn next_step(&self, lead: &LeaderHandle, id: &ChangeId) -> Result<ChangeDriverStep, Refusal> {
+impl ChangeDriver {
+    async fn next_step(&self, id: &ChangeId) -> Result<ChangeDriverStep, Refusal> {
         // What was under way is applied, or never will be: the rows say which twins are changed.
-        lead.confirmed().await?;
-        let Some(row) = self.change_row(id)? else { return Ok(ChangeDriverStep::Over) };
+        self.lead.confirmed().await?;
+        let Some(row) = self.changes.change_row(id)? else { return Ok(ChangeDriverStep::Over) };
         if row.is_over() && row.list_keys.is_some() {
-            self.delete_list_lines(lead, row.number).await?;
-            self.update_change(lead, id, Vec::new(), |row| row.list_keys.take().is_some()).await?;
+            self.changes.delete_list_lines(&self.lead, row.number).await?;
+            self.changes.update_change(&self.lead, id, Vec::new(), |row| row.list_keys.take().is_some()).await?;
             return Ok(ChangeDriverStep::Next);
         } else if row.is_over() {
-            return self.archive(lead, id, &row).await;
+            return self.changes.archive(&self.lead, id, &row).await;
         }
         if row.hold.is_some() {
             return Ok(ChangeDriverStep::Over);
@@ -88,38 +88,33 @@ impl Changes {
         match &row.stage {
             ChangeStage::Gathering(cursor) => {
                 if cursor.is_none()
-                    && let Some(step) = self.wait_for_start(lead, id, &row).await?
+                    && let Some(step) = self.wait_for_start(id, &row).await?
                 {
                     if matches!(step, ChangeDriverStep::After(_)) && row.plan.options.prefetch_ms.is_some() {
-                        return self.prefetch_wave(lead, id, &row).await;
+                        return self.prefetch_wave(id, &row).await;
                     }
                     return Ok(step);
                 }
                 if row.needs_order() {
                     let start = |row: &mut ChangeRow| {
-                        row.order = row.order.or_else(|| self.next_order().ok().filter(|_| row.needs_order()));
+                        row.order = row.order.or_else(|| self.changes.next_order().ok().filter(|_| row.needs_order()));
                         true
                     };
-                    self.update_change(lead, id, Vec::new(), start).await?;
+                    self.changes.update_change(&self.lead, id, Vec::new(), start).await?;
                     return Ok(ChangeDriverStep::Next);
                 }
-                self.gather_twins(lead, id, &row, cursor.clone()).await
+                self.gather_twins(id, &row, cursor.clone()).await
             }
-            ChangeStage::Prefetching => self.prefetch_wave(lead, id, &row).await,
-            ChangeStage::Changing => self.change_wave(lead, id, &row).await,
-            ChangeStage::Settling => self.settle_wave(lead, id, &row).await,
+            ChangeStage::Prefetching => self.prefetch_wave(id, &row).await,
+            ChangeStage::Changing => self.change_wave(id, &row).await,
+            ChangeStage::Settling => self.settle_wave(id, &row).await,
             ChangeStage::Listing | ChangeStage::Completed | ChangeStage::Cancelled => Ok(ChangeDriverStep::Over),
         }
     }
 
     /// Waits for the devices of the present wave, and decides whether the next one begins. Their time runs on while counts are refused.
-    async fn settle_wave(
-        &self,
-        lead: &LeaderHandle,
-        id: &ChangeId,
-        row: &ChangeRow,
-    ) -> Result<ChangeDriverStep, Refusal> {
-        let clock = self.cell.clock();
+    async fn settle_wave(&self, id: &ChangeId, row: &ChangeRow) -> Result<ChangeDriverStep, Refusal> {
+        let clock = self.changes.cell.clock();
         let begun = clock.monotonic();
         let waited = || row.settled_ms.saturating_add(clock.monotonic().saturating_sub(begun).as_millis() as u64);
         let is_last = row.is_at_last_wave();
@@ -155,18 +150,18 @@ impl Changes {
                         }
                         goes
                     };
-                    self.update_change(lead, id, Vec::new(), next).await?;
+                    self.changes.update_change(&self.lead, id, Vec::new(), next).await?;
                     return Ok(ChangeDriverStep::Next);
                 }
-                RolloutDecision::Pause(why) => return self.stop_by_rule(lead, id, why, is_same).await,
+                RolloutDecision::Pause(why) => return self.stop_by_rule(id, why, is_same).await,
                 RolloutDecision::Wait => {}
             }
             let looks_at = (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
             let left = Duration::from_millis(row.plan.rule.settle_ms.saturating_sub(waited()));
-            if !self.cell.pause(if calls || is_settled { looks_at } else { looks_at.min(left) }).await {
+            if !self.changes.cell.pause(if calls || is_settled { looks_at } else { looks_at.min(left) }).await {
                 return Ok(ChangeDriverStep::Over);
             }
-            if !self.change_row(id)?.is_some_and(|row| is_same(&row)) {
+            if !self.changes.change_row(id)?.is_some_and(|row| is_same(&row)) {
                 return Ok(ChangeDriverStep::Next);
             }
             // A later leader goes on from there. Counts read the end of the time from the row, to tell which devices are overdue.
@@ -176,7 +171,7 @@ impl Changes {
                     row.settled_ms = waited();
                     is_same(row)
                 };
-                self.update_change(lead, id, Vec::new(), kept).await?;
+                self.changes.update_change(&self.lead, id, Vec::new(), kept).await?;
                 return Ok(ChangeDriverStep::Next);
             }
         }
@@ -192,7 +187,7 @@ impl Changes {
         if let Some(why) = self.halt_reason_of(id, row, row.first_watched_wave..row.wave).await? {
             return Ok(RolloutDecision::Pause(why));
         }
-        let (rule, wave) = (&row.plan.rule, self.count_change(id, row, Some(row.wave)).await?.total);
+        let (rule, wave) = (&row.plan.rule, self.changes.count_change(id, row, Some(row.wave)).await?.total);
         let is_settled = is_settled && (row.is_overruled || !awaits_late_twins(rule, &wave));
         let verdict = if row.wave == 0 && wave.twins() == 0 && row.twins > 0 {
             RolloutDecision::Pause(
@@ -221,7 +216,7 @@ impl Changes {
             return Ok(None);
         }
         for wave in waves {
-            let counts = self.count_change(id, row, Some(wave)).await?;
+            let counts = self.changes.count_change(id, row, Some(wave)).await?;
             if let Some(why) = halt_reason(&row.plan.rule, &counts.total) {
                 return Ok(Some(if wave == row.wave { why } else { format!("in wave {}, {why}", wave + 1) }));
             }
@@ -232,7 +227,6 @@ impl Changes {
     /// Stops a change, unless something else became of it meanwhile.
     pub(crate) async fn stop_by_rule(
         &self,
-        lead: &LeaderHandle,
         id: &ChangeId,
         why: String,
         is_same: impl Fn(&ChangeRow) -> bool,
@@ -245,7 +239,7 @@ impl Changes {
             }
             stops
         };
-        self.update_change(lead, id, Vec::new(), stopped).await?;
+        self.changes.update_change(&self.lead, id, Vec::new(), stopped).await?;
         Ok(ChangeDriverStep::Next)
     }
 }

@@ -9,59 +9,59 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use twin_cluster::limits::MOVE_RETRY_PAUSE;
 use twin_cluster::rows::encode;
-use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{ChangeId, SiteId};
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
-use crate::driver::ChangeDriverStep;
+use crate::driver::{ChangeDriver, ChangeDriverStep};
 use crate::feature::Changes;
 use crate::limits::CHANGE_TWINS_MAX;
 use crate::model::{ChangeRow, ChangeStage, ChangeTargets, SiteChangeShare, TargetSearchCursor, assign};
 use crate::tasks::{ChangeTask, ChangeTaskDone};
 
-impl Changes {
+impl ChangeDriver {
     /// Has a cell find some more twins, or behind the last gives each site its wave.
     pub(crate) async fn gather_twins(
         &self,
-        lead: &LeaderHandle,
         id: &ChangeId,
         row: &ChangeRow,
         cursor: Option<TargetSearchCursor>,
     ) -> Result<ChangeDriverStep, Refusal> {
-        let Some(placement) = self.cell.placement()? else { return Ok(ChangeDriverStep::After(MOVE_RETRY_PAUSE)) };
-        let cells = self.target_cells(&row.plan.targets)?;
+        let Some(placement) = self.changes.cell.placement()? else {
+            return Ok(ChangeDriverStep::After(MOVE_RETRY_PAUSE));
+        };
+        let cells = self.changes.target_cells(&row.plan.targets)?;
         let cursor = cursor.filter(|cursor| cursor.placement == placement && cells.contains(&cursor.cell));
         let (cell, after) = cursor.map_or((cells[0], None), |cursor| (cursor.cell, cursor.after));
         // A list's twins were counted when it was sent.
         let known = if row.stage == ChangeStage::Gathering(None) && row.list_keys.is_some() { 0 } else { row.twins };
         let (added, next) = if let Some(keys) = &row.list_keys {
-            self.find_listed_twins(row.number, keys, cell, after).await?
+            self.changes.find_listed_twins(row.number, keys, cell, after).await?
         } else if let Some(task) = self.finding_task(row, after)? {
-            let ChangeTaskDone::Found { added, next } = self.cell.ask::<Self>(cell, task).await? else {
+            let ChangeTaskDone::Found { added, next } = self.changes.cell.ask::<Changes>(cell, task).await? else {
                 return Err(owner_changed());
             };
             (added, next)
         } else {
-            return self.begin_waves(lead, id, row, placement).await;
+            return self.begin_waves(id, row, placement).await;
         };
         if known + added > CHANGE_TWINS_MAX {
             let why = format!(
                 "the change exceeds the limit of {CHANGE_TWINS_MAX} twins: cancel it and split it into several changes"
             );
-            return self.stop_by_rule(lead, id, why, |row| row.hold.is_none()).await;
+            return self.stop_by_rule(id, why, |row| row.hold.is_none()).await;
         }
         let next_cell = if next.is_some() { Some(cell) } else { cells.into_iter().find(|other| *other > cell) };
-        let Some(cell) = next_cell else { return self.begin_waves(lead, id, row, placement).await };
+        let Some(cell) = next_cell else { return self.begin_waves(id, row, placement).await };
         let further = |now: &mut ChangeRow| {
             let goes = now.stage == row.stage;
             now.stage = ChangeStage::Gathering(Some(TargetSearchCursor { placement, cell, after: next }));
             now.twins = known + added;
             goes
         };
-        self.update_change(lead, id, Vec::new(), further).await?;
+        self.changes.update_change(&self.lead, id, Vec::new(), further).await?;
         Ok(ChangeDriverStep::Next)
     }
 
@@ -71,7 +71,7 @@ impl Changes {
         Ok(match &row.plan.targets {
             ChangeTargets::Where(condition) => Some(ChangeTask::Find { number, condition: condition.clone(), after }),
             ChangeTargets::Revert(other) => {
-                let other = self.change_row(other)?.filter(|other| !other.is_archived);
+                let other = self.changes.change_row(other)?.filter(|other| !other.is_archived);
                 other.map(|other| ChangeTask::FindChanged { number, reverted: other.number, after })
             }
             // A list of ids has its twins already.
@@ -81,8 +81,9 @@ impl Changes {
 
     /// Counts the twins that the cells have found, by site. A list of ids needs only the cells that have its twins.
     async fn found_twins_by_site(&self, row: &ChangeRow) -> Result<BTreeMap<SiteId, u64>, Refusal> {
-        let ask = |cell| self.cell.ask::<Self>(cell, ChangeTask::Sites { number: row.number });
-        let mut answers: FuturesUnordered<_> = self.target_cells(&row.plan.targets)?.into_iter().map(ask).collect();
+        let ask = |cell| self.changes.cell.ask::<Changes>(cell, ChangeTask::Sites { number: row.number });
+        let mut answers: FuturesUnordered<_> =
+            self.changes.target_cells(&row.plan.targets)?.into_iter().map(ask).collect();
         let is_list_of_ids = row.plan.targets == ChangeTargets::List && row.list_keys.is_none();
         let (mut sites, mut failure) = (BTreeMap::new(), None);
         while let Some(answer) = answers.next().await {
@@ -98,15 +99,9 @@ impl Changes {
     }
 
     /// Gives each site its wave, unless one has changed its cell since the pass began at `placement`.
-    async fn begin_waves(
-        &self,
-        lead: &LeaderHandle,
-        id: &ChangeId,
-        row: &ChangeRow,
-        placement: u64,
-    ) -> Result<ChangeDriverStep, Refusal> {
+    async fn begin_waves(&self, id: &ChangeId, row: &ChangeRow, placement: u64) -> Result<ChangeDriverStep, Refusal> {
         let (number, sites) = (row.number, self.found_twins_by_site(row).await?);
-        if self.cell.proven_placement().await? != Some(placement) {
+        if self.changes.cell.proven_placement().await? != Some(placement) {
             return Ok(ChangeDriverStep::Next);
         }
         let twins: u64 = sites.values().sum();
@@ -114,7 +109,7 @@ impl Changes {
             let share = SiteChangeShare { wave, twins: sites.get(&site).copied().unwrap_or_default(), last: None };
             RowChange::put(Family::Cluster, cluster_family::change_site(number, &site), encode(&share))
         });
-        let begun_at = self.cell.clock().wall();
+        let begun_at = self.changes.cell.clock().wall();
         let begun = |now: &mut ChangeRow| {
             let goes = now.stage == row.stage && now.hold.is_none();
             (now.stage, now.twins, now.begun_at) = (row.first_stage_of_wave(), twins, begun_at);
@@ -122,8 +117,8 @@ impl Changes {
             now.is_overruled = false;
             goes
         };
-        if let Some(row) = self.update_change(lead, id, shares.collect(), begun).await? {
-            self.audit(id, &row, "begun");
+        if let Some(row) = self.changes.update_change(&self.lead, id, shares.collect(), begun).await? {
+            self.changes.audit(id, &row, "begun");
         }
         Ok(ChangeDriverStep::Next)
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use twin_consensus::LeaderHandle;
 use twin_content::Contents;
 use twin_content_delivery::{ContentDelivery, PrefetchProgress};
 use twin_core::content::ContentId;
@@ -16,7 +15,7 @@ use twin_core::numbers::CellId;
 use twin_core::record;
 use twin_core::refusal::Refusal;
 
-use crate::driver::ChangeDriverStep;
+use crate::driver::{ChangeDriver, ChangeDriverStep};
 use crate::feature::Changes;
 use crate::limits::{CHANGE_LOOK_INTERVAL, CHANGE_PREFETCH_CONTENTS_MAX, CHANGE_SETTLED_KEPT};
 use crate::model::{ChangePlan, ChangeRow, ChangeStage, assign};
@@ -74,83 +73,6 @@ impl Changes {
         Ok(())
     }
 
-    /// Prefetches for the present wave until its gateways have the contents or their time is over. A scheduled change prefetches until its
-    /// start, and that time counts for its first wave.
-    pub(crate) async fn prefetch_wave(
-        &self,
-        lead: &LeaderHandle,
-        id: &ChangeId,
-        row: &ChangeRow,
-    ) -> Result<ChangeDriverStep, Refusal> {
-        let clock = self.cell.clock();
-        let begun = clock.monotonic();
-        let elapsed = || clock.monotonic().saturating_sub(begun);
-        let waited_ms = || row.prefetched_ms.saturating_add(elapsed().as_millis() as u64);
-        let is_same = |now: &ChangeRow| now.hold.is_none() && (now.wave, &now.stage) == (row.wave, &row.stage);
-        // Earlier waves can still fail during a long prefetch, and their late stores are timed by these counts.
-        if let Some(why) = self.halt_reason_of(id, row, row.first_watched_wave..row.wave).await? {
-            return self.stop_by_rule(lead, id, why, is_same).await;
-        }
-        let start_at = row.plan.start_at.filter(|_| row.stage != ChangeStage::Prefetching);
-        let left_ms = || match start_at {
-            Some(start_at) => start_at.get().saturating_sub(clock.wall().get()).max(0).cast_unsigned(),
-            None => row.plan.options.prefetch_ms.unwrap_or(0).saturating_sub(waited_ms()),
-        };
-        let sites =
-            if start_at.is_some() { self.likely_first_sites(id, row).await? } else { self.sites_of_wave(row).await? };
-        let is_done = loop {
-            let is_complete = self.ask_to_prefetch(id, row, &sites).await?;
-            if start_at.is_none() && (is_complete || left_ms() == 0) {
-                break true;
-            }
-            if left_ms() == 0 || elapsed() >= CHANGE_SETTLED_KEPT {
-                break false;
-            }
-            if !self.cell.pause(CHANGE_LOOK_INTERVAL.min(Duration::from_millis(left_ms()))).await {
-                return Ok(ChangeDriverStep::Over);
-            }
-            if !self.change_row(id)?.is_some_and(|now| is_same(&now)) {
-                return Ok(ChangeDriverStep::Next);
-            }
-        };
-        let save = |now: &mut ChangeRow| {
-            let goes = is_same(now);
-            if is_done {
-                (now.stage, now.prefetched_ms) = (ChangeStage::Changing, 0);
-            } else {
-                now.prefetched_ms = waited_ms();
-            }
-            goes
-        };
-        self.update_change(lead, id, Vec::new(), save).await?;
-        Ok(ChangeDriverStep::Next)
-    }
-
-    async fn sites_of_wave(&self, row: &ChangeRow) -> Result<Vec<SiteId>, Refusal> {
-        let (number, wave) = (row.number, row.wave);
-        let shares = self.read_blocking(move |this| this.change_shares(number)).await?;
-        Ok(shares.into_iter().filter(|(_, share)| share.wave == wave).map(|(site, _)| site).collect())
-    }
-
-    /// The sites that the first wave would have if the change started now. The query is not repeated once it has found some.
-    async fn likely_first_sites(&self, id: &ChangeId, row: &ChangeRow) -> Result<Vec<SiteId>, Refusal> {
-        let known = self.prefetched(id);
-        if !known.is_empty() {
-            return Ok(known.into_keys().collect());
-        }
-        let count = ChangePlan { tags: None, desired: None, ..row.plan.clone() };
-        let twins = self.preview_in_all_cells(&count).await?.sites;
-        Ok(assign(&row.plan.waves, &twins).into_iter().filter(|(_, wave)| *wave == 0).map(|(site, _)| site).collect())
-    }
-
-    /// Asks each site's cell, and notes the progress. `true`: all cells answered, and all connected gateways have the contents.
-    async fn ask_to_prefetch(&self, id: &ChangeId, row: &ChangeRow, sites: &[SiteId]) -> Result<bool, Refusal> {
-        let (progress, has_all) = self.send_prefetch(id, row, sites, None).await?;
-        let is_complete = has_all && progress.values().all(|site| site.is_settled && site.complete >= site.gateways);
-        self.state.prefetched.lock().entry(id.clone()).or_default().extend(progress);
-        Ok(is_complete)
-    }
-
     /// Returns the progress of the sites whose cells answered, and whether all did.
     pub(crate) async fn send_prefetch(
         &self,
@@ -196,5 +118,79 @@ impl Changes {
             progress.insert(site, of_site);
         }
         Ok(ChangeTaskDone::Prefetched(progress))
+    }
+}
+
+impl ChangeDriver {
+    /// Prefetches for the present wave until its gateways have the contents or their time is over. A scheduled change prefetches until its
+    /// start, and that time counts for its first wave.
+    pub(crate) async fn prefetch_wave(&self, id: &ChangeId, row: &ChangeRow) -> Result<ChangeDriverStep, Refusal> {
+        let clock = self.changes.cell.clock();
+        let begun = clock.monotonic();
+        let elapsed = || clock.monotonic().saturating_sub(begun);
+        let waited_ms = || row.prefetched_ms.saturating_add(elapsed().as_millis() as u64);
+        let is_same = |now: &ChangeRow| now.hold.is_none() && (now.wave, &now.stage) == (row.wave, &row.stage);
+        // Earlier waves can still fail during a long prefetch, and their late stores are timed by these counts.
+        if let Some(why) = self.halt_reason_of(id, row, row.first_watched_wave..row.wave).await? {
+            return self.stop_by_rule(id, why, is_same).await;
+        }
+        let start_at = row.plan.start_at.filter(|_| row.stage != ChangeStage::Prefetching);
+        let left_ms = || match start_at {
+            Some(start_at) => start_at.get().saturating_sub(clock.wall().get()).max(0).cast_unsigned(),
+            None => row.plan.options.prefetch_ms.unwrap_or(0).saturating_sub(waited_ms()),
+        };
+        let sites =
+            if start_at.is_some() { self.likely_first_sites(id, row).await? } else { self.sites_of_wave(row).await? };
+        let is_done = loop {
+            let is_complete = self.ask_to_prefetch(id, row, &sites).await?;
+            if start_at.is_none() && (is_complete || left_ms() == 0) {
+                break true;
+            }
+            if left_ms() == 0 || elapsed() >= CHANGE_SETTLED_KEPT {
+                break false;
+            }
+            if !self.changes.cell.pause(CHANGE_LOOK_INTERVAL.min(Duration::from_millis(left_ms()))).await {
+                return Ok(ChangeDriverStep::Over);
+            }
+            if !self.changes.change_row(id)?.is_some_and(|now| is_same(&now)) {
+                return Ok(ChangeDriverStep::Next);
+            }
+        };
+        let save = |now: &mut ChangeRow| {
+            let goes = is_same(now);
+            if is_done {
+                (now.stage, now.prefetched_ms) = (ChangeStage::Changing, 0);
+            } else {
+                now.prefetched_ms = waited_ms();
+            }
+            goes
+        };
+        self.changes.update_change(&self.lead, id, Vec::new(), save).await?;
+        Ok(ChangeDriverStep::Next)
+    }
+
+    async fn sites_of_wave(&self, row: &ChangeRow) -> Result<Vec<SiteId>, Refusal> {
+        let (number, wave) = (row.number, row.wave);
+        let shares = self.changes.read_blocking(move |this| this.change_shares(number)).await?;
+        Ok(shares.into_iter().filter(|(_, share)| share.wave == wave).map(|(site, _)| site).collect())
+    }
+
+    /// The sites that the first wave would have if the change started now. The query is not repeated once it has found some.
+    async fn likely_first_sites(&self, id: &ChangeId, row: &ChangeRow) -> Result<Vec<SiteId>, Refusal> {
+        let known = self.changes.prefetched(id);
+        if !known.is_empty() {
+            return Ok(known.into_keys().collect());
+        }
+        let count = ChangePlan { tags: None, desired: None, ..row.plan.clone() };
+        let twins = self.changes.preview_in_all_cells(&count).await?.sites;
+        Ok(assign(&row.plan.waves, &twins).into_iter().filter(|(_, wave)| *wave == 0).map(|(site, _)| site).collect())
+    }
+
+    /// Asks each site's cell, and notes the progress. `true`: all cells answered, and all connected gateways have the contents.
+    async fn ask_to_prefetch(&self, id: &ChangeId, row: &ChangeRow, sites: &[SiteId]) -> Result<bool, Refusal> {
+        let (progress, has_all) = self.changes.send_prefetch(id, row, sites, None).await?;
+        let is_complete = has_all && progress.values().all(|site| site.is_settled && site.complete >= site.gateways);
+        self.changes.state.prefetched.lock().entry(id.clone()).or_default().extend(progress);
+        Ok(is_complete)
     }
 }

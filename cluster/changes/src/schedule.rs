@@ -2,28 +2,25 @@
 
 use std::time::Duration;
 
-use twin_consensus::LeaderHandle;
 use twin_core::ids::ChangeId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
-use crate::driver::ChangeDriverStep;
-use crate::feature::Changes;
+use crate::driver::{ChangeDriver, ChangeDriverStep};
 use crate::limits::{CHANGE_CLOCK_OFFSET_MS_MAX, CHANGE_LOOK_INTERVAL};
 use crate::model::{ChangeRow, ChangeStage};
 
-impl Changes {
+impl ChangeDriver {
     /// Has a change wait for its `start_at`, and pauses it where that has come by some clocks while this node's is off. `None`: it may begin.
     pub(crate) async fn wait_for_start(
         &self,
-        lead: &LeaderHandle,
         id: &ChangeId,
         row: &ChangeRow,
     ) -> Result<Option<ChangeDriverStep>, Refusal> {
         let Some(start) = row.plan.start_at else { return Ok(None) };
-        let clock = self.cell.clock();
+        let clock = self.changes.cell.clock();
         let asked = clock.wall();
-        let others = self.cell.other_wall_clocks().await?;
+        let others = self.changes.cell.other_wall_clocks().await?;
         let now = clock.wall();
         if let Some(ahead_ms) = ahead_of_most(asked, now, &others)
             && !row.is_overruled
@@ -35,7 +32,7 @@ impl Changes {
                 if ahead_ms > 0 { "ahead of" } else { "behind" }
             );
             let is_same = |row: &ChangeRow| row.hold.is_none() && row.stage == ChangeStage::Gathering(None);
-            return self.stop_by_rule(lead, id, why, is_same).await.map(Some);
+            return self.stop_by_rule(id, why, is_same).await.map(Some);
         }
         if now >= start {
             return Ok(None);
@@ -43,7 +40,7 @@ impl Changes {
         // Resumed before its time, it is held again where the clocks still differ.
         if row.is_overruled {
             let watched = |row: &mut ChangeRow| std::mem::take(&mut row.is_overruled);
-            self.update_change(lead, id, Vec::new(), watched).await?;
+            self.changes.update_change(&self.lead, id, Vec::new(), watched).await?;
         }
         let left = Duration::from_millis(start.get().abs_diff(now.get()));
         Ok(Some(ChangeDriverStep::After(left.min(CHANGE_LOOK_INTERVAL))))

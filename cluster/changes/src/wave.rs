@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use twin_cluster::FIRST_CELL;
-use twin_consensus::LeaderHandle;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{ChangeId, SiteId};
@@ -14,7 +13,7 @@ use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 
 use crate::apply::{PatchOrder, SiteChangeOrder};
-use crate::driver::ChangeDriverStep;
+use crate::driver::{ChangeDriver, ChangeDriverStep};
 use crate::feature::Changes;
 use crate::limits::{CHANGE_CALLS_MAX, CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL, CHANGE_STEP_SITES_MAX};
 use crate::model::{ChangeRow, ChangeStage, PauseReason};
@@ -41,21 +40,16 @@ fn pass_order(row: &ChangeRow) -> PassOrder {
     }
 }
 
-impl Changes {
+impl ChangeDriver {
     /// Changes all twins of the present wave that are not changed yet.
-    pub(crate) async fn change_wave(
-        &self,
-        lead: &LeaderHandle,
-        id: &ChangeId,
-        row: &ChangeRow,
-    ) -> Result<ChangeDriverStep, Refusal> {
-        let clock = self.cell.clock();
+    pub(crate) async fn change_wave(&self, id: &ChangeId, row: &ChangeRow) -> Result<ChangeDriverStep, Refusal> {
+        let clock = self.changes.cell.clock();
         let is_same =
             |now: &ChangeRow| now.hold.is_none() && now.stage == ChangeStage::Changing && now.wave == row.wave;
         let next_wave = row.wave + 1;
         let queues = self.site_queues(row).await?;
         let begun = clock.monotonic();
-        let advance = |queue| self.advance(lead, id, row, begun, queue);
+        let advance = |queue| self.advance(id, row, begun, queue);
         let (mut idle, mut steps, mut looks_at) = (queues, FuturesUnordered::new(), clock.monotonic());
         let ends_at = row.plan.job.as_ref().and_then(|job| job.execution_max_ms);
         let ends_at = ends_at.map(|limit| clock.monotonic() + Duration::from_millis(limit));
@@ -64,17 +58,17 @@ impl Changes {
                 let counting = clock.monotonic();
                 // No cell goes on without the rule while another one cannot be counted.
                 if let Some(why) = self.halt_reason_of(id, row, row.first_watched_wave..next_wave).await? {
-                    return self.stop_by_rule(lead, id, why, is_same).await;
+                    return self.stop_by_rule(id, why, is_same).await;
                 }
                 let took = clock.monotonic().saturating_sub(counting);
                 looks_at = clock.monotonic() + (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
             }
-            if !self.change_row(id)?.is_some_and(|now| is_same(&now)) {
+            if !self.changes.change_row(id)?.is_some_and(|now| is_same(&now)) {
                 return Ok(ChangeDriverStep::Next);
             }
             steps.extend(idle.drain(..).filter(|queue| !queue.sites.is_empty()).map(advance));
             if !steps.is_empty() && ends_at.is_some_and(|ends_at| clock.monotonic() >= ends_at) {
-                return self.end_overdue_job(lead, id, is_same).await;
+                return self.end_overdue_job(id, is_same).await;
             }
             let Some(queue) = steps.next().await else { break };
             idle.push(queue);
@@ -84,24 +78,23 @@ impl Changes {
             (row.stage, row.settled_ms, row.is_restored) = (ChangeStage::Settling, 0, false);
             goes
         };
-        self.update_change(lead, id, Vec::new(), settles).await?;
+        self.changes.update_change(&self.lead, id, Vec::new(), settles).await?;
         Ok(ChangeDriverStep::Next)
     }
 
     /// Ends a job whose time is over before all of its twins had their turn.
     async fn end_overdue_job(
         &self,
-        lead: &LeaderHandle,
         id: &ChangeId,
         is_same: impl Fn(&ChangeRow) -> bool,
     ) -> Result<ChangeDriverStep, Refusal> {
         let why = PauseReason::Rule("maxExecutionTimeInSeconds elapsed before the job reached all devices".to_owned());
         let ended = |row: &mut ChangeRow| {
             let ends = is_same(row);
-            (row.stage, row.hold, row.ended_at) = (ChangeStage::Cancelled, Some(why), self.cell.clock().wall());
+            (row.stage, row.hold, row.ended_at) = (ChangeStage::Cancelled, Some(why), self.changes.cell.clock().wall());
             ends
         };
-        self.update_change(lead, id, Vec::new(), ended).await?;
+        self.changes.update_change(&self.lead, id, Vec::new(), ended).await?;
         Ok(ChangeDriverStep::Next)
     }
 
@@ -109,7 +102,7 @@ impl Changes {
     async fn site_queues(&self, row: &ChangeRow) -> Result<Vec<SiteQueue>, Refusal> {
         let (number, present, order) = (row.number, row.wave, pass_order(row));
         let first = if row.is_restored { 0 } else { present };
-        let read = move |this: &Self| {
+        let read = move |this: &Changes| {
             let mut queues: BTreeMap<CellId, Vec<SiteId>> = BTreeMap::new();
             for (site, share) in this.change_shares(number)? {
                 if (first..=present).contains(&share.wave) {
@@ -125,32 +118,25 @@ impl Changes {
             };
             Ok(queues.into_values().map(queue).collect())
         };
-        self.read_blocking(read).await
+        self.changes.read_blocking(read).await
     }
 
     /// Changes some twins of the queue's next sites, in the cell that has the first of them now. A refusal leaves their cursors unchanged.
     /// `begun` is when this leader began the wave, by its monotonic clock.
-    async fn advance(
-        &self,
-        lead: &LeaderHandle,
-        id: &ChangeId,
-        row: &ChangeRow,
-        begun: Duration,
-        mut queue: SiteQueue,
-    ) -> SiteQueue {
+    async fn advance(&self, id: &ChangeId, row: &ChangeRow, begun: Duration, mut queue: SiteQueue) -> SiteQueue {
         let is_alone = queue.steps_one_site || pass_order(row) == PassOrder::BySite;
         let sites_max = if is_alone { 1 } else { CHANGE_STEP_SITES_MAX };
         let cursors: Vec<_> = std::iter::from_fn(|| queue.sites.pop()).take(sites_max).collect();
         let Some(SiteCursor { site, after }) = cursors.first().cloned() else { return queue };
         let stepped = async {
-            let cell = self.cell_with_rows_of(&site)?;
+            let cell = self.changes.cell_with_rows_of(&site)?;
             if cell != FIRST_CELL {
                 // Another leader may have paused the change.
-                lead.proven().await?;
+                self.lead.proven().await?;
             }
             let mut change = row.clone();
             if let Some(job) = &mut change.plan.job {
-                let elapsed = self.cell.clock().monotonic().saturating_sub(begun);
+                let elapsed = self.changes.cell.clock().monotonic().saturating_sub(begun);
                 job.connect_timeout_ms = job.connect_timeout_ms.saturating_sub(elapsed.as_millis() as u64);
             }
             let (id, calls_max) = (id.clone(), queue.calls_max);
@@ -159,7 +145,7 @@ impl Changes {
             } else {
                 ChangeTask::PatchSites(Box::new(PatchOrder { id, change, cursors: cursors.clone() }))
             };
-            match self.cell.ask::<Self>(cell, task).await? {
+            match self.changes.cell.ask::<Changes>(cell, task).await? {
                 ChangeTaskDone::Stepped(None) => Ok(Vec::new()),
                 ChangeTaskDone::Stepped(after) => Ok(vec![SiteCursor { site: site.clone(), after }]),
                 ChangeTaskDone::PatchedSites(unfinished) => Ok(unfinished),
@@ -179,7 +165,10 @@ impl Changes {
                 if !matches!(refusal, Refusal::Busy { .. }) && !std::mem::replace(&mut queue.has_warned, true) {
                     tracing::warn!(change = %id, %site, %refusal, "failed to apply a bulk change to a site's twins; retrying");
                 }
-                self.cell.pause(refusal.retry_after().unwrap_or(Duration::from_millis(RETRY_UNAVAILABLE_MS))).await;
+                self.changes
+                    .cell
+                    .pause(refusal.retry_after().unwrap_or(Duration::from_millis(RETRY_UNAVAILABLE_MS)))
+                    .await;
                 cursors
             }
         };
