@@ -1,0 +1,94 @@
+//! Queries over the rows of real cells. The language is tested in `twin-query`, and the routes in `twin-node`.
+
+use std::sync::Arc;
+
+use twin_cluster_harness::changes::json;
+use twin_cluster_harness::world::World;
+use twin_core::command::{Precondition, TwinCommand};
+use twin_core::json::to_compact;
+use twin_core::value::Value;
+use twin_query::ParsedQuery;
+use twin_query_engine::{ExportQuery, MergedAnswer, MergedRow, QueryEngine, QueryError, QueryRequest, QueryRow};
+
+/// Starts a cell with a twin `tN` for each number, which is also its tag `n`.
+async fn cell_with(numbers: &[u8]) -> World {
+    let world = World::new().await;
+    for n in numbers {
+        let (tags, precondition) = (Some(json(&format!(r#"{{"n": {n}}}"#))), Precondition::None);
+        let put = TwinCommand::PutBriefly { site: None, tags, desired: None, precondition, credentials: None };
+        world.call(&format!("t{n}"), &put).await.unwrap();
+    }
+    world
+}
+
+fn engine(world: &World) -> QueryEngine {
+    QueryEngine::new(world.cluster.feature_context())
+}
+
+/// A request for pages of two rows.
+fn request(query: &str) -> QueryRequest {
+    let question = Arc::new(ParsedQuery::parse(query).unwrap());
+    QueryRequest { question, site: None, after: None, is_azure_form: false, limit: 2 }
+}
+
+/// The only value of a row.
+fn value(row: &QueryRow) -> String {
+    let QueryRow::Fields(fields) = row else { panic!("{row:?}") };
+    fields.values().map(to_compact).collect()
+}
+
+/// The values on all pages of a query over these cells.
+async fn merged(cells: &[World], query: &str) -> Vec<Value> {
+    let (mut request, mut values) = (request(query), Vec::new());
+    loop {
+        let mut answer = MergedAnswer::new(&request);
+        for cell in cells {
+            let part = engine(cell).query_part(request.clone(), false).await.unwrap();
+            answer.add(&part.encode(&request, |row| Ok::<_, QueryError>(value(row))).unwrap()).unwrap();
+        }
+        let (rows, next) = answer.finish().unwrap();
+        for row in rows {
+            match row {
+                MergedRow::Json(text) => values.push(json(&text)),
+                MergedRow::Fields(fields) => values.extend(fields.into_values()),
+            }
+        }
+        request.after = next;
+        if request.after.is_none() {
+            return values;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_and_exports_read_stored_twins_without_activating_them() {
+    let world = cell_with(&[1, 2, 3, 4]).await.restart().await;
+    let request = request("SELECT tags.n FROM devices WHERE tags.n != 2");
+    let first = engine(&world).query(request.clone()).await.unwrap();
+    let second = engine(&world).query(QueryRequest { after: first.next, ..request }).await.unwrap();
+    assert_eq!(first.rows.iter().chain(&second.rows).map(value).collect::<Vec<_>>(), ["1", "3", "4"]);
+    assert_eq!(second.next, None);
+
+    let export = engine(&world).export(ExportQuery { limit: 10, ..ExportQuery::default() }).await.unwrap();
+    assert_eq!(export.twins.iter().map(|(id, _)| id.as_str()).collect::<Vec<_>>(), ["t1", "t2", "t3", "t4"]);
+    assert_eq!(world.cluster.stats().activations, 0);
+    world.cluster.node().shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_parts_of_two_cells_merge_into_one_answer() {
+    let cells = [cell_with(&[1, 2, 3, 6]).await, cell_with(&[4, 5]).await];
+    let cases: [(&str, &[i64]); 4] = [
+        ("SELECT tags.n FROM devices", &[1, 2, 3, 4, 5, 6]),
+        ("SELECT TOP 3 tags.n FROM devices", &[1, 2, 3]),
+        ("SELECT TOP 3 tags.n FROM devices ORDER BY tags.n DESC", &[6, 5, 4]),
+        ("SELECT COUNT() FROM devices WHERE tags.n > 2", &[4]),
+    ];
+    for (query, expected) in cases {
+        let expected: Vec<Value> = expected.iter().copied().map(Value::from).collect();
+        assert_eq!(merged(&cells, query).await, expected, "{query}");
+    }
+    for cell in cells {
+        cell.cluster.node().shutdown().await;
+    }
+}
