@@ -9,7 +9,7 @@ pub enum MalformedMsgpack {
     #[error("the MessagePack data is truncated")]
     Truncated,
     /// Extension types have no meaning here.
-    #[error("unsupported MessagePack marker {0:#04x}")]
+    #[error("cannot decode a frame or a stored twin: unsupported MessagePack marker {0:#04x}")]
     Marker(u8),
     /// Another kind of value was expected.
     #[error("{0} was expected")]

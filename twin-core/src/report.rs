@@ -34,10 +34,10 @@ pub enum ReportError {
     #[error("a report contains a string that is not UTF-8")]
     Utf8,
     /// Infinite, or not a number.
-    #[error("a number must be finite")]
+    #[error("a reported number must be finite")]
     NotFinite,
     /// Deeper than anything we read.
-    #[error("a value nests deeper than {NESTING_MAX} levels")]
+    #[error("a reported value nests deeper than {NESTING_MAX} levels")]
     Nesting,
 }
 

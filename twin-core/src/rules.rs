@@ -223,7 +223,7 @@ pub fn check_name(name: &str, what: &str) -> Result<(), Refusal> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
         return Err(Refusal::Invalid {
             message: format!(
-                "a {what} name must have 1 to {NAME_BYTES_MAX} bytes and no control characters; this one has {} bytes",
+                "the {what} name must have 1 to {NAME_BYTES_MAX} bytes and no control characters; this one has {} bytes",
                 name.len()
             ),
         });

@@ -47,7 +47,7 @@ impl ContentReader {
     /// Reads a chunk and verifies it, from another node if this node's copy is missing or damaged.
     pub async fn chunk(&self, chunk: u32) -> Result<Bytes, ContentError> {
         let hash = self.index.chunk_hash(chunk).and_then(|hash| <[u8; 32]>::try_from(hash).ok());
-        let hash = hash.ok_or_else(|| invalid(format!("content {} has no chunk {chunk}", self.info.id)))?;
+        let hash = hash.ok_or_else(|| invalid(format!("content file {} has no chunk {chunk}", self.info.id)))?;
         self.contents.read_part(self.info.id, chunk, hash, &self.source).await
     }
 

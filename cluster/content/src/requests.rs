@@ -86,5 +86,5 @@ impl Contents {
 }
 
 pub(crate) fn unexpected_response() -> ContentError {
-    invalid("unexpected response to a content request between nodes")
+    invalid("internal error: unexpected response to a content request between nodes")
 }

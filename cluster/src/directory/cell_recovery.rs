@@ -17,7 +17,10 @@ use crate::refusals::newest;
 use crate::rows::encode;
 
 fn recovering(row: &CellRow) -> Refusal {
-    Refusal::Unavailable { message: format!("cell {} is being recovered", row.name), retry_after_ms: RETRY_RECOVERY_MS }
+    Refusal::Unavailable {
+        message: format!("cell {} is being recovered; try again later", row.name),
+        retry_after_ms: RETRY_RECOVERY_MS,
+    }
 }
 
 fn superseded() -> Refusal {

@@ -42,7 +42,10 @@ pub(crate) async fn supervise<D: Driver>(driver: D, wake: &Notify, tasks: &TaskT
                 }
             }
         }
-        tracing::error!(kind = D::KIND, "background job supervisor failed; restarting it");
+        tracing::error!(
+            kind = D::KIND,
+            "the supervisor of background jobs, such as rollouts and site moves, crashed; restarting it and resuming the jobs"
+        );
         sleep_until(Instant::now() + DRIVER_RESTART_PAUSE).await;
     }
 }

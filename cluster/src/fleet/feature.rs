@@ -95,5 +95,5 @@ impl Fleet {
 }
 
 pub(super) fn unexpected_response() -> Refusal {
-    Refusal::Invalid { message: "unexpected response to an enrolment request between nodes".to_owned() }
+    Refusal::Invalid { message: "internal error: unexpected response to an enrolment request between nodes".to_owned() }
 }

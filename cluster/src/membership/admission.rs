@@ -150,7 +150,9 @@ impl NodeTable<'_> {
             return Ok((JoinDecision::Stranger { life: cluster.life, why: why.into() }, Vec::new()));
         };
         if nodes.iter().any(|(_, row)| row.replica == renewed.replica) {
-            return Err(Refusal::Invalid { message: "the node's random replica id is already in use".into() });
+            return Err(Refusal::Invalid {
+                message: "the joining node's random replica id is already in use by another node".into(),
+            });
         }
         // One that was begun before, and whose key was lost since, never comes.
         let earlier = nodes.iter().filter(|(_, row)| row.replaces == Some(old.get()));

@@ -211,7 +211,7 @@ impl CellHandle {
 }
 
 fn unexpected(answer: &CommandAnswer) -> Refusal {
-    Refusal::Invalid { message: format!("unexpected response {answer:?} to a method call") }
+    Refusal::Invalid { message: format!("internal error: the twin returned {answer:?} for a method call") }
 }
 
 /// Closes an open call when the caller is done with it or gone.

@@ -116,7 +116,7 @@ impl Sites {
         }
         let find = |ids: &[TwinId], id: &[u8]| ids.binary_search_by(|other| other.as_str().as_bytes().cmp(id)).ok();
         if let Some(both) = add.iter().find(|twin| find(&remove, twin.as_str().as_bytes()).is_some()) {
-            return Err(Refusal::Invalid { message: format!("{both} cannot be both added and removed") });
+            return Err(Refusal::Invalid { message: format!("device {both} cannot be both added and removed") });
         }
         let prefix_bytes = site_device::prefix(site).len();
         let (mut total, mut is_new, mut old, mut after) = (0, vec![true; add.len()], Vec::new(), None::<Bytes>);

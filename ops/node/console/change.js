@@ -19,7 +19,7 @@ const PATCH_WORDS = {
 };
 /** The states where the change calls a method. @type {Record<string, string>} */
 const CALL_WORDS = {
-  applied: 'Succeeded', rejected: 'Rejected', failed: 'Call failed', unknown: 'Outcome unknown', pending: 'Call in progress', waiting: 'Not called yet', gone: 'Deleted or moved',
+  applied: 'Succeeded', rejected: 'Rejected', failed: 'Call failed', unknown: 'Outcome unknown', pending: 'Method call in progress', waiting: 'Not called yet', gone: 'Deleted or moved',
 };
 /** Lists of several states. Any other list is of the one state that names it. */
 const groups = new Map([

@@ -45,8 +45,8 @@ pub enum StateError {
     },
     /// From a release that knew a node by its CA, and the CA is another one.
     #[error(
-        "state directory {} was written by an earlier release, for a node whose CA differs from the one in the credentials. If this is the \
-         same node with a new CA, remove {} to deliver the queued rows; if it is another node, use a different --state directory",
+        "state directory {} was used with a different CA than the one in the credentials. If the node only got a new CA, remove the marker \
+         file {}, and unsent reports will be delivered; if it is another node, use a different --state directory",
         path.display(), note.display()
     )]
     AnotherCa {

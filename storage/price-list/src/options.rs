@@ -68,7 +68,7 @@ impl ListOptions {
             let (header, value) = option.rsplit_once('=').ok_or_else(|| invalid("expected HEADER=SETTING"))?;
             let (header, value) = (header.trim(), value.trim());
             if header == "*" && value != "ignore" {
-                return Err(invalid("* only accepts the setting ignore"));
+                return Err(invalid("the header * (all other columns) only accepts the setting ignore"));
             }
             let index = settings.iter().position(|setting| setting.header == header).unwrap_or_else(|| {
                 settings.push(ColumnSetting { header: header.to_owned(), role: None, column_type: None });

@@ -24,10 +24,10 @@ pub enum ContentError {
         free_bytes: u64,
     },
     /// The content cannot be fetched at present; retry later.
-    #[error("the content is not available yet: {0}")]
+    #[error("the content file is not available yet: {0}")]
     Unavailable(String),
     /// Bytes did not match their hash. They were discarded, and are fetched again.
-    #[error("a chunk of the content does not match its hash")]
+    #[error("a chunk of the content file does not match its hash")]
     Damaged,
     /// The cache's files cannot be read or written.
     #[error("cannot use the content cache: {0}")]

@@ -27,7 +27,7 @@ pub(crate) enum FrameError {
     Malformed(#[from] mqtt_proto::Error),
     #[error("malformed MQTT 5 packet: {0}")]
     Malformed5(ErrorV5),
-    #[error("trailing bytes after the end of a packet")]
+    #[error("malformed MQTT packet: trailing bytes after the end of a packet")]
     Trailing,
     #[error("unexpected packet type: server-only and QoS 2 packets are not accepted")]
     NotForServers,

@@ -75,7 +75,7 @@ enum BatchDecodeError {
     Record(#[from] BadRecord),
     #[error(transparent)]
     Report(#[from] ReportError),
-    #[error("a StateBatch has {0} messages, the limit is {BATCH_MESSAGES_MAX}")]
+    #[error("a batch from the gateway has {0} messages, the limit is {BATCH_MESSAGES_MAX}")]
     TooMany(usize),
 }
 

@@ -7,7 +7,7 @@ use twin_core::msgpack::{MalformedMsgpack, MsgpackReader};
 pub(super) enum BadRecord {
     #[error("{0}")]
     Malformed(#[from] MalformedMsgpack),
-    #[error("{0} record is missing a field")]
+    #[error("malformed frame: {0} record is missing a field")]
     Short(&'static str),
 }
 

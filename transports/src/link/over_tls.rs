@@ -22,7 +22,7 @@ use crate::tls::{TlsError, client_config_as};
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeFailure {
     /// The node offers no protocol of gateways: it is a standby.
-    #[error("the node is a standby")]
+    #[error("the node is a standby and does not accept gateways")]
     Standby,
     /// The other side does not take the certificate that this one showed.
     #[error("the peer refused the certificate: {0}")]

@@ -324,7 +324,7 @@ impl<B: SessionBackend> GatewayServer<B> {
         stats.first_packets.give_back(link.remote_address().ip());
         tracing::Span::current().record("gateway", tracing::field::display(&session.gateway));
         tracing::Span::current().record("session", session.grant.session);
-        tracing::info!(by_certificate, "session opened");
+        tracing::info!(by_certificate, "gateway session opened");
         reader.set_limit(FRAME_BYTES_MAX);
         let welcome = Welcome {
             session: session.grant.session,
@@ -382,7 +382,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             Ok(Ok(open)) => open,
             Ok(Err(refusal)) => return Err(not_opened(refusal).into()),
             Err(failed) => {
-                tracing::error!(error = %failed, "failed to open session");
+                tracing::error!(error = %failed, "failed to open a gateway session");
                 return Err(SessionRefusal::new(RefusalCode::Internal, "the node failed to open the session").into());
             }
         };

@@ -75,8 +75,10 @@ impl<B: SessionBackend> ServerSession<B> {
             Frame::HolderAnswer(answer) => self.backend.holder_answered(&self.gateway, answer),
             Frame::SurveyAnswer(answer) => self.backend.survey_answered(&self.gateway, answer),
             other => {
-                let message =
-                    format!("unexpected {} frame on the control stream of an open session", other.kind_name());
+                let message = format!(
+                    "protocol error: unexpected {} frame on the control stream of an open session",
+                    other.kind_name()
+                );
                 return Err(SessionRefusal::new(RefusalCode::BadFrame, message));
             }
         }
@@ -166,7 +168,8 @@ impl AnswerSink for AttachAnswerSink {
                 let never = || {
                     (
                         Err(Refusal::Invalid {
-                            message: "the node did not process the request to attach the device to this gateway".into(),
+                            message: "internal error: the node returned no result for the request to attach the device"
+                                .into(),
                         }),
                         None,
                     )
@@ -224,7 +227,7 @@ impl AnswerSink for DetachAnswerSink {
         let Some(permit) = permit else { return };
         let never = || {
             Err(Refusal::Invalid {
-                message: "the node did not process the request to detach the device from this gateway".into(),
+                message: "internal error: the node returned no result for the request to detach the device".into(),
             })
         };
         let results = results.into_iter().map(|result| result.unwrap_or_else(never)).collect();

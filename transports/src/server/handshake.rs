@@ -74,7 +74,8 @@ impl ProofVerifier {
         match next(reader).await? {
             Frame::Open(Open { class: StreamClass::Control }) => {}
             Frame::Open(Open { class }) => {
-                let message = format!("a {class:?} stream was opened before the control stream's handshake");
+                let message =
+                    format!("protocol error: a {class:?} stream was opened before the control stream's handshake");
                 return Err(SessionRefusal::new(RefusalCode::NotAuthenticated, message).into());
             }
             other => return Err(unexpected("Open", &other)),
@@ -222,7 +223,7 @@ async fn next(reader: &mut FrameReader<RecvStream>) -> Result<Frame, HandshakeEr
 }
 
 fn unexpected(expected: &str, found: &Frame) -> HandshakeError {
-    let message = format!("expected a {expected} frame in the handshake, got {}", found.kind_name());
+    let message = format!("protocol error: expected a {expected} frame in the handshake, got {}", found.kind_name());
     SessionRefusal::new(RefusalCode::NotAuthenticated, message).into()
 }
 

@@ -53,7 +53,8 @@ pub(super) async fn readings<B: SessionBackend>(
             match frame {
                 Frame::Get(get) => submit(&session, get, permit, answers.clone()),
                 other => {
-                    let message = format!("unexpected {} frame on a stream for twin reads", other.kind_name());
+                    let message =
+                        format!("protocol error: unexpected {} frame on a stream for twin reads", other.kind_name());
                     return ending.refuse(SessionRefusal::new(RefusalCode::BadFrame, message));
                 }
             }
@@ -136,7 +137,9 @@ impl AnswerSink for ViewAnswerSink {
                 Ok(view.packed().clone())
             }
             Ok(CommandAnswer::View { .. }) => Err(busy()),
-            Ok(other) => Err(Refusal::Invalid { message: format!("unexpected response to a twin read: {other:?}") }),
+            Ok(other) => Err(Refusal::Invalid {
+                message: format!("internal error: unexpected response to a twin read: {other:?}"),
+            }),
             Err(refusal) => Err(clipped(refusal)),
         };
         if let Some(slot) = open.results.get_mut(index) {
@@ -151,7 +154,7 @@ impl AnswerSink for ViewAnswerSink {
             (Some(Ok(_)), None) => Err(busy()),
             (Some(result), _) => result,
             (None, _) => {
-                Err(Refusal::Invalid { message: "the node did not process the request to read the twin".into() })
+                Err(Refusal::Invalid { message: "internal error: the node returned no result for a twin read".into() })
             }
         };
         let results = results.into_iter().map(settle).collect();

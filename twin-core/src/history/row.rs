@@ -30,10 +30,10 @@ crate::record! {
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
     /// The row is empty, or was written by a newer release.
-    #[error("the history row is not in format {FORMAT}: upgrade the node")]
+    #[error("the twin's history is not in format {FORMAT}: upgrade the node")]
     Format,
     /// The row or an entry is no record of its kind.
-    #[error("the history row is corrupt: {0}")]
+    #[error("the twin's stored history is corrupt: {0}")]
     Damaged(#[from] rmp_serde::decode::Error),
 }
 

@@ -92,7 +92,7 @@ enum EpochEndReason {
     Deadline,
     #[error("no response from a quorum for {QUORUM_LOST_AFTER:?}")]
     NoQuorum,
-    #[error("the Raft group is shutting down")]
+    #[error("the Raft group is shutting down on this node")]
     Stopped,
 }
 

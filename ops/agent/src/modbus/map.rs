@@ -84,7 +84,7 @@ pub(crate) fn parse_maps(body: Object, site: &str) -> Result<Vec<Bus>, String> {
         let bus = buses
             .iter_mut()
             .find(|bus| bus.name == unit.bus)
-            .ok_or_else(|| invalid(format!("there is no bus {:?}", unit.bus)))?;
+            .ok_or_else(|| invalid(format!("there is no bus {:?} in the Modbus map", unit.bus)))?;
         let model = models.get(&unit.model).filter(|model| !model.is_empty());
         let model = model.ok_or_else(|| invalid(format!("model {:?} is undefined or has no registers", unit.model)))?;
         if unit.unit == 0 && bus.link.is_rtu() {

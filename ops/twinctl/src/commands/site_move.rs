@@ -172,7 +172,7 @@ fn empty(
     for id in sites_of(client, from)? {
         let fewest = others.iter().min_by_key(|(_, sites)| **sites).map(|(name, _)| name.clone());
         let Some(cell) = to.map(str::to_owned).or(fewest) else {
-            return Err(CommandError::Usage("the cluster has only one cell".to_owned()));
+            return Err(CommandError::Usage("cannot move sites: the cluster has only one cell".to_owned()));
         };
         move_site(client, output, &id, Some(&cell), wish)?;
         *others.entry(cell).or_default() += 1;

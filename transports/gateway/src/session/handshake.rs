@@ -84,5 +84,5 @@ async fn next(reader: &mut FrameReader<RecvStream>, link: &Link) -> Result<Frame
 }
 
 fn unexpected(wanted: &str, frame: &Frame) -> SessionEnd {
-    SessionEnd::Failed(format!("expected a {wanted} frame from the node, got {}", frame.kind_name()))
+    SessionEnd::Failed(format!("protocol error: expected a {wanted} frame from the node, got {}", frame.kind_name()))
 }

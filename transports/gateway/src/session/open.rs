@@ -71,7 +71,7 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
         let is_given_up = welcome.owner.lineage < latest.lineage;
         return SessionOutcome::Ended(if is_given_up { SessionEnd::GivenUp(text) } else { SessionEnd::Failed(text) });
     }
-    tracing::info!(session = welcome.session, "session open");
+    tracing::info!(session = welcome.session, "session open with the node");
     let _disconnect = DisconnectGuard(shared);
     shared.readings.lock().connected();
     shared.feature_requests.lock().session_changed(Some(welcome.feature_requests));

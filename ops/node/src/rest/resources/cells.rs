@@ -82,7 +82,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 }
 
 #[utoipa::path(
-    post, path = "/api/v1/cells", tag = "nodes", operation_id = "addCell", summary = "Adds a cell on three nodes",
+    post, path = "/api/v1/cells", tag = "nodes", operation_id = "addCell", summary = "Adds a cell (Raft group) on three nodes",
     description = "After a cell is added, earlier releases can no longer open any node's data files, even if the cell is removed.",
     request_body(content = AddBody, content_type = "application/json"),
     responses(
@@ -129,7 +129,7 @@ impl From<CellChangeError> for HttpProblem {
 }
 
 #[utoipa::path(
-    delete, path = "/api/v1/cells/{name}", tag = "nodes", operation_id = "removeCell", summary = "Removes a cell that has no sites",
+    delete, path = "/api/v1/cells/{name}", tag = "nodes", operation_id = "removeCell", summary = "Removes a cell (Raft group) that has no sites",
     description = "Each node deletes its files for the cell; an offline node does so when it returns.",
     params(("name" = String, Path, description = "The cell's name")),
     responses(

@@ -92,7 +92,7 @@ pub(crate) struct DataBody {
 
 #[utoipa::path(
     post, path = "/api/v1/sites/{id}/gateways/{name}/tunnels/io", tag = "sites", operation_id = "useTunnel",
-    summary = "Reads from, writes to or closes a tunnel",
+    summary = "Reads from, writes to or closes a TCP tunnel through a store's gateway",
     description = "Send at most one read and one write at a time. After any error but 429, bytes may be lost: close the tunnel. The box \
                    closes it after a minute without requests, or ten minutes without bytes. These requests are not audited.",
     params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),

@@ -54,7 +54,7 @@ fn not_found(name: &DefinitionName) -> HttpProblem {
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/twins/{id}/reminders", tag = "automation", operation_id = "listReminders", summary = "Lists a twin's reminders",
+    get, path = "/api/v1/twins/{id}/reminders", tag = "automation", operation_id = "listReminders", summary = "Lists a twin's reminders (persistent timers)",
     responses((status = 200, description = "The reminders", body = RemindersBody<'_>), (status = 404, description = "Twin not found")),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -77,7 +77,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 
 #[utoipa::path(
     put, path = "/api/v1/twins/{id}/reminders/{name}", tag = "automation", operation_id = "putReminder",
-    summary = "Creates or replaces a reminder", description = "Each firing publishes a `reminder` event, and is delivered to the sinks that send reminders.",
+    summary = "Creates or replaces a reminder: a persistent timer on a twin", description = "Each firing publishes a `reminder` event, and is delivered to the sinks that send reminders.",
     request_body(content = ref("#/components/schemas/ReminderInput"), content_type = "application/json"),
     responses(
         (status = 200, description = "The reminder was replaced, and its timer restarts now", body = ReminderBody<'_>),

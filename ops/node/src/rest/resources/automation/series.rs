@@ -47,7 +47,7 @@ impl<'a> From<&'a SeriesView> for SeriesBody<'a> {
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/twins/{id}/series", tag = "automation", operation_id = "listTwinSeries", summary = "Reads all series of a twin",
+    get, path = "/api/v1/twins/{id}/series", tag = "automation", operation_id = "listTwinSeries", summary = "Reads all time series of a twin",
     responses((status = 200, description = "The series", body = SeriesListBody<'_>), (status = 404, description = "Twin not found")),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

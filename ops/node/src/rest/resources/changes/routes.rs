@@ -78,7 +78,7 @@ pub(crate) async fn post(
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/changes/{id}", tag = "changes", operation_id = "getChange", summary = "Reads a change and its progress",
+    get, path = "/api/v1/changes/{id}", tag = "changes", operation_id = "getChange", summary = "Reads a bulk change and its progress",
     description = "Counts reflect the current state of the twins. For a very large change they may be a few seconds old.",
     params(
         ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),

@@ -127,8 +127,8 @@ impl TwinStore for ClusterStore<'_> {
         };
         if has_credentials && found.as_ref().is_some_and(|found| found.site != *to) {
             let detail = format!(
-                "device {twin} has its own key or certificate, or is disabled, so it cannot move in a cluster of several cells (Raft groups): enable the \
-                 device and reset it to its derived key, move it, and register its credentials again"
+                "cannot move device {twin} to another site: in a cluster of several cells (Raft groups), a device must be enabled and have no \
+                 key or certificate of its own. Enable it and remove its credentials, move it, and then register them again"
             );
             return Err(conflict("own-credentials", detail));
         }
