@@ -30,7 +30,7 @@ impl Membership {
     pub(crate) async fn announce(self: Arc<Self>) {
         tokio::select! {
             biased;
-            why = self.copied() => drop(self.given_up.send_replace(Some(why))),
+            Some(why) = self.copied() => drop(self.given_up.send_replace(Some(why))),
             () = self.keep_announced() => {}
         }
     }

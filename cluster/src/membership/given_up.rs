@@ -1,7 +1,5 @@
 //! A node that its cluster goes on without.
 
-use std::future::pending;
-
 use tokio::sync::watch;
 use twin_consensus::peers::MemberLookup as _;
 
@@ -46,8 +44,18 @@ impl Membership {
         self.given_up.subscribe()
     }
 
-    /// Resolves if another process answers with this node's key where the cluster reached it before.
-    pub(super) async fn copied(&self) -> NodeStopReason {
+    /// Stops a node whose disk lacks acknowledged entries. A copy of a running node lacks them too, and must not rejoin in its place.
+    pub(super) async fn stop_as_set_back(&self, set_back: NodeStopReason) {
+        self.given_up.send_replace(Some(self.copied().await.unwrap_or(set_back)));
+    }
+
+    /// Checks, once in each start, whether another process answers with this node's key where the cluster reached it before.
+    pub(super) async fn copied(&self) -> Option<NodeStopReason> {
+        let peer = self.original.get_or_init(|| self.find_original()).await.clone()?;
+        Some(NodeStopReason::Copied { peer })
+    }
+
+    async fn find_original(&self) -> Option<String> {
         let me = self.own_member();
         let before = self.roster.by_replica(me.replica).filter(|_| !self.directory.is_new_lineage());
         if let (Some(peers), Some(before)) = (&self.own.peers, before)
@@ -56,8 +64,8 @@ impl Membership {
             && before.key == me.key
             && matches!(peers.is_doubled_at(&before.peer, me.key).await, Ok(true))
         {
-            return NodeStopReason::Copied { peer: before.peer };
+            return Some(before.peer);
         }
-        pending().await
+        None
     }
 }

@@ -173,7 +173,7 @@ impl Membership {
             let acknowledged = match acknowledged {
                 Ok(all_said) => all_said,
                 Err(set_back) => {
-                    self.given_up.send_replace(Some(set_back));
+                    self.stop_as_set_back(set_back).await;
                     return;
                 }
             };

@@ -61,7 +61,7 @@ impl Membership {
             let all_said = match self.check_not_set_back_in(&group, &raft, others).await {
                 Ok(all_said) => all_said,
                 Err(set_back) => {
-                    self.given_up.send_replace(Some(set_back));
+                    self.stop_as_set_back(set_back).await;
                     return;
                 }
             };

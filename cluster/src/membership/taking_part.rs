@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, Notify, watch};
+use tokio::sync::{Mutex, Notify, OnceCell, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use twin_consensus::peers::{ClusterMember, MemberLookup as _};
@@ -40,6 +40,8 @@ pub(crate) struct Membership {
     pub(super) standstill_logged_at: parking_lot::Mutex<Option<Duration>>,
     /// The cluster goes on without this node.
     pub(super) given_up: watch::Sender<Option<NodeStopReason>>,
+    /// The address of the running node whose data directory this one is a copy of, if any.
+    pub(super) original: OnceCell<Option<String>>,
     pub(super) stop: CancellationToken,
 }
 
@@ -70,6 +72,7 @@ impl Membership {
             stalled_cells: parking_lot::Mutex::default(),
             standstill_logged_at: parking_lot::Mutex::default(),
             given_up,
+            original: OnceCell::new(),
             stop,
         })
     }

@@ -1,7 +1,9 @@
 //! Nodes that are not let in, and those that may not go.
 
+use std::io::Read as _;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use twin_gateway::{Gateway, Options};
@@ -98,7 +100,15 @@ fn a_node_with_a_copy_of_anothers_data_directory_stops() {
     three.whole();
     let mut serve = twind(&["serve", "--node-name", &name, "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0"]);
     serve.args(["--peer", "127.0.0.1:0", "--data-dir"]).arg(&copy);
-    let said = gives_up(serve.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
+    // The copy learns that it lacks an acknowledged entry before the original answers it.
+    answer(three.any(), "PUT", "twins/later", Some(json!({"desired": {"n": 1}})));
+    three.members[standby].has_copied("twins/later/desired/n", &json!(1));
+    three.members[standby].process().signal("-STOP");
+    let mut running = serve.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    running.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    std::thread::sleep(Duration::from_millis(1500));
+    three.members[standby].process().signal("-CONT");
+    let said = gives_up(running);
     let at = three.members[standby].wire.to_string();
     assert!(said.contains("runs with a copy of this data directory") && said.contains(&at), "{said}");
     let nodes = || three.any().request("GET", "nodes", None).1;
