@@ -106,9 +106,9 @@ fn the_chain_has_an_offline_store_an_alarm_and_a_late_rollout() {
         rest.send(&Request::get(ApiPath::new(path))).and_then(|response| response.json()).unwrap_or_default()
     };
     let rollout = wait_for(
-        "both online branches apply the price",
+        "the price reaches all twins, and both online branches apply it",
         || get("changes/coffee-promotion"),
-        |change| change["counts"]["applied"] == 2,
+        |change| change["counts"]["applied"] == 2 && change["counts"]["waiting"] == 0,
     );
     assert_eq!(json!([rollout["state"], rollout["late"][0]["site"]]), json!(["running", "store-04"]), "{rollout}");
     assert_eq!(get("sites/store-04")["title"], "Genoa Market");
