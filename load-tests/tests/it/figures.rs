@@ -17,6 +17,7 @@ fn run(args: &[&str]) -> (String, serde_json::Value) {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn an_idle_node_tells_how_fast_it_is_ready_and_what_it_takes_alone_and_as_a_standby() {
     let (_, figures) = run(&["idle", "--starts", "1", "--twins", "50"]);
     assert!(figures["ready_after_kill_ms"]["median"].as_f64().unwrap() > 0.0, "{figures}");
