@@ -125,7 +125,7 @@ fn a_state_folder_of_an_earlier_release_under_another_ca_is_refused_with_the_way
     std::fs::write(&path, note.to_string()).unwrap();
     let output = twin_sim(&folder, &[&REPLAY[..], &["--state", "state", "s.csv"]].concat());
     assert_eq!(output.status.code(), Some(2));
-    assert!(stderr(&output).contains("remove state/replay.json"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("remove the marker file state/replay.json"), "{}", stderr(&output));
 }
 
 #[test]
