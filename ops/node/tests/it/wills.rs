@@ -89,7 +89,12 @@ async fn the_will_of_a_device_that_never_comes_back_after_a_power_cut_is_publish
 
     // What is on the disk at this moment is what a power cut leaves.
     let (from, to) = (dir.path().join("before"), dir.path().join("after"));
-    assert!(Command::new("cp").arg("-a").args([&from, &to]).status().unwrap().success());
+    let run = |program, flags| Command::new(program).arg(flags).args([&from, &to]).output().unwrap().status.success();
+    until("the files are copied without a write in between", || {
+        drop(std::fs::remove_dir_all(&to));
+        run("cp", "-a") && run("diff", "-rq")
+    })
+    .await;
     before.shutdown().await;
     drop((gone, back));
     let after = start(&to, &clock).await;
