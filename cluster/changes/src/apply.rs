@@ -80,7 +80,7 @@ impl Changes {
         number: u64,
         cursors: Vec<SiteCursor>,
     ) -> Result<(WaitingTwins, Vec<SiteCursor>), Refusal> {
-        let limit = CHANGE_TWINS_AT_ONCE_MAX.div_ceil(cursors.len().max(1));
+        let limit = (CHANGE_TWINS_AT_ONCE_MAX / cursors.len().max(1)).max(1);
         let read = move |this: &Self| {
             let (mut waiting, mut unfinished) = (Vec::new(), Vec::new());
             for SiteCursor { site, after } in cursors {

@@ -60,24 +60,23 @@ impl Changes {
         let permit = self.cell.scan_permit().await?;
         lead.confirmed_committed().await?;
         let count = move |this: &Self| {
-            let epochs = || sites.iter().map(|site| this.cell.site_epoch(site)).collect::<Result<Vec<_>, _>>();
-            let epochs_before = epochs()?;
             let limit =
                 (CHANGE_PASS_WINDOW_TWINS / sites.len().max(1)).clamp(CHANGE_COUNT_PAGE_TWINS_MIN, QUESTION_PAGE_TWINS);
             let mut cursors = SiteCursors::new(number, PassOrder::ByTwinId, sites.iter().cloned());
             let (mut tallies, mut late) = (BTreeMap::new(), Vec::new());
             while let Some(mut cursor) = cursors.pop() {
-                let tally = tallies.entry(cursor.site.clone()).or_default();
+                let first_page = (this.cell.site_epoch(&cursor.site)?, ChangeTwinCounts::default());
+                let (epoch, tally) = tallies.entry(cursor.site.clone()).or_insert(first_page);
                 cursor.after = this.count_page(number, &cursor, limit, &rules, tally, &mut late)?;
+                // The rows of a site that left meanwhile were being deleted.
+                if this.cell.site_epoch(&cursor.site)? != *epoch {
+                    return Err(owner_changed());
+                }
                 if cursor.after.is_some() {
                     cursors.push(cursor);
                 }
             }
-            // The rows of a site that left meanwhile were being deleted.
-            if epochs()? != epochs_before {
-                return Err(owner_changed());
-            }
-            let tallies = sites.iter().map(|site| tallies[site]).collect();
+            let tallies = sites.iter().map(|site| tallies[site].1).collect();
             drop(permit);
             Ok((ChangeTaskDone::Counted(tallies, late), rules.has_unknown_content.get()))
         };

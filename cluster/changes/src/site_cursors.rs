@@ -4,7 +4,7 @@
 //! finishes one site first reads most pages of the state file again for each further site. A pass that always continues the site with the
 //! lowest id stays within a few pages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -34,22 +34,24 @@ pub(crate) struct SiteCursors {
     order: PassOrder,
     /// Each cursor with the id of its last twin, which is left empty for [`PassOrder::BySite`].
     open: BTreeSet<(Bytes, SiteCursor)>,
+    /// Sites that come after all others.
+    deferred: VecDeque<SiteCursor>,
 }
 
 impl SiteCursors {
     /// Starts a pass over these sites of the change with this number.
     pub(crate) fn new(change: u64, order: PassOrder, sites: impl IntoIterator<Item = SiteId>) -> Self {
         let open = sites.into_iter().map(|site| (Bytes::new(), SiteCursor { site, after: None })).collect();
-        Self { change, order, open }
+        Self { change, order, open, deferred: VecDeque::new() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.open.is_empty()
+        self.open.is_empty() && self.deferred.is_empty()
     }
 
     /// Removes the cursor that is next. Unless it is pushed back, its site is finished.
     pub(crate) fn pop(&mut self) -> Option<SiteCursor> {
-        self.open.pop_first().map(|(_, cursor)| cursor)
+        self.open.pop_first().map(|(_, cursor)| cursor).or_else(|| self.deferred.pop_front())
     }
 
     /// Returns the cursor of a site that has more twins.
@@ -58,6 +60,14 @@ impl SiteCursors {
         let key = cursor.after.as_deref().filter(|_| self.order == PassOrder::ByTwinId);
         let twin = key.and_then(|key| key.strip_prefix(&prefix[..])).unwrap_or_default();
         self.open.insert((Bytes::copy_from_slice(twin), cursor));
+    }
+
+    /// Returns the cursor of a site that cannot advance now. In a pass by twin id it goes last, so that the other sites do not wait half done.
+    pub(crate) fn defer(&mut self, cursor: SiteCursor) {
+        match self.order {
+            PassOrder::BySite => self.push(cursor),
+            PassOrder::ByTwinId => self.deferred.push_back(cursor),
+        }
     }
 }
 
@@ -81,6 +91,19 @@ mod tests {
             }
         }
         visited
+    }
+
+    #[test]
+    fn a_deferred_site_holds_up_the_others_only_in_a_pass_by_site() {
+        for (order, expected) in [(PassOrder::BySite, ["a", "b"]), (PassOrder::ByTwinId, ["b", "a"])] {
+            let mut cursors = SiteCursors::new(7, order, ["a", "b"].map(|site| SiteId::new(site).unwrap()));
+            let first = cursors.pop().unwrap();
+            cursors.defer(first);
+            for site in expected {
+                assert!(!cursors.is_empty());
+                assert_eq!(cursors.pop().unwrap().site.as_str(), site);
+            }
+        }
     }
 
     #[test]

@@ -169,7 +169,8 @@ impl ChangeDriver {
                     .cell
                     .pause(refusal.retry_after().unwrap_or(Duration::from_millis(RETRY_UNAVAILABLE_MS)))
                     .await;
-                cursors
+                queue.sites.defer(cursors[0].clone());
+                Vec::new()
             }
         };
         for cursor in unfinished {

@@ -21,7 +21,7 @@ export const changes = {
     return [h('h1', open.length ? `${many(open.length, 'change')} in progress` : all.length ? 'No changes in progress' : 'No changes yet'), h('div', { class: 'split' },
       section('Latest first', all.length ? table('Changes', [['Change'], ['State'], ['Devices', 'n'], ['Created', 'n wide']], all.map(one =>
         [[link(to('change', one.id), one.id), h('small', `by ${one.by}`)], [states[one.state], one.counts && one.twins > 0 && h('small', `${percent(one.counts.applied, one.twins)} applied`)], counted(one.twins, `${to('change', one.id)}?only=all`), when(one.madeAt)]))
-        : notice('What is a change?', 'A change rolls out a price, template or setting to many devices, store by store. It pauses automatically if devices reject it.')),
+        : notice('What is a change?', 'A change rolls out a price, template or setting to many devices, in waves of stores. It pauses automatically if devices reject it.')),
       may('steer') && h('div', section('New change from a query', beginning(query.get('where') ?? '')), section('New change from a price list', priceListForm(RULE))))];
   },
 };
