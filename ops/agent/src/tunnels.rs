@@ -96,7 +96,7 @@ impl Tunnels {
         open.0 += 1;
         let id = open.0.to_string();
         open.1.insert(id.clone(), Tunnel { connection, called_at: now, used_at: now });
-        tracing::info!(tunnel = id, to = target, "tunnel opened");
+        tracing::info!(tunnel = id, to = target, "remote access tunnel opened");
         Ok(json!({"tunnel": id}))
     }
 
@@ -106,7 +106,7 @@ impl Tunnels {
         if (result.is_err() || matches!(request.action, Action::Close))
             && self.open.lock().1.remove(&request.tunnel).is_some()
         {
-            tracing::info!(tunnel = request.tunnel, "tunnel closed");
+            tracing::info!(tunnel = request.tunnel, "remote access tunnel closed");
         }
         result.map(|(data, ended)| json!({"data": BASE64.encode(data), "ended": ended}))
     }
@@ -160,7 +160,7 @@ impl Tunnels {
         self.open.lock().1.retain(|id, tunnel| {
             let is_kept = now < tunnel.called_at + TUNNEL_ABANDONED_AFTER && now < tunnel.used_at + TUNNEL_IDLE_MAX;
             if !is_kept {
-                tracing::info!(tunnel = id.as_str(), "idle tunnel closed");
+                tracing::info!(tunnel = id.as_str(), "idle remote access tunnel closed");
             }
             is_kept
         });

@@ -111,8 +111,8 @@ pub(crate) struct ChangeStartArgs {
     /// remaining twins form the last wave.
     #[arg(long = "wave", value_name = "WAVE")]
     pub(crate) waves: Vec<String>,
-    /// Start the next wave only if at least this percentage of devices has applied the change. Offline devices that have not responded do
-    /// not count.
+    /// Start the next wave only if at least this percentage of the current wave's devices has applied the change. Offline devices that have
+    /// not responded are left out of the total.
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     pub(crate) next: Option<f64>,
     /// Pause the change if more than this percentage of the responding devices reject it.

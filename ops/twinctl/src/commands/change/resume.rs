@@ -24,7 +24,10 @@ pub(super) fn run(client: &Client, output: ResultPrinter, id: &str, asks: bool) 
                     next.wave
                 );
             } else if change.state == "listing" && change.twins > 0 {
-                eprintln!("next: {}, skipping the list's invalid lines", counted(change.twins, "twin"));
+                eprintln!(
+                    "next: {} to change; the price list's invalid lines are skipped",
+                    counted(change.twins, "twin")
+                );
             }
         }
         Err(error) if asks => return Err(error),

@@ -92,7 +92,7 @@ impl MultiCellBatch {
             if self.carry_out(round).await.is_err() {
                 tracing::warn!(
                     timeout_s = self.rest.unread_timeout.as_secs(),
-                    "batch aborted: the client is not reading the results"
+                    "REST batch request aborted: the client is not reading the results"
                 );
                 return;
             }

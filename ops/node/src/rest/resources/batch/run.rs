@@ -189,7 +189,7 @@ impl<J: BatchOperation> BatchRun<J> {
             if !has_more_to_do && !self.wait().await {
                 tracing::warn!(
                     timeout_s = self.unread_timeout.as_secs(),
-                    "batch aborted: the client is not reading the results"
+                    "REST batch request aborted: the client is not reading the results"
                 );
                 return false;
             }
