@@ -47,7 +47,7 @@ pub(crate) async fn run(rest: Client, labels: Vec<TwinId>, seed: u64, stop: Canc
         match set.await {
             Ok(Ok(())) => {}
             Ok(Err(error)) if !stop.is_cancelled() => {
-                tracing::warn!(%error, "the demo failed to set a simulated label's price")
+                tracing::warn!(%error, "the demo failed to set a simulated label's price");
             }
             _ => return,
         }
