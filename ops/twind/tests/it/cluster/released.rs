@@ -185,7 +185,7 @@ fn a_change_reaches_all_sites_of_a_cell_that_an_earlier_release_leads() {
     wait_for("only the first cell has an upgraded leader", cells, |cells| {
         cells[0]["leader"] == "n1" && cells[1]["leader"] == "n2" && cells[1]["sites"] == 3
     });
-    let change = json!({"id": "prices", "where": "true", "desired": {"price": 2}});
+    let change = json!({"id": "prices", "where": "site != 'store'", "desired": {"price": 2}});
     let (status, started) = answer(three.any(), "POST", "changes", Some(change));
     assert!(status < 300, "{started}");
     for site in sites {
