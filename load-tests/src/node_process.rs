@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, ChildStderr, Command, Stdio};
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cli::PlantedBugArg;
@@ -73,8 +73,11 @@ impl NodeSpec {
         }
     }
 
-    /// Spawns it and waits until it is ready. Afterwards the spec names the ports it got, so that it starts on them again.
+    /// Spawns the node and waits until it is ready. Port 0 is replaced by a reserved port, which is still free at a restart.
     pub(crate) fn start(&mut self) -> anyhow::Result<NodeProcess> {
+        for address in [&mut self.http, &mut self.quic].into_iter().chain(&mut self.mqtt) {
+            twin_ports::reserve_if_unset(address)?;
+        }
         let (program, subcommand) = match &self.twind {
             Some(twind) => (twind.clone(), "dev"),
             None => (std::env::current_exe()?, "node"),
@@ -101,14 +104,6 @@ impl NodeSpec {
         }
         if let Some(bytes_per_s) = self.leak_bytes_per_s {
             command.arg("--leak-bytes-per-s").arg(bytes_per_s.to_string());
-        }
-        // While it was down, another socket may have been given its port.
-        let begun = Instant::now();
-        for addr in [Some(self.quic), self.member.peer].into_iter().flatten() {
-            while let Err(error) = UdpSocket::bind(addr) {
-                ensure!(begun.elapsed() < READY_TIMEOUT, "{addr} is taken: {error}");
-                std::thread::sleep(Duration::from_millis(2));
-            }
         }
         let log = OpenOptions::new().create(true).append(true).open(&self.log).context("the node's log")?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -145,17 +140,8 @@ impl NodeSpec {
             let log = std::fs::read_to_string(&self.log).unwrap_or_default();
             anyhow!("the node {what}; the end of its log: {:?}", log.lines().last().unwrap_or("(nothing)"))
         })?;
-        let line: serde_json::Value =
-            serde_json::from_str(&line).with_context(|| format!("not a ready line: {line}"))?;
-        let field =
-            |name: &str| line[name].as_str().map(str::to_owned).with_context(|| format!("no {name:?} in {line}"));
+        serde_json::from_str::<serde_json::Value>(&line).with_context(|| format!("not a ready line: {line}"))?;
         node.ready_after = ready_at - spawned_at;
-        self.quic = field("quic")?.parse()?;
-        if self.mqtt.is_some() {
-            self.mqtt = Some(field("mqtt")?.parse()?);
-        }
-        let http = field("http")?;
-        self.http = http.trim_start_matches("http://").trim_start_matches("https://").parse()?;
         Ok(node)
     }
 

@@ -1,6 +1,6 @@
 //! Three nodes, each a process, with wires between them that can be cut.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -85,7 +85,7 @@ impl ClusterNodes {
     /// The first start of a node. `join`: where, and the file of its token.
     fn start_first(&mut self, mut spec: NodeSpec, join: Option<(SocketAddr, PathBuf)>) -> anyhow::Result<()> {
         // The others must know where it is before it starts.
-        let own = UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr())?;
+        let own = twin_ports::reserve()?;
         let advertise_peer = self.wires.as_ref().map(|wires| wires.to(own)).transpose()?;
         let (join, join_token_file) = join.unzip();
         let node_name = Some(name(self.specs.len()));
@@ -295,7 +295,7 @@ impl ClusterNodes {
     fn start_elsewhere(&mut self) -> anyhow::Result<()> {
         let token = self.specs[0].data_dir.with_file_name("join.token");
         for spec in &mut self.specs {
-            let own = UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr())?;
+            let own = twin_ports::reserve()?;
             spec.member.peer = Some(own);
             spec.member.advertise_peer = self.wires.as_ref().map(|wires| wires.to(own)).transpose()?;
         }

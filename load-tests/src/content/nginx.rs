@@ -9,7 +9,7 @@ use super::curl::Curls;
 use super::file::SourceFile;
 use crate::bench::BenchmarkContext;
 use crate::links::ShapedLine;
-use crate::peers::process::{PeerProcess, find, free_addrs};
+use crate::peers::process::{PeerProcess, find};
 
 /// One nginx with both servers, which is killed when it is dropped.
 pub(super) struct Nginx {
@@ -36,7 +36,7 @@ impl Nginx {
             bench.notes.push(format!("{case}: nginx or curl is not installed, so the peer is left out"));
             return Ok(None);
         };
-        let (dir, addresses) = (bench.directory("nginx")?, free_addrs(2)?);
+        let (dir, addresses) = (bench.directory("nginx")?, [twin_ports::reserve()?, twin_ports::reserve()?]);
         let (server, proxy) = (addresses[0], addresses[1]);
         let origin = line.relay_tcp(server)?;
         let file = dir.join("nginx.conf");

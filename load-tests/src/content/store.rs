@@ -17,7 +17,7 @@ use crate::cluster::ClusterNodes;
 use crate::cluster::cells::lines::FRONT;
 use crate::links::{LinkLimits, ShapedLine};
 use crate::node_process::NodeSpec;
-use crate::peers::process::{PeerProcess, free_addr};
+use crate::peers::process::PeerProcess;
 use crate::rest::NodeRestClient;
 
 /// 3 Mbit/s, a round trip of 40 ms, and a second of buffer.
@@ -103,7 +103,7 @@ impl ContentStore {
     pub(super) fn start_gateways(&mut self) -> anyhow::Result<Vec<PeerProcess>> {
         let mut processes = Vec::new();
         for args in &mut self.gateways {
-            args.listen = free_addr()?;
+            args.listen = twin_ports::reserve()?;
             processes.push(start_process(&self.runtime, args)?);
         }
         self.until_gateways_poll(processes.len())?;

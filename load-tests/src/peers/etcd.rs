@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use crate::measure::ClosedLoopClient;
 use crate::peers::ClientWriteSequence;
-use crate::peers::process::{PeerProcess, free_addrs};
+use crate::peers::process::PeerProcess;
 
 /// How long the members may take to agree on a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,7 +29,7 @@ pub(super) async fn start(
     dir: &Path,
     members: usize,
 ) -> anyhow::Result<(Vec<PeerProcess>, SocketAddr)> {
-    let addrs = free_addrs(2 * members)?;
+    let addrs = (0..2 * members).map(|_| twin_ports::reserve()).collect::<Result<Vec<_>, _>>()?;
     let (clients, peers) = addrs.split_at(members);
     let all: Vec<String> = (0..).zip(peers).map(|(at, peer)| format!("m{at}=http://{peer}")).collect();
     let mut processes = Vec::new();

@@ -9,7 +9,7 @@ use rcgen::generate_simple_self_signed;
 
 use crate::peers::ClientWriteSequence;
 use crate::peers::pipelined::{PipelinedClient, PipelinedProtocol};
-use crate::peers::process::{PeerProcess, free_addr};
+use crate::peers::process::PeerProcess;
 
 pub(crate) async fn start(program: &Path, dir: &Path) -> anyhow::Result<(PeerProcess, SocketAddr)> {
     start_as(program, dir, "").await
@@ -28,7 +28,7 @@ pub(super) async fn start_with_tls(program: &Path, dir: &Path) -> anyhow::Result
 
 /// `listener`: more of what its listener has.
 async fn start_as(program: &Path, dir: &Path, listener: &str) -> anyhow::Result<(PeerProcess, SocketAddr)> {
-    let addr = free_addr()?;
+    let addr = twin_ports::reserve()?;
     let configuration = dir.join("mosquitto.conf");
     // As root it would change to a user who may not write here.
     let text = format!(

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use crate::peers::ClientWriteSequence;
 use crate::peers::pipelined::{PipelinedClient, PipelinedProtocol, line};
-use crate::peers::process::{PeerProcess, free_addr};
+use crate::peers::process::PeerProcess;
 
 /// A key-value bucket is a stream with this configuration.
 const BUCKET: &str = r#"{"name":"KV_twins","subjects":["$KV.twins.>"],"retention":"limits","max_msgs_per_subject":1,"max_consumers":-1,"max_msgs":-1,"max_bytes":-1,"discard":"new","storage":"file","num_replicas":1,"allow_rollup_hdrs":true,"deny_delete":true,"allow_direct":true}"#;
@@ -21,7 +21,7 @@ static INBOXES: AtomicU64 = AtomicU64::new(0);
 const CONNECT: &str = "CONNECT {\"verbose\":false,\"pedantic\":false,\"headers\":true}\r\n";
 
 pub(super) async fn start(program: &Path, dir: &Path) -> anyhow::Result<(PeerProcess, SocketAddr)> {
-    let addr = free_addr()?;
+    let addr = twin_ports::reserve()?;
     let mut command = Command::new(program);
     command.args(["--addr", "127.0.0.1", "--port", &addr.port().to_string(), "--jetstream", "--store_dir"]).arg(dir);
     let process = PeerProcess::start(&command, dir, addr).await?;

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use tempfile::TempDir;
 
 use crate::document::{PREPARED, ReportDocuments};
-use crate::peers::process::{PeerProcess, find, free_addr};
+use crate::peers::process::{PeerProcess, find};
 
 /// The user that the server runs as where we are root, which it refuses.
 const USER: &str = "postgres";
@@ -45,7 +45,7 @@ impl PostgresServer {
         let data = dir.path().join("data");
         let mut make = as_user(&initdb, is_root);
         run(make.arg("-D").arg(&data).args(["-A", "trust", "-U", USER, "--no-sync", "-E", "UTF8", "--no-locale"]))?;
-        let addr = free_addr()?;
+        let addr = twin_ports::reserve()?;
         let mut command = as_user(&server, is_root);
         command.arg("-D").arg(&data).args(["-h", "127.0.0.1", "-p", &addr.port().to_string(), "-k", ""]);
         let process = PeerProcess::start(&command, dir.path(), addr).await?;

@@ -1,7 +1,7 @@
 //! A peer's process: found, started, waited for, and killed when dropped.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -72,17 +72,6 @@ impl Drop for PeerProcess {
     }
 }
 
-/// A port on loopback that was free a moment ago: peers do not say which one they got.
-pub(crate) fn free_addr() -> anyhow::Result<SocketAddr> {
-    Ok(free_addrs(1)?[0])
-}
-
-/// As [`free_addr`], several that differ.
-pub(crate) fn free_addrs(count: usize) -> anyhow::Result<Vec<SocketAddr>> {
-    let listeners = (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<Vec<_>, _>>()?;
-    Ok(listeners.iter().map(TcpListener::local_addr).collect::<Result<_, _>>()?)
-}
-
 /// The path of a program, if it is installed.
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -106,6 +95,8 @@ fn version_in(text: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::{Ipv4Addr, TcpListener};
+
     use super::*;
 
     #[test]
@@ -157,7 +148,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut command = Command::new("/bin/sh");
         command.args(["-c", "echo no such option"]);
-        let error = PeerProcess::start(&command, dir.path(), free_addr().unwrap()).await.unwrap_err();
+        let error = PeerProcess::start(&command, dir.path(), twin_ports::reserve().unwrap()).await.unwrap_err();
         assert!(error.to_string().contains("no such option"), "{error}");
     }
 }

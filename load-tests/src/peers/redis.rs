@@ -9,10 +9,10 @@ use anyhow::bail;
 
 use crate::peers::ClientWriteSequence;
 use crate::peers::pipelined::{PipelinedClient, PipelinedProtocol};
-use crate::peers::process::{PeerProcess, free_addr};
+use crate::peers::process::PeerProcess;
 
 pub(super) async fn start(program: &Path, dir: &Path) -> anyhow::Result<(PeerProcess, SocketAddr)> {
-    let addr = free_addr()?;
+    let addr = twin_ports::reserve()?;
     let mut command = Command::new(program);
     command.args(["--bind", "127.0.0.1", "--port", &addr.port().to_string(), "--daemonize", "no", "--save", ""]);
     command.args(["--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"]);

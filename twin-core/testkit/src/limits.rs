@@ -15,10 +15,3 @@ pub(crate) const PAUSE_DIVISOR: u32 = 4;
 
 /// Tests that run a cluster at once, for each core.
 pub(crate) const CLUSTERS_PER_CORE: usize = 2;
-
-/// The lowest port that is reserved.
-pub(crate) const PORT_FIRST: u16 = 10_000;
-/// Ports that a process reserves at a time, at the cost of one open socket.
-pub(crate) const BLOCK_PORTS: u16 = 100;
-/// Number of blocks. They end below 32,768, where Linux's ephemeral ports begin.
-pub(crate) const BLOCKS: u16 = 220;

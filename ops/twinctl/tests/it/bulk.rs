@@ -345,12 +345,11 @@ async fn conditional_changes_whose_results_were_lost_are_not_refused_for_what_th
     node.shutdown().await;
 }
 
-/// A node on a port of its own choosing first, and on the same one again.
+/// Starts a node on a reserved port, or restarts it at the URL `http`.
 async fn start(dir: &std::path::Path, http: Option<&str>) -> Node {
     let mut options = NodeOptions::local(dir.join("data"));
-    if let Some(http) = http {
-        options.http = http.strip_prefix("http://").unwrap().parse().unwrap();
-    }
+    options.http = http
+        .map_or_else(twin_testkit::ports::free_local, |http| http.strip_prefix("http://").unwrap().parse().unwrap());
     let node = Node::start(options).await.unwrap();
     node.ready().await;
     node

@@ -9,7 +9,6 @@ use twin_node::{Node, NodeError, NodeOptions};
 use twin_sim::store::rest_client;
 
 use super::args::DemoArgs;
-use super::process::ANY;
 use super::trio::ThreeNodeCluster;
 use super::workplace::DemoDataDir;
 
@@ -50,11 +49,10 @@ impl DemoNodes {
             bail!("--quic needs --nodes 1");
         }
         let is_taken = args.http.is_none() && std::net::TcpListener::bind(HTTP_USUAL).is_err();
-        let usual = if is_taken { ANY.to_owned() } else { HTTP_USUAL.to_string() };
-        let (folder, http) = (workplace.path().to_owned(), args.http.map_or(usual, |http| http.to_string()));
+        let (folder, http) = (workplace.path().to_owned(), args.http.or((!is_taken).then_some(HTTP_USUAL)));
         let (traces, sink_host) = (args.traces.clone(), sink_host.to_owned());
         let trio =
-            tokio::task::spawn_blocking(move || ThreeNodeCluster::start(&folder, &http, &traces, sink_host)).await??;
+            tokio::task::spawn_blocking(move || ThreeNodeCluster::start(&folder, http, &traces, sink_host)).await??;
         Ok((Self::Three(Arc::new(trio)), is_taken))
     }
 

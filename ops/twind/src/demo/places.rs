@@ -3,7 +3,7 @@
 //! The nodes are processes. Only the distance is made up: wires delay each packet between the two places.
 
 use std::io::Write as _;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use twin_gateway::{Gateway, Options};
 use twin_sim::store::prepare;
 use twin_wires::{NetworkImpairment, TestNetwork};
 
-use super::process::{ANY, NodeAddresses, NodeProcess, NodeStart};
+use super::process::{NodeAddresses, NodeProcess, NodeStart};
 use super::stop::DemoStopSignals;
 use super::trio::{client, invitation};
 use super::workplace::DemoDataDir;
@@ -74,18 +74,15 @@ fn start(folder: &Path, traces: &TracesArgs) -> anyhow::Result<MultiZoneCluster>
     for (name, zone) in NODES {
         let invite = || invitation(&client(&urls, &folder.join("n1"))?, folder, name);
         let join = if urls.is_empty() { None } else { Some(insist(invite)?) };
-        let peer = UdpSocket::bind(ANY)?.local_addr()?;
+        let at = NodeAddresses::reserve(None)?;
+        let (peer, quic): (SocketAddr, SocketAddr) = (at.peer.parse()?, at.quic.parse()?);
         if zone == "berlin" {
             wires.set_apart(peer);
-        }
-        let at = NodeAddresses { http: ANY.to_owned(), quic: ANY.to_owned(), peer: peer.to_string() };
-        let start = NodeStart { name: name.to_owned(), data_dir: folder.join(name), at, join, traces: traces.clone() };
-        let (front, wire) = (FRONT.to_string(), wires.to(peer)?.to_string());
-        let (process, url, quic) = start.run(&["--zone", zone, "--advertise", &front, "--advertise-peer", &wire])?;
-        let quic: SocketAddr = quic.parse()?;
-        if zone == "berlin" {
             wires.set_apart(quic);
         }
+        let start = NodeStart { name: name.to_owned(), data_dir: folder.join(name), at, join, traces: traces.clone() };
+        let (front, wire) = (FRONT.to_string(), wires.to(peer)?.to_string());
+        let (process, url) = start.run(&["--zone", zone, "--advertise", &front, "--advertise-peer", &wire])?;
         let front = wires.between((FRONT, quic.port()).into(), quic);
         fronts.push(front.with_context(|| format!("this demo needs the loopback address {FRONT}"))?.to_string());
         processes.push(process);

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -19,8 +20,18 @@ pub(crate) struct NodeAddresses {
     pub(crate) http: String,
     /// `host:port` for gateways.
     pub(crate) quic: String,
-    /// `host:port` for other nodes; empty until the cluster has said it.
+    /// `host:port` for other nodes.
     pub(crate) peer: String,
+}
+
+impl NodeAddresses {
+    /// Reserves addresses that are still free when a killed node restarts. `http` overrides the REST address.
+    pub(crate) fn reserve(http: Option<SocketAddr>) -> std::io::Result<Self> {
+        let mut http = http.unwrap_or_else(|| (Ipv4Addr::LOCALHOST, 0).into());
+        twin_ports::reserve_if_unset(&mut http)?;
+        let (quic, peer) = (twin_ports::reserve()?, twin_ports::reserve()?);
+        Ok(Self { http: http.to_string(), quic: quic.to_string(), peer: peer.to_string() })
+    }
 }
 
 /// A node that runs.
@@ -42,22 +53,18 @@ pub(crate) struct NodeStart {
     pub(crate) traces: TracesArgs,
 }
 
-/// Any free port of this machine.
-pub(crate) const ANY: &str = "127.0.0.1:0";
-
 impl NodeStart {
-    /// Starts the process, waits until it serves, and says where its REST and its gateways' port are. Blocks.
+    /// Starts the process, waits until it serves, and returns it with its REST URL. Blocks.
     ///
     /// `options` are further flags of `twind serve`.
-    pub(crate) fn run(&self, options: &[&str]) -> anyhow::Result<(NodeProcess, String, String)> {
+    pub(crate) fn run(&self, options: &[&str]) -> anyhow::Result<(NodeProcess, String)> {
         let log = self.log_path();
         let log_file = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
         let program = std::env::current_exe().context("cannot find the twind executable")?;
-        let peer = if self.at.peer.is_empty() { ANY } else { &self.at.peer };
         let mut command = Command::new(program);
         command
             .args(["serve", "--until-stdin-ends", "--node-name", &self.name, "--http", &self.at.http])
-            .args(["--quic", &self.at.quic, "--peer", peer, "--data-dir"])
+            .args(["--quic", &self.at.quic, "--peer", &self.at.peer, "--data-dir"])
             .arg(&self.data_dir)
             .args(options);
         if let Some((at, token)) = &self.join {
@@ -84,8 +91,8 @@ impl NodeStart {
             let said = std::fs::read_to_string(&log).unwrap_or_default();
             anyhow::anyhow!("node {} failed to start: {}", self.name, said.lines().last().unwrap_or("no output"))
         })?;
-        let text = |key: &str| ready[key].as_str().unwrap_or_default().to_owned();
-        Ok((NodeProcess { child, _alive: alive }, text("http"), text("quic")))
+        let url = ready["http"].as_str().unwrap_or_default().to_owned();
+        Ok((NodeProcess { child, _alive: alive }, url))
     }
 
     fn log_path(&self) -> PathBuf {

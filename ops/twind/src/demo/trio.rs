@@ -1,5 +1,6 @@
 //! Three nodes, each a process: one is active, and one is killed to show what becomes of the store.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use twin_client::{ApiPath, Client, Method, Request};
 use twin_core::clock::{Clock as _, SystemClock};
 use twin_sim::store::rest_client;
 
-use super::process::{ANY, NodeAddresses, NodeProcess, NodeStart, read_addresses};
+use super::process::{NodeAddresses, NodeProcess, NodeStart, read_addresses};
 use crate::cli::TracesArgs;
 
 /// The file in the demo's directory that holds the nodes' addresses.
@@ -51,7 +52,12 @@ pub(crate) struct ThreeNodeCluster {
 
 impl ThreeNodeCluster {
     /// Starts them, or those of an earlier run again. Blocks until writes survive the loss of any of them.
-    pub(crate) fn start(folder: &Path, http: &str, traces: &TracesArgs, sink_host: String) -> anyhow::Result<Self> {
+    pub(crate) fn start(
+        folder: &Path,
+        http: Option<SocketAddr>,
+        traces: &TracesArgs,
+        sink_host: String,
+    ) -> anyhow::Result<Self> {
         let known = read_addresses(&folder.join(ADDRESSES_FILE));
         let mut members: Vec<DemoMember> = Vec::new();
         let mut urls = Vec::new();
@@ -60,28 +66,22 @@ impl ThreeNodeCluster {
             let name = format!("n{number}");
             let before = known.iter().find(|(known, _)| *known == name).map(|(_, at)| at.clone());
             let is_new = before.is_none();
-            let any = |text: &str| text.to_owned();
-            let first = if number == 1 { http } else { ANY };
-            let at = before.unwrap_or_else(|| NodeAddresses { http: any(first), quic: any(ANY), peer: String::new() });
+            let at = before.map_or_else(|| NodeAddresses::reserve(http.filter(|_| number == 1)), Ok)?;
             let join = match &rest {
                 Some(rest) if is_new => Some(invitation(rest, folder, &name)?),
                 _ => None,
             };
             let traces = traces.clone();
             let mut start = NodeStart { data_dir: folder.join(&name), name, at, join, traces };
-            let (process, url, quic) = start.run(&["--sink-hosts", &sink_host])?;
+            let (process, url) = start.run(&["--sink-hosts", &sink_host])?;
             start.join = None;
-            (start.at.http, start.at.quic) = (url.split("//").last().unwrap_or_default().to_owned(), quic);
             urls.push(url);
             members.push(DemoMember { start, process: Some(process) });
             // The first one has the token and the CA, which are the cluster's.
             rest = Some(client(&urls, &folder.join("n1"))?);
         }
         let rest = rest.ok_or_else(|| anyhow!("no node was started"))?;
-        let nodes = until_together(&rest)?;
-        for (member, node) in members.iter_mut().zip(nodes["nodes"].as_array().into_iter().flatten()) {
-            node["peer"].as_str().unwrap_or_default().clone_into(&mut member.start.at.peer);
-        }
+        until_together(&rest)?;
         let addresses: Vec<(&str, &NodeAddresses)> =
             members.iter().map(|member| (&*member.start.name, &member.start.at)).collect();
         std::fs::write(folder.join(ADDRESSES_FILE), serde_json::to_vec(&addresses)?)?;
@@ -139,7 +139,7 @@ impl ThreeNodeCluster {
             members.iter().filter(|member| member.process.is_none()).map(|member| member.start.clone()).collect()
         };
         for start in missing {
-            let (process, ..) = start.run(&["--sink-hosts", &self.sink_host])?;
+            let (process, _) = start.run(&["--sink-hosts", &self.sink_host])?;
             let mut members = self.members.lock();
             if let Some(member) = members.iter_mut().find(|member| member.start.name == start.name) {
                 member.process = Some(process);
@@ -191,12 +191,12 @@ fn read_nodes(rest: &Client) -> anyhow::Result<Value> {
     Ok(rest.send(&Request::get(ApiPath::new("nodes"))).context("failed to list the nodes")?.json()?)
 }
 
-fn until_together(rest: &Client) -> anyhow::Result<Value> {
+fn until_together(rest: &Client) -> anyhow::Result<()> {
     let clock = SystemClock::new();
     let begun = clock.monotonic();
     loop {
         match read_nodes(rest) {
-            Ok(nodes) if nodes["lossesSurvived"] == 1 => return Ok(nodes),
+            Ok(nodes) if nodes["lossesSurvived"] == 1 => return Ok(()),
             _ if clock.monotonic().saturating_sub(begun) < TOGETHER_WITHIN => std::thread::sleep(LOOK_EVERY / 5),
             Ok(nodes) => return Err(anyhow!("the nodes did not form a cluster in time: {nodes}")),
             Err(error) => return Err(error),
