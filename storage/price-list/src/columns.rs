@@ -81,7 +81,7 @@ impl HeaderTest<'_> {
 }
 
 pub(crate) fn no_header() -> ListProblem {
-    let detail = "no header found: the list needs a column `id`, or a tag such as `tags.sku`, that selects the twins";
+    let detail = "no column selects the twins: the header needs `id`, or a tag such as `tags.sku`";
     ListProblem::new("no-header", detail).decided_by("column", "HEADER=id").decided_by("column", "HEADER=tags.sku")
 }
 

@@ -128,7 +128,8 @@ impl HeldValues {
     }
 }
 
-/// Is one letter missing, added, or swapped with the next? A replaced letter or a digit more often makes another name: `priceB`, `price2`.
+/// Is one letter missing, added, swapped with the next, or replaced inside a word? A digit, or another letter at a word's edge, more often
+/// makes another name: `price2`, `priceB`, `weight` beside `height`.
 fn is_typo(name: &[u8], other: &[u8]) -> bool {
     let same = name.iter().zip(other).take_while(|(a, b)| a.eq_ignore_ascii_case(b)).count();
     let is_added = |longer: &[u8], shorter: &[u8]| {
@@ -138,7 +139,11 @@ fn is_typo(name: &[u8], other: &[u8]) -> bool {
     };
     let (a, b) = (&name[same..], &other[same..]);
     let is_swapped = matches!((a, b), ([a0, a1, a @ ..], [b0, b1, b @ ..]) if a0 == b1 && a1 == b0 && a == b && a0.is_ascii_alphabetic());
-    name.len() >= TYPO_NAME_BYTES_MIN && (is_swapped || is_added(a, b) || is_added(b, a))
+    let is_inside_word = |name: &[u8]| {
+        same > 0 && name.get(same - 1..=same + 1).is_some_and(|around| around.iter().all(u8::is_ascii_lowercase))
+    };
+    let is_replaced = is_inside_word(name) && is_inside_word(other) && a[1..] == b[1..];
+    name.len() >= TYPO_NAME_BYTES_MIN && (is_replaced || is_swapped || is_added(a, b) || is_added(b, a))
 }
 
 fn note(types: &mut Vec<(HeldType, String)>, held_type: HeldType, twin: &str) {

@@ -90,6 +90,16 @@ impl PriceList {
         self.key_in_sheet(self.rows[row])
     }
 
+    /// A row's key for a message, such as `site lyon, tags.sku 4711`.
+    pub fn describe_key(&self, row: usize) -> String {
+        let names = self.key_columns.iter().map(|column| match &self.columns[*column].role {
+            ColumnRole::Key(path) => format!("tags.{}", path.keys().join(".")),
+            ColumnRole::Site => "site".to_owned(),
+            _ => "id".to_owned(),
+        });
+        names.zip(self.key(row)).map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join(", ")
+    }
+
     /// Finds the row with this key.
     pub fn find(&self, key: &[String]) -> Option<usize> {
         self.rows.binary_search_by(|row| self.key_in_sheet(*row).cmp(key.iter().map(String::as_str))).ok()

@@ -205,10 +205,9 @@ impl Changes {
             });
             is_valid.push(converted.is_ok());
             let fault = match converted {
-                _ if !has_twins[row] => ListProblem::new(
-                    "twin-not-found",
-                    format!("there is no twin with {}", list.key(row).collect::<Vec<_>>().join(" ")),
-                ),
+                _ if !has_twins[row] => {
+                    ListProblem::new("twin-not-found", format!("there is no twin with {}", list.describe_key(row)))
+                }
                 Err(fault) => fault,
                 Ok(()) => {
                     twins += u64::from(twins_of_rows[row]);

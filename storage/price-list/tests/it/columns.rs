@@ -76,9 +76,10 @@ fn a_header_that_may_mean_something_else_holds_the_list() {
     let held = r#"{"price": 1}"#;
     assert_eq!(read("ID,Price\na,2", held, ""), "held: header-case 1 Price");
     assert_eq!(read("ID,Price\na,2", held, "column Price=desired.price"), r#"a {"price":2}"#);
-    for typo in ["prcie", "prie", "pricce"] {
+    for typo in ["prcie", "prie", "pricce", "prise"] {
         assert_eq!(read(format!("id,{typo}\na,2"), held, ""), format!("held: header-spelling 1 {typo}"));
     }
+    assert_eq!(read("id,weight,name_pt\na,2,3", r#"{"height": 1, "name_it": 1}"#, ""), r#"a {"name_pt":3,"weight":2}"#);
     assert_eq!(read("id,price2\na,2", held, ""), r#"a {"price2":2}"#);
     assert_eq!(read("Store_No;tags.sku;price\n17;4711;2", held, ""), "held: site-column 1 Store_No");
     assert_eq!(read("where;tags.sku;price\ns1;4711;2", held, ""), "held: site-column 2 where");

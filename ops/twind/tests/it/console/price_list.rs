@@ -45,7 +45,7 @@ fn a_price_list_is_read_as_spreadsheets_save_it_and_its_faults_are_named_before_
     browser.press_until("Preview list", "Line 1, column Store: the column seems to contain site ids");
     browser.press("column Store=site");
     for text in [
-        "Line 3: there is no twin with default 1",
+        "Line 3: there is no twin with site default, tags.sku 1",
         "Line 4, column price: \"soon\" is not a number",
         "decimal-comma",
         "2.79",
