@@ -25,7 +25,7 @@ pub(crate) struct DemoArgs {
     /// Number of nodes, 1 or 3. With 3, the active node is killed to show a failover
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = nodes)]
     pub(crate) nodes: u8,
-    /// Run the placement demo instead: nodes in two cities 40 ms apart, and a store that moves to the nearest cell automatically
+    /// Run the placement demo instead: nodes in two cities 40 ms apart, and a store that moves to the nearest cell automatically. It ends after the move
     #[arg(long, conflicts_with_all = ["seconds", "data_dir", "nodes", "stores", "gateways", "devices", "rate", "http", "quic", "seed"])]
     pub(crate) places: bool,
     /// Number of stores, including the main store

@@ -7,6 +7,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use twin_core::ids::TwinId;
+use twin_core::path::Path;
+use twin_core::value::{Number, Value};
 use twin_gateway::{Gateway, ReportError, Severity};
 
 /// The step of the series `temperature`. All branches together send about ten reports a second.
@@ -51,7 +53,15 @@ impl Branch {
     async fn apply_prices(&self) -> Result<(), ReportError> {
         let changes = self.gateway.desired();
         while let Some(change) = changes.recv().await {
-            if !change.ops.is_empty() {
+            let is_valid = match change.desired.as_object().and_then(|members| members.get("price")) {
+                Some(Value::Number(Number::Integer(price))) => *price >= 0,
+                Some(Value::Number(Number::Float(price))) => *price >= 0.0,
+                other => other.is_none(),
+            };
+            if !is_valid {
+                let (path, reason) = (Path::from_keys(["price"]), "the price is negative or not a number");
+                self.gateway.reject_desired(&change.twin, &path, change.version, reason).await?;
+            } else if !change.ops.is_empty() {
                 self.gateway.report_value(&change.twin, change.desired).await?;
             }
         }

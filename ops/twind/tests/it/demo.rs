@@ -111,6 +111,10 @@ fn the_chain_has_an_offline_store_an_alarm_and_a_late_rollout() {
         |change| change["counts"]["applied"] == 2 && change["counts"]["waiting"] == 0,
     );
     assert_eq!(json!([rollout["state"], rollout["late"][0]["site"]]), json!(["running", "store-04"]), "{rollout}");
+    let negative = json!({"id": "negative", "where": "deviceId = 'store-02-label-02'", "desired": {"price": -1}});
+    rest.send(&Request::new(twin_client::Method::POST, ApiPath::new("changes")).json(negative)).unwrap();
+    let negative = wait_for("a branch answers", || get("changes/negative"), |change| change["state"] == "completed");
+    assert_eq!(negative["counts"]["rejected"], 1, "{negative}");
     assert_eq!(get("sites/store-04")["title"], "Genoa Market");
     assert_eq!(get("twins/label-0001")["tags"]["kind"], "label");
     assert!(get("twins/label-0001")["properties"]["desired"]["price"].is_number());
