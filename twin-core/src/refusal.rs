@@ -68,7 +68,7 @@ pub enum Refusal {
         site: SiteId,
     },
     /// No such site.
-    #[error("there is no site {site}; create it with PUT /api/v1/sites/{site}")]
+    #[error("there is no site {site}; check the id, or create it with PUT /api/v1/sites/{site}")]
     SiteNotFound {
         /// The site.
         site: SiteId,

@@ -16,7 +16,7 @@ use twin_storage::ClusterFeature;
 use crate::confirmation::ConfirmationRules;
 use crate::feature::Changes;
 use crate::find::question;
-use crate::limits::CHANGES_OPEN_MAX;
+use crate::limits::{CHANGES_OPEN_MAX, LIST_ABANDONED_AFTER_MS};
 use crate::model::{
     ChangePlan, ChangeRow, ChangeStage, ChangeTargets, PauseReason, RolloutOptions, RolloutWave, WaveAdvanceRule,
 };
@@ -57,19 +57,16 @@ impl Changes {
         let is_reverted =
             |other: &ChangeId| matches!(&plan.targets, ChangeTargets::Revert(reverted) if reverted == other);
         let mut ended = open().find(|(other, _)| is_reverted(other)).cloned();
+        if ended.is_none() && open().count() >= CHANGES_OPEN_MAX {
+            let uploading = self.state.listed.lock();
+            let abandoned = open().filter(|(other, row)| is_abandoned(row, now) && !uploading.contains(other));
+            ended = abandoned.min_by_key(|(_, row)| row.made_at).cloned();
+        }
         if open().count() - usize::from(ended.is_some()) >= CHANGES_OPEN_MAX {
             writing.confirm().await?;
             return Err(ChangeError::TooMany);
         }
-        // One that is misspelt would leave its twins to the last wave.
-        for wave in &plan.waves {
-            let RolloutWave::Sites(sites) = wave else { continue };
-            for site in sites {
-                if self.cell_with_rows_of(site)? == FIRST_CELL {
-                    self.cell.check_site_is_open(site)?;
-                }
-            }
-        }
+        self.check_wave_sites(&plan.waves)?;
         let mut row = ChangeRow {
             number: next_number(&rows),
             stage: if plan.targets == ChangeTargets::List {
@@ -96,17 +93,33 @@ impl Changes {
         };
         self.start_if_due(&mut row)?;
         let mut written = vec![(id, &row)];
-        if let Some((other, reverted)) = &mut ended {
-            cancel(reverted, now);
-            written.push((other, reverted));
+        if let Some((other, ended)) = &mut ended {
+            cancel(ended, now);
+            written.push((other, ended));
         }
         self.commit_change_rows(writing.lead(), &written).await?;
         drop(writing);
-        if let Some((other, reverted)) = &ended {
-            self.audit(other, reverted, "cancelled");
+        if let Some((other, ended)) = &ended {
+            self.audit(other, ended, "cancelled");
         }
         self.state.woken.notify_one();
         Ok((ChangeView::new(id.clone(), row), true))
+    }
+
+    /// Checks the sites that waves name. A misspelt one would leave its twins to the last wave.
+    ///
+    /// # Errors
+    /// A site does not exist, or is being deleted.
+    pub fn check_wave_sites(&self, waves: &[RolloutWave]) -> Result<(), Refusal> {
+        for wave in waves {
+            let RolloutWave::Sites(sites) = wave else { continue };
+            for site in sites {
+                if self.cell_with_rows_of(site)? == FIRST_CELL {
+                    self.cell.check_site_is_open(site)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// All changes that are remembered, the newest first.
@@ -258,6 +271,13 @@ fn revert_name(id: &ChangeId) -> String {
     let hash = hash.as_ref().iter().take(4).fold(0_u32, |number, byte| (number << 8) | u32::from(*byte));
     let ending = format!("-{hash:08x}{REVERT}");
     id.chars().take(CHANGE_ID_BYTES_MAX - ending.len()).chain(ending.chars()).collect()
+}
+
+/// Has the change waited long for a list with any usable line? A nightly job leaves one behind for each empty list.
+fn is_abandoned(row: &ChangeRow, now: WallTime) -> bool {
+    row.stage == ChangeStage::Listing
+        && row.twins == 0
+        && now.get().saturating_sub(row.made_at.get()) >= LIST_ABANDONED_AFTER_MS
 }
 
 fn cancel(row: &mut ChangeRow, now: WallTime) {

@@ -6,6 +6,8 @@ use twin_cluster::limits::METHOD_CALLS_MAX;
 
 /// Changes of many twins that have not ended. Each has a task on the leader, and one look a second.
 pub const CHANGES_OPEN_MAX: usize = 32;
+/// At that limit, a change that has waited this long for a usable list is cancelled to make room. Clients send the list at once.
+pub const LIST_ABANDONED_AFTER_MS: i64 = 15 * 60 * 1000;
 /// Ended changes that are remembered whatever their age: a row each, and one for each of their sites.
 pub const CHANGES_ENDED_MAX: usize = 100;
 /// How long each twin's state in a change is kept after its end, so that it can be reverted: a mistake of Friday night is found after the weekend.

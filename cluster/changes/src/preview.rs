@@ -129,6 +129,7 @@ impl Changes {
     pub async fn preview(&self, plan: &ChangePlan) -> Result<ChangePreview, Refusal> {
         check_plan(plan)?;
         let mut preview = self.preview_in_all_cells(plan).await?;
+        self.check_wave_sites(&plan.waves)?;
         if let ChangeTargets::Where(condition) = &plan.targets
             && preview.sites.is_empty()
         {

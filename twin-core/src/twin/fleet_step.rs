@@ -31,19 +31,24 @@ impl Twin {
         if life.head.site != site {
             return Err(Refusal::OtherSite { site: life.head.site.clone() });
         }
-        let mut is_selected = true;
+        let (mut is_selected, mut skipped) = (true, Vec::new());
         let (tags, desired) = match work {
             FleetChangeAction::MergeIfTagged { tags, desired } => {
                 is_selected = tags.into_iter().all(|(path, value)| life.head.tags.get(&path) == Some(value));
                 (None, desired)
             }
             FleetChangeAction::Merge { tags, desired } => (tags, desired),
-            FleetChangeAction::Undo(touched) => (
-                undoing(&life.head.tags, &touched, is_left_in_tags),
-                undoing(life.desired.section(), &touched, is_left_in_desired),
-            ),
+            FleetChangeAction::Undo(touched) => {
+                let (tags, desired) = (&life.head.tags, life.desired.section());
+                let overwritten = touched.iter().filter(|property| {
+                    property.before.is_some()
+                        && !is_left_in_tags(tags, property, &property.path)
+                        && !is_left_in_desired(desired, property, &property.path)
+                });
+                skipped.extend(overwritten.map(|property| property.path.clone()));
+                (undoing(tags, &touched, is_left_in_tags), undoing(desired, &touched, is_left_in_desired))
+            }
         };
-        let mut skipped = Vec::new();
         let mut remaining = |kind, patch: Option<Value>| {
             let is_skipped = |path: &Path| {
                 !is_selected || order.is_some_and(|order| life.head.later_writes.supersedes(kind, path, order))

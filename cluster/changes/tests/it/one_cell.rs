@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use twin_changes::Changes;
-use twin_changes::limits::{CHANGE_LATE_SHOWN_MAX, CHANGES_WHOLE_MAX};
-use twin_changes::{ChangeError, ChangePlan, ChangeState, ChangeView, PauseReason, RolloutWave};
+use twin_changes::limits::{CHANGE_LATE_SHOWN_MAX, CHANGES_OPEN_MAX, CHANGES_WHOLE_MAX};
+use twin_changes::{ChangeError, ChangePlan, ChangeState, ChangeTargets, ChangeView, PauseReason, RolloutWave};
 use twin_cluster::security::SecurityEvent;
 use twin_cluster::{CellHandle, ClusterOptions, EnrolmentPolicy, NodeHandle};
 use twin_cluster_harness::changes::{id, json, plan};
@@ -149,13 +149,14 @@ async fn a_revert_sets_back_what_is_still_the_changes() {
         .unwrap();
     in_state(&world.cluster, &change, &[ChangeState::Completed]).await;
     steer(&world, "l-0-3", r#"{"price": 7}"#).await;
+    steer(&world, "l-0-5", r#"{"price": 7, "unit": "g"}"#).await;
     world.call("l-0-4", &TwinCommand::Delete { precondition: Precondition::None }).await.unwrap();
     let counts = world.cluster.feature::<Changes>().counts(&change).await.unwrap();
-    assert_eq!((counts.total.pending, counts.total.gone, counts.late.len()), (19, 1, 19), "{:?}", counts.total);
+    assert_eq!((counts.total.pending, counts.total.gone, counts.late.len()), (18, 1, 18), "{:?}", counts.total);
     let (revert, _) = world.cluster.feature::<Changes>().revert(&change, "t").await.unwrap();
     assert_eq!(revert.id, id("prices-revert"));
     in_state(&world.cluster, &revert.id, &[ChangeState::Completed]).await;
-    for label in (0..20).filter(|label| *label != 4) {
+    for label in (0..20).filter(|label| ![4, 5].contains(label)) {
         let name = format!("l-0-{label}");
         let desired = world.read(&name).await.unwrap().desired;
         let desired = desired.as_object().unwrap();
@@ -163,7 +164,7 @@ async fn a_revert_sets_back_what_is_still_the_changes() {
         assert_eq!(desired.get("price"), Some(&if label == 3 { 7 } else { 1 }.into()), "{name}");
     }
     let counts = world.cluster.feature::<Changes>().counts(&revert.id).await.unwrap();
-    assert_eq!(counts.total.gone, 1, "{:?}", counts.total);
+    assert_eq!((counts.total.gone, counts.total.superseded, counts.total.applied), (1, 1, 0), "{:?}", counts.total);
     // What was set back is no longer the first one's.
     let counts = world.cluster.feature::<Changes>().counts(&change).await.unwrap();
     assert_eq!((counts.total.superseded, counts.total.gone), (19, 1), "{:?}", counts.total);
@@ -375,4 +376,26 @@ async fn sites_advance_together_unless_the_change_may_halt() {
         assert!(counts.late.iter().map(|late| &late.twin).eq(labels(0).iter().take(CHANGE_LATE_SHOWN_MAX)));
     }
     world.cluster.node().shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn at_the_limit_a_change_that_never_got_a_usable_list_makes_room() {
+    let (clock, directory) = (Arc::<ClockAhead>::default(), tempfile::tempdir().unwrap());
+    let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
+    let options = ClusterOptions { features: features(), ..ClusterOptions::default() };
+    let cluster = NodeHandle::start(storage, options, clock.clone()).await.unwrap().first_cell();
+    furnish(&cluster, 1, 1).await;
+    let changes = cluster.feature::<Changes>();
+    let name = |number: usize| id(&format!("c-{number:03}"));
+    let listed = || ChangePlan { targets: ChangeTargets::List, desired: None, ..plan("true", "{}") };
+    for number in 0..CHANGES_OPEN_MAX {
+        changes.start(&name(number), listed(), "t").await.unwrap();
+    }
+    assert_eq!(changes.start(&id("new"), listed(), "t").await, Err(ChangeError::TooMany));
+
+    let _uploading = changes.start_list(&name(0)).await.unwrap();
+    clock.by_ms.store(2 * HOUR_MS, Ordering::Relaxed);
+    changes.start(&id("new"), listed(), "t").await.unwrap();
+    let cancelled = changes.list().await.unwrap().into_iter().filter(|change| change.state == ChangeState::Cancelled);
+    assert_eq!(cancelled.map(|change| change.id).collect::<Vec<_>>(), [name(1)]);
 }

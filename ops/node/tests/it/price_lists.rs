@@ -110,6 +110,12 @@ async fn a_preview_shows_columns_waves_and_the_largest_changes_and_changes_nothi
     );
     assert_eq!(prices(client), json!([1, 1, 1]));
 
+    let no_site =
+        json!({"id": "x", "where": "true", "desired": {"price": 2}, "waves": [{"sites": ["s9"]}, {"percent": 100}]});
+    assert_eq!(client.post("changes:preview", no_site).problem(404), "site-not-found");
+    let no_site = "lists:preview?waves=%5B%7B%22sites%22:%5B%22s9%22%5D%7D,%7B%22percent%22:100%7D%5D";
+    client.send("POST", no_site, &[("Content-Type", "text/csv")], Some(list.as_bytes())).expect(404);
+
     let mistyped =
         json!({"id": "x", "where": "tags.sku = 111 AND properties.desired.price = 1", "desired": {"price": 2}});
     let suggestion = client.post("changes:preview?values=false", mistyped).expect(200).json()["suggestion"].clone();

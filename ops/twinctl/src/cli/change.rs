@@ -11,7 +11,8 @@ use super::time::seconds;
 pub(crate) enum ChangeCommand {
     /// Start a bulk change: a rollout to many twins.
     ///
-    /// The change runs in the background on the node. Repeating the command with the same id and options starts it only once.
+    /// The change runs in the background on the node. Repeating the command with the same id and options starts it only once;
+    /// with --from, the repetition exits with 1, since its list may differ.
     Start(Box<ChangeStartArgs>),
     /// List changes, newest first.
     Ls,

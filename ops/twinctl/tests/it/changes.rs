@@ -93,13 +93,13 @@ fn a_change_is_followed_to_its_end_over_a_failover_and_a_pause_is_a_failure() {
     let server = Server::start([
         json("200 OK", &change("running", COUNTS)),
         none,
-        json("200 OK", &change("completed", COUNTS)),
+        json("200 OK", &change("completed", &COUNTS.replace(r#""superseded":0"#, r#""superseded":1"#))),
         json("200 OK", &paused),
         json("200 OK", &change("cancelled", "")),
     ]);
     let operator = Operator::new();
     let ran = operator.run(&server.url(), &["change", "watch", "prices"]);
-    let told = "change prices: running, wave 2/2\nchange prices: completed, wave 2/2\n7 applied, 1 rejected, 2 late\n";
+    let told = "change prices: running, wave 2/2\nchange prices: completed, wave 2/2\n7 applied, 1 rejected, 1 late, 1 superseded\n";
     assert_eq!((ran.code, ran.stdout.as_str()), (0, told), "{ran:?}");
     let ran = operator.run(&server.url(), &["change", "watch", "prices"]);
     assert!(ran.code == 1 && ran.stderr.contains("3 of 50"), "{ran:?}");

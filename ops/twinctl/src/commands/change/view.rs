@@ -117,9 +117,12 @@ impl ChangeTwinCounts {
 
     /// The counts in words. `rest` stands for the devices that have not answered a patch.
     pub(super) fn summary(&self, rest: &str) -> String {
-        let Self { applied, rejected, unknown, .. } = self;
+        let Self { applied, rejected, unknown, superseded, .. } = self;
         match self.failed {
             Some(failed) => format!("{applied} applied, {rejected} rejected, {failed} failed, {unknown} unknown"),
+            None if *superseded > 0 => {
+                format!("{applied} applied, {rejected} rejected, {rest}, {superseded} superseded")
+            }
             None => format!("{applied} applied, {rejected} rejected, {rest}"),
         }
     }

@@ -212,6 +212,7 @@ pub(crate) async fn preview(
         Ok(file) => rest.cluster.changes()?.preview_list(file).await?,
         Err(problem) => (problem.into(), ChangePreview::default()),
     };
+    rest.cluster.changes()?.check_wave_sites(&waves)?;
     json(StatusCode::OK, &ListPreviewBody { preview: PreviewBody::new(&preview, &waves), report: (&report).into() })
 }
 
