@@ -197,7 +197,7 @@ pub(crate) async fn put(
     summary = "Previews how a price list is parsed and what it would change (dry run)",
     params(("waves" = Option<String>, Query, description = "The rollout waves, as the JSON array that `waves` takes when a change is started"), ListParameters),
     request_body(content = String, content_type = "text/csv", description = "The file, at most 128 MiB. An xlsx file is recognised by its content"),
-    responses((status = 200, description = "The preview", body = ListPreviewBody<'_>)),
+    responses((status = 200, description = "The preview", body = ListPreviewBody<'_>), (status = 404, description = "A wave names a site that does not exist")),
 )]
 pub(crate) async fn preview(
     request: HttpRequest,

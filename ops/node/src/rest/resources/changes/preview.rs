@@ -85,7 +85,7 @@ struct ExampleBody<'a> {
     summary = "Previews a bulk change that selects its twins by a condition (dry run)",
     params(("values" = Option<String>, Query, description = "`false`: only count the selected twins of each rollout wave, which is faster", pattern = "^(true|false)?$")),
     request_body(content = PlanBody, content_type = "application/json"),
-    responses((status = 200, description = "The preview", body = PreviewBody<'_>)),
+    responses((status = 200, description = "The preview", body = PreviewBody<'_>), (status = 404, description = "A wave names a site that does not exist")),
 )]
 pub(crate) async fn post(
     request: HttpRequest,

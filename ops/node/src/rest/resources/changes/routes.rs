@@ -61,6 +61,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
         (status = 201, description = "Started", body = ChangeBody),
         (status = 409, description = "A different change has this id, the limit of running changes is reached, or a node runs a release \
             that does not support changes"),
+        (status = 404, description = "A wave names a site that does not exist"),
     ),
 )]
 pub(crate) async fn post(
