@@ -292,6 +292,8 @@ pub const NEARNESS_LOOK_INTERVAL: Duration = Duration::from_secs(2);
 pub const SURVEY_INTERVAL: Duration = Duration::from_secs(180);
 /// Longest wait for a gateway's answer to a survey, in which it may wait in vain for every node.
 pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Attempts, that far apart, at a site's first survey, which may be lost with its session. Gateways of earlier releases never answer.
+pub const FIRST_SURVEY_ATTEMPTS: u32 = 4;
 /// Looks of which the shortest round trip to another voter counts: a busy machine makes some longer.
 pub const VOTER_LOOKS: usize = 15;
 /// Surveys in a row that must find the same cell nearer before a new site goes there. Twice as many settle it in any case.

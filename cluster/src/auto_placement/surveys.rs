@@ -10,7 +10,7 @@ use twin_transports::frames::survey::{Survey, SurveyAnswer};
 use super::measurements::AutoPlacement;
 use super::reach::CellLeaderInfo;
 use crate::directory::moves::MoveRow;
-use crate::limits::{SURVEY_INTERVAL, SURVEY_TIMEOUT};
+use crate::limits::{FIRST_SURVEY_ATTEMPTS, SURVEY_INTERVAL, SURVEY_TIMEOUT};
 use crate::nearness::{CellRoundTrips, PlacementHistory, SurveyTrend, is_survey_due};
 
 /// The cells at the time of a survey, shared by all sites that were asked then.
@@ -91,7 +91,8 @@ impl SiteSurveys {
             }
             (self.pending, self.unanswered, self.turn) = (None, self.unanswered.saturating_add(1), self.turn + 1);
         }
-        is_survey_due(standing, self.asked, age)
+        let is_retry = self.latest.is_none() && self.asked < FIRST_SURVEY_ATTEMPTS && age >= SURVEY_TIMEOUT;
+        is_retry || is_survey_due(standing, self.asked, age)
     }
 }
 
@@ -161,5 +162,25 @@ impl AutoPlacement {
         surveys.trend.add(self.cell.id, &distances, standing, clock.monotonic());
         (surveys.latest, surveys.unanswered) =
             (Some(AnsweredSurvey { gateway, at: clock.wall(), cells, distances }), 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_first_survey_is_retried_a_few_times_before_the_interval() {
+        let is_due = |asked, latest, age| {
+            let new = SiteSurveys::new(None, Duration::ZERO);
+            SiteSurveys { asked, latest, asked_at: Some(Duration::ZERO), ..new }.is_due(PlacementHistory::Pinned, age)
+        };
+        assert!(is_due(1, None, SURVEY_TIMEOUT));
+        assert!(!is_due(1, None, SURVEY_TIMEOUT / 2));
+        assert!(!is_due(FIRST_SURVEY_ATTEMPTS, None, SURVEY_TIMEOUT));
+        assert!(is_due(FIRST_SURVEY_ATTEMPTS, None, SURVEY_INTERVAL));
+        let gateway = GatewayName::new("g").unwrap();
+        let answered = AnsweredSurvey { gateway, at: WallTime::default(), cells: [].into(), distances: Vec::new() };
+        assert!(!is_due(1, Some(answered), SURVEY_TIMEOUT));
     }
 }
