@@ -22,6 +22,7 @@ use twin_core::numbers::WallTime;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_price_list::{ListOptions, PriceList};
 use twin_storage::{DirectoryDisk, Storage, StorageOptions};
 use twin_testkit::wait_for;
 use twin_wires::TestNetwork;
@@ -394,8 +395,11 @@ async fn at_the_limit_a_change_that_never_got_a_usable_list_makes_room() {
     assert_eq!(changes.start(&id("new"), listed(), "t").await, Err(ChangeError::TooMany));
 
     let _uploading = changes.start_list(&name(0)).await.unwrap();
+    let mut usable = changes.start_list(&name(1)).await.unwrap();
+    usable.add_file(PriceList::read(b"id,price\nl-0-0,2", &ListOptions::default()).unwrap()).await.unwrap();
+    usable.end(false).await.unwrap();
     clock.by_ms.store(2 * HOUR_MS, Ordering::Relaxed);
     changes.start(&id("new"), listed(), "t").await.unwrap();
     let cancelled = changes.list().await.unwrap().into_iter().filter(|change| change.state == ChangeState::Cancelled);
-    assert_eq!(cancelled.map(|change| change.id).collect::<Vec<_>>(), [name(1)]);
+    assert_eq!(cancelled.map(|change| change.id).collect::<Vec<_>>(), [name(2)]);
 }
