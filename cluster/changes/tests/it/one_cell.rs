@@ -166,9 +166,9 @@ async fn a_revert_sets_back_what_is_still_the_changes() {
     }
     let counts = world.cluster.feature::<Changes>().counts(&revert.id).await.unwrap();
     assert_eq!((counts.total.gone, counts.total.superseded, counts.total.applied), (1, 1, 0), "{:?}", counts.total);
-    // What was set back is no longer the first one's.
-    let counts = world.cluster.feature::<Changes>().counts(&change).await.unwrap();
-    assert_eq!((counts.total.superseded, counts.total.gone), (19, 1), "{:?}", counts.total);
+    // The counts from before the revert may still be cached.
+    let total = async || world.cluster.feature::<Changes>().counts(&change).await.unwrap().total;
+    wait_for("reverted twins count as superseded", total, |total| (total.superseded, total.gone) == (19, 1)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
