@@ -21,7 +21,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_storage::families::Family;
 use twin_storage::{FORMAT_READ, Storage, StorageOptions};
-use twin_testkit::until;
+use twin_testkit::{until, wait_for};
 use twin_wires::PartitionKind;
 
 fn handles(nodes: &[Member]) -> Vec<CellHandle> {
@@ -66,12 +66,8 @@ async fn recover(first: &[CellHandle], from: &str) -> Result<(), CellChangeError
 
 /// Waits until a node's own copy has a twin with this value.
 async fn has(part: &CellHandle, id: &str, number: i64) {
-    let (begun, id) = (Instant::now(), twin(id));
-    while part.read_copy(&id, TwinCommand::Read).await.ok().and_then(|answer| value(Ok(answer))) != Some(number.into())
-    {
-        assert!(begun.elapsed() < PATIENCE, "the copy never has {id}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let read = async || part.read_copy(&twin(id), TwinCommand::Read).await.ok().and_then(|answer| value(Ok(answer)));
+    wait_for(&format!("the replica has {id}"), read, |value| *value == Some(number.into())).await;
 }
 
 /// Has a site given to the cell of `to`, and holds its move before the old cell forgets it.

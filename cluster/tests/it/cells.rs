@@ -2,12 +2,13 @@
 
 use twin_cluster::{CellHandle, EnrolmentPolicy};
 use twin_cluster_harness::cells::{add_cell, ask, leader, make, make_site, parts, put};
-use twin_cluster_harness::nodes::{PATIENCE, Three, value};
+use twin_cluster_harness::nodes::{Three, value};
 use twin_cluster_harness::world::{document, twin};
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_testkit::wait_for;
 use twin_wires::PartitionKind;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -41,12 +42,8 @@ async fn two_cells_are_led_from_two_nodes_and_each_goes_on_without_the_others_le
         }
         copies
     };
-    let begun = std::time::Instant::now();
     let expected = vec![(Some(Value::from(4)), Some(Value::from(3))); 3];
-    while copies().await != expected {
-        assert!(begun.elapsed() < PATIENCE, "{:?}", copies().await);
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    wait_for("all replicas have both values", copies, |copies| *copies == expected).await;
     drop((first, second));
     three.stop().await;
 }

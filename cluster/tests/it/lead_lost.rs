@@ -12,7 +12,7 @@ use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TokenName};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_testkit::until;
+use twin_testkit::{until, wait_for};
 use twin_transports::server::SessionBackend as _;
 use twin_wires::{NetworkImpairment, PartitionKind};
 
@@ -63,14 +63,11 @@ async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_sin
     };
 
     let others = |at| at != old;
+    let read = async || three.nodes[three.active(others).await].cluster.sites().site(&store).await;
+    wait_for("the next leader completes the deletion", read, |site| matches!(site, Err(Refusal::SiteNotFound { .. })))
+        .await
+        .unwrap_err();
     let begun = Instant::now();
-    while !matches!(
-        three.nodes[three.active(others).await].cluster.sites().site(&store).await,
-        Err(Refusal::SiteNotFound { .. })
-    ) {
-        assert!(begun.elapsed() < PATIENCE, "the next leader does not go on with it");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
     make_site(&three, others, &store, 3).await;
     three.wires.heal();
     three.whole().await;

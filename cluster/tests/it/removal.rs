@@ -15,6 +15,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_query_engine::ExportQuery;
 use twin_query_engine::QueryEngine;
+use twin_testkit::wait_for;
 use twin_transports::auth::GatewayKey;
 use twin_transports::frames::device::Call;
 use twin_transports::link::LinkRoute;
@@ -113,15 +114,9 @@ async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
     assert!(matches!(refused, Err(Refusal::SiteDeleting { .. } | Refusal::SiteNotFound { .. })), "{refused:?}");
 
     let world = world.restart().await;
-    let waited = tokio::time::Instant::now();
-    while world.cluster.sites().site(&store).await.is_ok() {
-        assert!(
-            waited.elapsed() < Duration::from_secs(60),
-            "{} twins are left",
-            twins_of(&world.cluster, &store).await
-        );
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait_for("the site is deleted", async || world.cluster.sites().site(&store).await, Result::is_err)
+        .await
+        .unwrap_err();
     assert_eq!(twins_of(&world.cluster, &store).await, 0);
     assert!(world.cluster.sites().put_site(&store, EnrolmentPolicy::Open).await.unwrap());
     let view = world.cluster.sites().site(&store).await.unwrap();
@@ -156,11 +151,8 @@ async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_f
     world.cluster.sites().remove_gateway_with_twins(&store, &gone.gateway.name).await.unwrap();
 
     let world = world.restart().await;
-    let waited = tokio::time::Instant::now();
-    while twins_of(&world.cluster, &store).await > 30 {
-        assert!(waited.elapsed() < Duration::from_secs(60), "its twins stay");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait_for("the gateway's twins are deleted", async || twins_of(&world.cluster, &store).await, |left| *left <= 30)
+        .await;
     // Asked again it is done, and a gateway of that name keeps what it serves.
     let again = world.cluster.sites().remove_gateway_with_twins(&store, &gone.gateway.name).await.unwrap();
     again.done().await.unwrap();

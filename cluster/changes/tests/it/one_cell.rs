@@ -27,9 +27,6 @@ use twin_storage::{DirectoryDisk, Storage, StorageOptions};
 use twin_testkit::wait_for;
 use twin_wires::TestNetwork;
 
-/// How long something may take on a machine that does much else.
-const PATIENCE: Duration = Duration::from_secs(120);
-
 const HOUR_MS: i64 = 3_600_000;
 
 /// A wall clock that can be put forward.
@@ -245,11 +242,10 @@ async fn of_changes_that_ended_long_ago_only_the_counts_are_left() {
         world.cluster.feature::<Changes>().start(&name(number), plan, "t").await.unwrap();
         in_state(&world.cluster, &name(number), &[ChangeState::Completed]).await;
     }
-    let begun = tokio::time::Instant::now();
-    while world.cluster.feature::<Changes>().revert(&name(0), "t").await != Err(ChangeError::PutAway(name(0))) {
-        assert!(begun.elapsed() < PATIENCE, "its twins are still known");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let revert = async || world.cluster.feature::<Changes>().revert(&name(0), "t").await;
+    wait_for("the first change is archived", revert, |revert| *revert == Err(ChangeError::PutAway(name(0))))
+        .await
+        .unwrap_err();
     let counts = world.cluster.feature::<Changes>().counts(&name(0)).await.unwrap();
     assert_eq!((counts.sites.len(), counts.total.superseded, counts.late.len()), (2, 4, 0), "{:?}", counts.total);
     assert_eq!(world.cluster.feature::<Changes>().counts(&name(last)).await.unwrap().total.pending, 4);
@@ -272,17 +268,15 @@ async fn changes_run_side_by_side_and_each_is_reverted_alone_whatever_its_id() {
         cluster.feature::<Changes>().start(change, plan, "t").await.unwrap();
     }
     let until_desired = async |expected: &str| {
-        let (begun, wanted) = (tokio::time::Instant::now(), json(expected));
+        let wanted = json(expected);
         for name in (0..10).map(|label| format!("l-{}-{}", label / 5, label % 5)) {
-            let has_it = |desired: Value| {
+            let matches = |desired: &Value| {
                 let is_alike =
                     |key: &str| desired.as_object().unwrap().get(key) == wanted.as_object().unwrap().get(key);
                 ["price", "row", "unit"].into_iter().all(is_alike)
             };
-            while !has_it(world.read(&name).await.unwrap().desired) {
-                assert!(begun.elapsed() < PATIENCE, "{name} never desires {expected}");
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            wait_for(&format!("{name} desires {expected}"), async || world.read(&name).await.unwrap().desired, matches)
+                .await;
         }
     };
     until_desired(r#"{"price": 2, "row": 7, "unit": "kg"}"#).await;
@@ -315,15 +309,14 @@ async fn a_leader_whose_clock_is_off_holds_a_scheduled_change_and_says_so() {
     let start_at = Some(WallTime::new(clock.wall().get() + HOUR_MS));
     clock.by_ms.store(2 * HOUR_MS, Ordering::Relaxed);
     let plan = ChangePlan { start_at, ..plan("tags.kind = 'label'", r#"{"price": 2}"#) };
-    let (change, begun) = (id("tonight"), tokio::time::Instant::now());
-    let why = loop {
+    let start = async || {
         let leader = &nodes[active_of(&nodes, |_| true).await].cluster;
-        match leader.feature::<Changes>().start(&change, plan.clone(), "t").await {
-            Ok((ChangeView { hold: Some(PauseReason::Rule(why)), .. }, _)) => break why,
-            other => assert!(begun.elapsed() < PATIENCE, "{other:?}"),
+        match leader.feature::<Changes>().start(&id("tonight"), plan.clone(), "t").await {
+            Ok((ChangeView { hold: Some(PauseReason::Rule(why)), .. }, _)) => Ok(why),
+            other => Err(format!("{other:?}")),
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
     };
+    let why = wait_for("the change is held", start, Result::is_ok).await.unwrap();
     assert!(why.contains("clock is"), "{why}");
     for node in &nodes {
         node.cluster.node().shutdown().await;

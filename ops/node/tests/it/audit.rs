@@ -1,6 +1,7 @@
 //! The audit log: who changed what, from where, and who was turned away.
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use crate::batch_stream::Batch;
 use crate::http::Client;
@@ -92,16 +93,13 @@ async fn an_import_that_brings_credentials_is_a_change_and_logged_when_the_first
     }
     import.end();
     assert_eq!(import.next(), None);
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    loop {
-        // Behind the end of the answer.
-        let ended = entries(&client, "?kind=changes");
-        if ended.len() == 1 && ended[0]["status"] == 200 {
-            assert_eq!(ended[0]["detail"], "imported credentials of 2 devices");
-            break;
-        }
-        assert!(std::time::Instant::now() < deadline, "{ended:?}");
-    }
+    // The entry is written after the end of the response.
+    let ended = wait_for(
+        "the import's entry",
+        || entries(&client, "?kind=changes"),
+        |ended| ended.len() == 1 && ended[0]["status"] == 200,
+    );
+    assert_eq!(ended[0]["detail"], "imported credentials of 2 devices");
     world.node.shutdown().await;
 }
 
@@ -116,15 +114,8 @@ async fn who_was_turned_away_is_logged_once_a_while_and_counted_each_time() {
     let reader = client.post("tokens", json!({"name": "reader", "scope": "read"})).expect(201).json();
     let reader = Client { addr: client.addr, token: reader["token"].as_str().unwrap().to_owned() };
     reader.put("sites/s", json!({})).problem(403);
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    let logged = loop {
-        // Security events do not hold up the request that they are about.
-        let logged = entries(&client, "?kind=security");
-        if logged.len() >= 2 {
-            break logged;
-        }
-        assert!(std::time::Instant::now() < deadline, "{logged:?}");
-    };
+    // Security events do not hold up the request that they are about.
+    let logged = wait_for("both security events", || entries(&client, "?kind=security"), |logged| logged.len() >= 2);
     assert_eq!(logged.len(), 2, "50 guesses are one line: {logged:?}");
     assert_eq!((&logged[1]["what"], &logged[1]["from"]), (&json!("token-refused"), &json!("127.0.0.1")));
     assert_eq!((&logged[0]["what"], &logged[0]["who"]), (&json!("scope-refused"), &json!("reader")));

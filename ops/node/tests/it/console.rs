@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use crate::http::{Client, Response};
 use crate::world::World;
@@ -176,12 +177,7 @@ async fn the_summary_counts_gateways_and_what_devices_lack() {
         client.put(&format!("twins/b{number}"), json!({ "site": "kassel" })).expect(201);
     }
     let kassel = || client.get("sites:summary?site=kassel").expect(200).json()["sites"][0].take();
-    let begun = std::time::Instant::now();
-    while kassel()["twins"].is_null() {
-        assert!(begun.elapsed().as_secs() < 300, "the twins are counted");
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
-    let counted = kassel();
+    let counted = wait_for("the twins are counted", kassel, |site| !site["twins"].is_null());
     assert_eq!((&counted["gateways"], &counted["connected"]), (&json!(1), &json!(0)));
     let twins = &counted["twins"];
     assert_eq!((&twins["total"], &twins["unapplied"], &twins["late"]), (&json!(300), &json!(1), &json!(0)), "{twins}");

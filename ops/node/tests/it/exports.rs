@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use twin_cluster::EnrolmentPolicy;
 use twin_core::ids::SiteId;
+use twin_testkit::blocking::until;
 
 use crate::batch_stream::{Batch, register, setting};
 use crate::http::Client;
@@ -143,11 +144,7 @@ async fn an_export_that_nobody_reads_holds_little_and_ends() {
     // 19 MB, of which the sockets hold some.
     let (status, _, reader) = client.open("GET", "exports");
     assert_eq!((status, metric("twinmesh_exports_open")), (200, 1));
-    let begun = std::time::Instant::now();
-    while metric("twinmesh_exports_open") == 1 {
-        assert!(begun.elapsed().as_secs() < 90, "it does not end");
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
+    until("the export ends", || metric("twinmesh_exports_open") != 1);
     let sent = metric("twinmesh_exported_twins_total");
     assert!(sent < TWINS, "{sent}: what nobody takes is not made ready");
     drop(reader);

@@ -1,10 +1,10 @@
 //! Admin tokens: made, scoped, ended, revoked, without a restart.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use twin_node::{Node, NodeOptions};
+use twin_testkit::blocking::until;
 
 use crate::http::Client;
 use crate::world::{World, client_of};
@@ -106,11 +106,7 @@ async fn a_token_ends_by_itself_and_whoever_has_it_hears_so() {
         admin.post("tokens", json!({"name": "brief", "scope": "read", "expiresInSeconds": 1})).expect(201).json();
     let brief = with_token(&admin, made["token"].as_str().unwrap());
     assert!(made["expiresAt"].is_string() && made["expired"] == false);
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while brief.get("sites").status == 200 {
-        assert!(Instant::now() < deadline, "it never ended");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    until("the token expires", || brief.get("sites").status != 200);
     assert_eq!(brief.get("sites").problem(401), "token-expired");
     // Only a client that has the secret hears so.
     assert_eq!(with_token(&admin, "twm.brief.x").get("sites").problem(401), "unauthorized");
@@ -127,10 +123,7 @@ async fn a_stream_ends_with_the_token_that_opened_it() {
     admin.put("twins/t", json!({})).expect(201);
     assert_eq!(events.next().0, "created");
     admin.delete("tokens/watcher").expect(204);
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !events.line().is_empty() {
-        assert!(Instant::now() < deadline, "the stream goes on");
-    }
+    until("the stream ends", || events.line().is_empty());
     world.node.shutdown().await;
 }
 

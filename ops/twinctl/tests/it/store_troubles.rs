@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use twin_testkit::blocking::until;
+
 use crate::backup::node_that_ends_by;
 use crate::object_store::{Moto, back_up_at, backup, command_at};
 use crate::store_door::{LOST, ObjectStoreProxy, Request};
@@ -117,11 +119,7 @@ fn an_interrupted_backup_leaves_no_parts() {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let begun = Instant::now();
-        while moto.unfinished() == 0 {
-            assert!(begun.elapsed() < Duration::from_secs(60), "no upload was begun");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        until("an upload begins", || moto.unfinished() != 0);
         let pid = running.id().to_string();
         assert!(std::process::Command::new("kill").args([signal, &pid]).status().unwrap().success());
         let ended = running.wait_with_output().unwrap();

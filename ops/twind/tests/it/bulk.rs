@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::until;
 
 use crate::process::Twind;
 
@@ -153,11 +154,7 @@ fn a_site_goes_through_kills() -> bool {
         before = now;
     }
     // Nobody asked again: a node that starts goes on.
-    let waited = Instant::now();
-    while node.request("GET", "sites/store-1", None).0 != 404 {
-        assert!(waited.elapsed() < Duration::from_secs(60), "it does not go on");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    until("the restarted node completes the deletion", || node.request("GET", "sites/store-1", None).0 == 404);
     assert_eq!((left(&node), exported(&node, "").len()), (0, 1), "the other site is as it was");
     let (status, made) = node.request("PUT", "sites/store-1", Some(json!({})));
     assert_eq!((status, &made["gateways"]), (201, &json!([])));

@@ -1,10 +1,10 @@
 //! `twin-sim replay` against a real node: every row takes effect once, whichever process is killed.
 
 use std::fmt::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
-use twin_testkit::blocking::until;
+use twin_testkit::blocking::{until, wait_for};
 
 use crate::process::Twind;
 use crate::simulator::Simulator;
@@ -143,11 +143,7 @@ fn told_to_stop_it_stops_and_the_next_run_goes_on() {
     for (signal, code) in [("-TERM", 143), ("-INT", 130)] {
         let before = version().unwrap_or(1);
         let replay = simulator.start("400", &["s.csv"]);
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while version().unwrap_or(1) < before + 10 {
-            assert!(Instant::now() < deadline, "it reports nothing");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        until("the replay reports", || version().unwrap_or(1) >= before + 10);
         replay.signal(signal);
         let ended = replay.ended();
         assert_eq!((ended.code, ended.stdout.as_str()), (Some(code), ""), "{}", ended.stderr);
@@ -309,15 +305,10 @@ fn a_gateway_that_has_gone_is_shown_as_it_left() {
     simulator.recording("s.csv", "timestamp,value\nt1,1\nt2,2\n");
     // Over long before its second heartbeat would be due; the first had the rows in the outbox and no device attached.
     assert_eq!(simulator.replay(&["s.csv"]).code, Some(0));
-    let deadline = Instant::now() + Duration::from_secs(60);
-    let as_it_left = loop {
-        let (_, site) = node.request("GET", "sites/store-1", None);
-        let gateway = &site["gateways"][0];
-        if gateway["connected"] == false && gateway["status"]["devices"] == 1 || Instant::now() > deadline {
-            break gateway.clone();
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    };
+    let read = || node.request("GET", "sites/store-1", None).1["gateways"][0].clone();
+    let as_it_left = wait_for("the gateway's last status", read, |gateway| {
+        gateway["connected"] == false && gateway["status"]["devices"] == 1
+    });
     let status = &as_it_left["status"];
     assert_eq!(
         (&as_it_left["connected"], &status["devices"], &status["backlogMessages"]),

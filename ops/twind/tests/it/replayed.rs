@@ -1,8 +1,6 @@
 //! Replays a gateway's earlier traffic: by itself, by another gateway, by an eavesdropper. It takes effect once, and the node reports what
 //! it refused.
 
-use std::time::{Duration, Instant};
-
 use serde_json::Value;
 use twin_core::alarm::{Alarm, Severity};
 use twin_core::ids::TwinId;
@@ -10,6 +8,7 @@ use twin_core::numbers::{Boot, Seq, Stay, WallTime};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_gateway::Credentials;
+use twin_testkit::blocking::until;
 use twin_transports::frames::batch::{EventBatch, EventMessage, StateBatch, StateMessage, WireBody, WireOp};
 use twin_transports::frames::session::{Open, StreamClass};
 
@@ -92,16 +91,12 @@ fn security_events(node: &Twind, event: &str) -> u64 {
 
 /// Looks until the audit log has a line of this kind about this target; its words.
 fn logged(node: &Twind, what: &str, target: &str) -> String {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
+    until(&format!("an audit entry {what} for {target}"), || {
         let page = node.request("GET", "audit?kind=security", None).1;
-        let entries = page["entries"].as_array().unwrap();
-        if let Some(entry) = entries.iter().find(|entry| entry["what"] == what && entry["target"] == target) {
-            return entry["detail"].as_str().unwrap().to_owned();
-        }
-        assert!(Instant::now() < deadline, "no {what} of {target} in {page}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        let entry =
+            page["entries"].as_array().unwrap().iter().find(|entry| entry["what"] == what && entry["target"] == target);
+        entry.map(|entry| entry["detail"].as_str().unwrap().to_owned()).ok_or(page)
+    })
 }
 
 /// A node with a twin that a gateway has reported for; the gateway's session is open.

@@ -3,15 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use twin_gateway::Credentials;
+use twin_testkit::blocking::until;
 
 use crate::process::{Twind, without_traces};
-
-/// Longest wait for a replay to end.
-const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The simulator.
 pub fn program() -> &'static Path {
@@ -177,11 +174,7 @@ impl Running {
     }
 
     pub fn ended(mut self) -> Ended {
-        let deadline = Instant::now() + TIMEOUT;
-        while !self.has_ended() {
-            assert!(Instant::now() < deadline, "the replay did not end");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        until("the replay ends", || self.has_ended());
         Ended::from(self.0.take().unwrap().wait_with_output().unwrap())
     }
 }

@@ -1,7 +1,9 @@
 //! Traces reach a collector, and the last ones are not lost at the stop.
 
 use std::ffi::OsStr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use twin_testkit::blocking::wait_for;
 
 use crate::collector::Collector;
 use crate::process::Twind;
@@ -130,13 +132,12 @@ fn a_collector_that_refuses_is_told_once_and_once_more_when_it_takes_traces_agai
             ("OTEL_BSP_SCHEDULE_DELAY", OsStr::new("50")),
         ],
     );
-    let begun = Instant::now();
     let count = |what: &str| std::fs::read_to_string(&log).unwrap().matches(what).count();
-    while count("trace export has recovered") == 0 {
-        assert!(begun.elapsed() < TIMEOUT, "{}", std::fs::read_to_string(&log).unwrap());
+    let log_after_request = || {
         node.request("GET", "twins/none", None);
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        std::fs::read_to_string(&log).unwrap()
+    };
+    wait_for("the export recovers", log_after_request, |log| log.contains("trace export has recovered"));
     assert!(collector.exports.try_iter().count() > REFUSED);
     assert_eq!(count("failed to export traces"), 1);
     assert_eq!(count("400 Bad Request"), 1);

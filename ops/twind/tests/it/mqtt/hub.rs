@@ -331,15 +331,9 @@ fn a_standby_serves_back_offices_through_the_active_node() {
     assert_eq!(answer.0, 404, "{}", answer.1);
     active.twind.kill();
     // The SDK would try for long.
-    let begun = Instant::now();
-    loop {
-        let (status, body) = ask(&standby, "/twins/lamp-7", token.as_str().unwrap());
-        if status == 503 {
-            assert!(body["Message"].as_str().unwrap().contains("ErrorCode:ServiceUnavailable;"), "{body}");
-            break;
-        }
-        assert!(begun.elapsed() < Duration::from_secs(120), "{status}: {body}");
-    }
+    let read = || ask(&standby, "/twins/lamp-7", token.as_str().unwrap());
+    let (_, body) = wait_for("the standby responds with 503", read, |(status, _)| *status == 503);
+    assert!(body["Message"].as_str().unwrap().contains("ErrorCode:ServiceUnavailable;"), "{body}");
 }
 
 #[test]

@@ -29,9 +29,9 @@ mod x509;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::{Duration, Instant};
 
 use serde_json::json;
+use twin_testkit::blocking::wait_for;
 
 use crate::process::Twind;
 use certificate::Certificate;
@@ -137,15 +137,8 @@ impl Node {
 
     /// Waits until the audit log's series of security has this: requests do not wait for its lines.
     pub fn is_told(&self, what: &str) {
-        let begun = Instant::now();
-        loop {
-            let (_, audit) = self.twind.request("GET", "audit?kind=security", None);
-            if audit.to_string().contains(what) {
-                return;
-            }
-            assert!(begun.elapsed() < Duration::from_secs(60), "{what}: {audit}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let read = || self.twind.request("GET", "audit?kind=security", None).1.to_string();
+        wait_for(what, read, |audit| audit.contains(what));
     }
 
     /// The events that observers receive from now on.
