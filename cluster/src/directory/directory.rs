@@ -171,9 +171,16 @@ impl Directory {
 
     /// A site of this cell, as committed and applied here. Refused for a while where another cell has it.
     pub(crate) fn site(&self, site: &SiteId) -> Result<Option<SiteRow>, Refusal> {
-        let row = self.placed(site)?;
-        self.check_here(site, row.as_ref())?;
-        Ok(row)
+        // A move commits the row together with its mark. If that happens between the reads below, the old row would pass the check.
+        let mark = || if self.registry().has_further_cells() { self.mark(site) } else { Ok(None) };
+        loop {
+            let before = mark()?;
+            let row = self.placed(site)?;
+            self.check_here(site, row.as_ref())?;
+            if mark()? == before {
+                return Ok(row);
+            }
+        }
     }
 
     /// A site as it is made, where the registry has placed it if that is in another group.

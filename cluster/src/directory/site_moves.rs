@@ -120,7 +120,11 @@ impl Directory {
             (Some(registry), None) => registry.placed(site)?,
             (None, _) => None,
         };
-        let Some(placed) = registered.as_ref().or(row) else { return Ok(()) };
+        let Some(placed) = registered.as_ref().or(row) else {
+            // This node's replica of the registry may be older than a site that is being copied here.
+            let is_arriving = self.mark(site)?.is_some_and(|mark| mark.mark == SiteMoveMark::Coming);
+            return if is_arriving { Err(moves(site)) } else { Ok(()) };
+        };
         if placed.cell != self.id {
             return elsewhere();
         }

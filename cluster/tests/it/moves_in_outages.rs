@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use twin_cluster::MoveBreakpoint;
 use twin_cluster::peers::PeersOptions;
-use twin_cluster_harness::cells::{add_cell, make};
+use twin_cluster_harness::cells::{add_cell, leader, make};
 use twin_cluster_harness::moves::{Cells, new_site};
 use twin_cluster_harness::nodes::{Member, PATIENCE, Three, peers, value};
 use twin_cluster_harness::world::twin;
@@ -12,7 +12,7 @@ use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_testkit::until;
+use twin_testkit::{until, wait_for};
 
 const LABELS: [&str; 3] = ["label-1", "label-2", "label-3"];
 
@@ -140,6 +140,65 @@ async fn the_next_leader_finishes_a_cancellation_and_the_abandoned_copy_never_sh
     assert_eq!(value(cells.ask(&site, untouched, || TwinCommand::Read).await), Some(Value::from(0)));
     let answer = cells.ask(&site, deleted, || TwinCommand::Read).await;
     assert!(matches!(answer, Err(Refusal::NotFound { .. })), "{answer:?}");
+    drop(cells);
+    three.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_arriving_site_is_never_reported_missing() {
+    let (three, site) = cluster_with_site().await;
+    let cells = Cells::of(&three).await;
+    for _ in 0..3 {
+        held_move(&cells, &site, ("first", "berlin"), MoveBreakpoint::Committed).await;
+        let berlin = cells.berlin[leader(&cells.berlin, |_| true).await].clone();
+        let (cell, id) = (berlin.clone(), site.clone());
+        // Without a pause, so that the entry that opens the site is applied in the middle of a lookup.
+        let lookup = tokio::task::spawn_blocking(move || {
+            let started = Instant::now();
+            loop {
+                match cell.confine(TwinCommand::Read, Some(&id)) {
+                    Err(refusal) if refusal.retry_after().is_some() && started.elapsed() < PATIENCE => {}
+                    answer => return answer,
+                }
+            }
+        });
+        hold_moves(&cells, None);
+        if let Err(refusal) = lookup.await.unwrap() {
+            // A replica that has lost the leadership may be stale, and its answer is never sent.
+            assert!(berlin.committed_before().await.is_err(), "{refusal}");
+        }
+        cells.settled(&site, "berlin").await;
+        cells.move_to(&site, "first").await;
+    }
+    drop(cells);
+    three.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_arriving_site_is_not_reported_missing_by_a_leader_with_a_stale_registry() {
+    let (three, _) = cluster_with_site().await;
+    let cells = Cells::of(&three).await;
+    let leaders = async || {
+        let [first, berlin] = [leader(&cells.first, |_| true).await, leader(&cells.berlin, |_| true).await];
+        if first == berlin {
+            cells.first[(first + 1) % 3].usurp().await;
+        }
+        [first, berlin]
+    };
+    let [first, berlin] =
+        wait_for("the cells have different leaders", leaders, |[first, berlin]| first != berlin).await;
+    // The move's requests are relayed through the third node, but the registry's log is not.
+    three.wires.cut_link(three.nodes[first].socket, three.nodes[berlin].socket);
+    let site = SiteId::new("store-18").unwrap();
+    new_site(&cells.first, &site).await;
+    held_move(&cells, &site, ("first", "berlin"), MoveBreakpoint::Committed).await;
+
+    // The site is open already if the move's driver has lost the leadership meanwhile.
+    let answer = cells.berlin[berlin].sites().site(&site).await;
+    assert!(answer.as_ref().err().is_none_or(|refusal| refusal.retry_after().is_some()), "{answer:?}");
+    hold_moves(&cells, None);
+    three.wires.heal();
+    assert_eq!(cells.settled(&site, "berlin").await.cell, "berlin");
     drop(cells);
     three.stop().await;
 }
