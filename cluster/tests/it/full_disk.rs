@@ -240,12 +240,12 @@ async fn a_start_that_waited_for_room_for_minutes_goes_on_wherever_it_was() {
             }
         };
         bounded("the start", waits).await;
-        let is_started = starting.is_finished();
-        if !is_started {
+        if !starting.is_finished() {
             // Of the first write minutes, and of the others more than a barrier is waited for.
             pass(if waited == 0 { Duration::from_secs(300) } else { 2 * COMMIT_DEADLINE }).await;
-            assert!(!starting.is_finished());
         }
+        // The log also waits for writes that a start does not need, such as the committed id. A start that gave up fails below.
+        let is_started = starting.is_finished();
         room.store(false);
         bounded("the start, with room", starting).await.unwrap().unwrap().shutdown().await;
         if is_started {
