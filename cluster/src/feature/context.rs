@@ -314,6 +314,14 @@ impl FeatureContext {
         self.cell.directory.open_site(site).map(drop)
     }
 
+    /// Waits for the writes that features began before the site was sealed or marked for deletion.
+    pub(crate) async fn settle_features(&self, site: &SiteId) {
+        self.cell.store.hook().inspect(|hook| hook.settle());
+        for hooks in self.cell.node.options.features.iter() {
+            (hooks.settle_site)(self.clone(), site.clone()).await;
+        }
+    }
+
     /// Returns a site's epoch, which each move raises; `None`: the site was deleted.
     ///
     /// A feature calls this before it writes a site's rows, under a lock that [`Feature::settle_site`] takes as well.

@@ -77,7 +77,8 @@ pub trait Feature: Sized + Send + 'static {
         }
     }
 
-    /// Resolves once the feature writes no more rows of a site that was just sealed for a move. The rows are copied after that.
+    /// Resolves once the feature writes no more rows of a site that was just sealed for a move, or marked for deletion.
+    /// The rows are copied or deleted after that.
     fn settle_site(self, _site: SiteId) -> impl Future<Output = ()> + Send {
         async {}
     }

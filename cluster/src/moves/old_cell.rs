@@ -57,10 +57,7 @@ impl SiteMoves {
     async fn settle_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         self.cell.gateways.settled().await;
         drop(self.cell.listing_devices.lock().await);
-        self.cell.store.hook().inspect(|hook| hook.settle());
-        for hooks in self.cell.node.options.features.iter() {
-            (hooks.settle_site)(self.cell.feature_context(), site.clone()).await;
-        }
+        self.cell.feature_context().settle_features(site).await;
         let mut after = None;
         loop {
             let (twins, next) = self.twins_after(site, after).await?;

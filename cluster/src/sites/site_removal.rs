@@ -4,6 +4,7 @@
 //! is marked as being deleted, which no command takes back and which keeps everything new out; then its gateways lose their credentials and
 //! sessions, then its twins are deleted, each by its grain as if it were the only one, so that its home slot's floor rises with it, then
 //! all other rows that it owns; and the row goes last. A site of a further cell always goes in steps, as it is [released](super::site_release) first.
+//! So does every site once features write rows for sites.
 //!
 //! See [`super::deletions`] for who does that.
 
@@ -17,8 +18,8 @@ use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
-use twin_storage::RowChange;
 use twin_storage::families::{Family, RowOwner, RowType, site_twin};
+use twin_storage::{ClusterFeature, RowChange};
 use twin_transports::server::SubmittedMessage;
 
 use super::deletions::{DeletionHandle, RemovalTarget};
@@ -68,8 +69,7 @@ impl Sites {
                 if let Some(hanging) = self.describe_contents(site).await? {
                     return Err(Refusal::SiteNotEmpty { site: site.clone(), hanging });
                 }
-                // A hook writes rows of any site that is not marked.
-                if is_further || self.cell.store.hook().is_some_and(|hook| hook.is_active()) {
+                if is_further || self.features_write_site_rows() {
                     return directory.mark_deleting(&lead, site).await.map(|()| true);
                 }
                 // Refuse a moving site before anything of it is erased.
@@ -93,6 +93,14 @@ impl Sites {
             }
         }
         Ok(self.delete_marked(&lead, RemovalTarget::Site(site.clone())))
+    }
+
+    /// Whether a feature in use may write rows of a site without twins. Only the deletion mark stops such writes, not the gate.
+    fn features_write_site_rows(&self) -> bool {
+        let is_in_use = |row_type: &RowType| {
+            row_type.feature.is_some_and(ClusterFeature::is_named) && self.cell.directory.may_write(row_type)
+        };
+        self.cell.store.hook().is_some_and(|hook| hook.is_active()) || site_owned_types().any(is_in_use)
     }
 
     /// Deletes what is left of a site that is marked, and the site.
@@ -124,7 +132,7 @@ impl Sites {
                 });
             }
         }
-        self.cell.store.hook().inspect(|hook| hook.settle());
+        self.cell.feature_context().settle_features(site).await;
         lead.confirmed().await?;
         self.erase_site_rows(lead, site).await?;
         self.cell.store.hook().inspect(|hook| hook.site_erased(site));
@@ -144,7 +152,7 @@ impl Sites {
 
     /// Deletes the rows of all types that a site owns. Idempotent.
     async fn erase_site_rows(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
-        for row_type in RowType::ALL.iter().filter(|row_type| matches!(row_type.owner, RowOwner::Site(_))) {
+        for row_type in site_owned_types() {
             // A scan from the start would walk over all that was deleted since the last checkpoint.
             let mut after = None;
             loop {
@@ -217,6 +225,10 @@ impl Sites {
         let hanging: Vec<String> = hanging.into_iter().flatten().collect();
         Ok((!hanging.is_empty()).then(|| hanging.join(" and ")))
     }
+}
+
+fn site_owned_types() -> impl Iterator<Item = &'static RowType> {
+    RowType::ALL.iter().filter(|row_type| matches!(row_type.owner, RowOwner::Site(_)))
 }
 
 struct AnswerSender(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);

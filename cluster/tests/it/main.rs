@@ -10,6 +10,7 @@ mod cells;
 mod cost;
 mod durability;
 mod faulty_disk;
+mod feature_writes;
 mod features;
 mod forged;
 mod full_disk;
