@@ -230,7 +230,7 @@ mod tests {
         assert_eq!(Family::ListLine.number(), 18);
         assert_eq!(Family::Enrolment.number(), 19);
         assert_eq!(Family::Content.number(), 20);
-        assert_eq!(Family::from_number(21), None);
+        assert_eq!(Family::from_number(FAMILY_COUNT as u8 + 1), None);
     }
 
     #[test]
