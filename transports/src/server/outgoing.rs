@@ -38,7 +38,8 @@ impl OutgoingSender {
 /// Writes until the session is over, several frames at a time. Gives the stream back for the farewell.
 ///
 /// **Order:** deltas are taken before the queue is looked at, and written after what was in it by then. What a delta rests on (the
-/// answer to the attach of its twin) was queued before the delta was made, so it goes first.
+/// answer to the attach of its twin) was queued before the delta was made, so it goes first. The same holds for notices of roamed
+/// devices, which a gateway ignores until it has the answer to its attach.
 pub(super) async fn write_outgoing(
     mut writer: FrameWriter<SendStream>,
     mut queue: mpsc::Receiver<OutgoingFrame>,
@@ -50,6 +51,7 @@ pub(super) async fn write_outgoing(
     let mut deltas_sent_at: Option<Instant> = None;
     loop {
         let now = Instant::now();
+        let mut roamed = None;
         let (first, deltas) = tokio::select! {
             biased;
             () = ending.over() => return writer,
@@ -68,8 +70,7 @@ pub(super) async fn write_outgoing(
                 (None, deltas)
             }
             () = downlink.roamed.wait() => {
-                let Some(roamed) = downlink.roamed.take() else { continue };
-                put(&mut writer, &roamed.into(), &downlink.stats);
+                roamed = downlink.roamed.take();
                 (None, None)
             }
             () = downlink.deltas_wait(), if deltas_at.is_none() => {
@@ -89,6 +90,9 @@ pub(super) async fn write_outgoing(
             if writer.pending_bytes() >= WRITE_BYTES && !flush(&mut writer, ending).await {
                 return writer;
             }
+        }
+        if let Some(roamed) = roamed {
+            put(&mut writer, &roamed.into(), &downlink.stats);
         }
         if let Some(deltas) = deltas {
             match writer.put_encoded(|out| deltas.write(out)) {

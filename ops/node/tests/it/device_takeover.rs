@@ -149,7 +149,8 @@ async fn a_replacement_under_another_name_gets_the_devices_of_a_box_that_is_gone
     // The other box may only have been started again, and nothing says that this device is here.
     elsewhere(&gateway, &listens);
     shop.pass(Duration::from_secs(10));
-    assert!(why(&gateway, &listens).contains("gateway g1 serves the device"), "{:?}", gateway.status().waiting);
+    // The holder's name arrives in a frame of its own, after the refusal.
+    until(|| why(&gateway, &listens), |why| why.contains("gateway g1 serves the device"));
     let told =
         || shop.client.get("sites/store").expect(200).json()["gateways"][1]["status"]["devicesElsewhere"].clone();
     until(told, |devices| *devices == 1);
@@ -194,7 +195,7 @@ async fn an_old_box_that_is_plugged_in_after_weeks_takes_nothing_and_holds_up_no
     assert_eq!(letters, ["superseded", "superseded"]);
     elsewhere(&old, &label);
     shop.pass(Duration::from_secs(10));
-    assert!(why(&old, &listens).contains("gateway g2 serves the device"), "{:?}", old.status().waiting);
+    until(|| why(&old, &listens), |why| why.contains("gateway g2 serves the device"));
     assert_eq!((attached(&gateway, &label), attached(&gateway, &listens)), numbers);
     assert_eq!((shop.reported(&label, "price"), shop.reported(&listens, "price")), (json!(2.99), Value::Null));
 
