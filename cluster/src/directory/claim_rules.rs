@@ -11,8 +11,9 @@ mod tests;
 
 use twin_core::ids::SiteId;
 use twin_core::numbers::{CellId, Floor};
+use twin_core::refusal::Refusal;
 
-use super::cells::ClaimRow;
+use super::cells::{ClaimRow, in_another_cell};
 use super::moves::MoveRow;
 use super::rows::SiteRow;
 use crate::FIRST_CELL;
@@ -54,9 +55,15 @@ pub(crate) fn first_may_use_grant(granted: &ClaimRow, current: Option<&ClaimRow>
     current == Some(granted) && !is_being_granted
 }
 
-/// May a cell ask for claims for the site that has this row in the registry?
-pub(crate) fn may_ask(cell: CellId, placed: Option<&SiteRow>) -> bool {
-    placed.is_some_and(|row| row.cell == cell && !row.deleting)
+/// Checks that a cell may ask for claims for `site`. `placed`: the site's row in the registry.
+///
+/// A site in another cell is a reason to retry. It is not reported as missing, which gateways take for bad credentials.
+pub(crate) fn check_may_ask(cell: CellId, site: &SiteId, placed: Option<&SiteRow>) -> Result<(), Refusal> {
+    match placed.filter(|row| !row.deleting) {
+        Some(row) if row.cell == cell => Ok(()),
+        Some(_) => Err(in_another_cell(format_args!("site {site}"))),
+        None => Err(Refusal::SiteNotFound { site: site.clone() }),
+    }
 }
 
 /// Finds the cell that must free an id for `site`; `None`: the site holds the id already. `holder`: the row of the site of the claim `before`.

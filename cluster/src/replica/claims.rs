@@ -298,22 +298,24 @@ impl CellHandle {
         for (at, (twin, site)) in wanted.iter().enumerate() {
             let before = registry.claim(twin)?;
             let floor = claim_rules::floor_of_new_claim(before.as_ref(), self.store.floor(twin));
-            claimed.push(if !claim_rules::may_ask(cell, registry.placed(site)?.as_ref()) {
-                Err(Refusal::SiteNotFound { site: site.clone() })
-            } else if !granted.ids.contains(twin) {
-                Err(is_being_granted(twin))
-            } else {
-                let holder = before.as_ref().map(|claim| registry.placed(&claim.site)).transpose()?.flatten();
-                if let Some(freeing) = claim_rules::who_frees(site, before.as_ref(), holder.as_ref()) {
-                    held.entry(freeing.cell).or_default().push((at, freeing.void_up_to));
-                    if let Some(before) = before.filter(|_| freeing.cell != FIRST_CELL) {
-                        let latest_move = registry.latest_move(&before.site)?;
-                        let epoch = claim_rules::settled_epoch(holder.as_ref(), latest_move.as_ref());
-                        passing.push((at, before.site, epoch));
+            claimed.push(
+                if let Err(refusal) = claim_rules::check_may_ask(cell, site, registry.placed(site)?.as_ref()) {
+                    Err(refusal)
+                } else if !granted.ids.contains(twin) {
+                    Err(is_being_granted(twin))
+                } else {
+                    let holder = before.as_ref().map(|claim| registry.placed(&claim.site)).transpose()?.flatten();
+                    if let Some(freeing) = claim_rules::who_frees(site, before.as_ref(), holder.as_ref()) {
+                        held.entry(freeing.cell).or_default().push((at, freeing.void_up_to));
+                        if let Some(before) = before.filter(|_| freeing.cell != FIRST_CELL) {
+                            let latest_move = registry.latest_move(&before.site)?;
+                            let epoch = claim_rules::settled_epoch(holder.as_ref(), latest_move.as_ref());
+                            passing.push((at, before.site, epoch));
+                        }
                     }
-                }
-                Ok(ClaimRow { site: site.clone(), floor, number: registry.next_claim(&lead) })
-            });
+                    Ok(ClaimRow { site: site.clone(), floor, number: registry.next_claim(&lead) })
+                },
+            );
         }
         let further: Vec<CellId> = held.keys().copied().filter(|holder| *holder != FIRST_CELL).collect();
         for (holder, ids) in held {

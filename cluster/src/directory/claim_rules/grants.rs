@@ -4,8 +4,8 @@ use twin_core::numbers::Floor;
 
 use super::model::{Case, FIRST, Model, Omission, cell_id, cell_index};
 use super::{
-    FreeingCell, first_may_make, first_may_use_grant, floor_of_new_claim, freed, further_may_make, is_of_earlier_site,
-    may_ask, may_pass_on, settled_epoch, who_frees,
+    FreeingCell, check_may_ask, first_may_make, first_may_use_grant, floor_of_new_claim, freed, further_may_make,
+    is_of_earlier_site, may_pass_on, settled_epoch, who_frees,
 };
 use crate::directory::ClaimRow;
 
@@ -138,7 +138,8 @@ impl Model {
     /// Mirrors `CellHandle::grant_claims` up to its first message.
     fn begin_grant(&mut self, cell: usize, site: usize, id: usize) -> Option<Stage> {
         let registry = self.registry();
-        if !may_ask(cell_id(cell), registry.sites[site].as_ref()) || self.is_being_granted(id) {
+        let may_ask = check_may_ask(cell_id(cell), &self.site_ids[site], registry.sites[site].as_ref()).is_ok();
+        if !may_ask || self.is_being_granted(id) {
             return None;
         }
         let before = registry.claims[id].as_ref();

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use twin_core::ids::TwinId;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
 use twin_faulty_disk::SeededRng;
 use twin_storage::families::home_slot::HomeSlot;
 
-use super::model::{CELLS, Case, IDS, Model, Omission, SITES, Step, Violation, cell_index};
+use super::check_may_ask;
+use super::model::{CELLS, Case, IDS, Model, Omission, SITES, Step, Violation, cell_id, cell_index};
+use crate::directory::{EnrolmentPolicy, SiteRow};
 use crate::twin_hash;
 
 const SEEDS: u64 = 2000;
@@ -160,4 +163,16 @@ fn a_command_that_waited_for_its_claim_under_an_earlier_lead_makes_no_twin() {
         &[Step::NewLeader { cell: 1, lag: 0 }, Step::Deliver(0)],
     ];
     assert_needs(Omission::SameLead, Violation::TwinWithoutSite, &steps);
+}
+
+#[test]
+fn a_cell_that_asks_for_a_site_of_another_cell_is_told_to_retry() {
+    let site = SiteId::new("berlin").unwrap();
+    let row = SiteRow { cell: cell_id(1), ..SiteRow::new(EnrolmentPolicy::Registered, 0) };
+    assert_eq!(check_may_ask(cell_id(1), &site, Some(&row)), Ok(()));
+    assert!(matches!(check_may_ask(cell_id(2), &site, Some(&row)), Err(Refusal::Unavailable { .. })));
+
+    let not_found = Err(Refusal::SiteNotFound { site: site.clone() });
+    assert_eq!(check_may_ask(cell_id(1), &site, Some(&SiteRow { deleting: true, ..row })), not_found);
+    assert_eq!(check_may_ask(cell_id(1), &site, None), not_found);
 }
