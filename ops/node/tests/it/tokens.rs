@@ -105,12 +105,15 @@ async fn a_token_ends_by_itself_and_whoever_has_it_hears_so() {
     let made =
         admin.post("tokens", json!({"name": "brief", "scope": "read", "expiresInSeconds": 1})).expect(201).json();
     let brief = with_token(&admin, made["token"].as_str().unwrap());
-    assert!(made["expiresAt"].is_string() && made["expired"] == false);
+    assert!(made["expiresAt"].is_string());
+    admin.post("tokens", json!({"name": "lasting", "scope": "read", "expiresInSeconds": 86_400})).expect(201);
     until("the token expires", || brief.get("sites").status != 200);
     assert_eq!(brief.get("sites").problem(401), "token-expired");
     // Only a client that has the secret hears so.
     assert_eq!(with_token(&admin, "twm.brief.x").get("sites").problem(401), "unauthorized");
-    assert_eq!(admin.get("tokens").expect(200).json()["tokens"][1]["expired"], true);
+    let tokens = &admin.get("tokens").expect(200).json()["tokens"];
+    assert_eq!([&tokens[1]["name"], &tokens[1]["expired"]], [&json!("brief"), &json!(true)]);
+    assert_eq!([&tokens[2]["name"], &tokens[2]["expired"]], [&json!("lasting"), &json!(false)]);
     world.node.shutdown().await;
 }
 
