@@ -34,7 +34,7 @@ async fn a_client_that_reads_nothing_is_bounded_and_holds_up_nobody() {
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     register(&world.node, "t", 1_000).await;
     let client = world.client();
-    let batch = Batch::open(&client);
+    let batch = Batch::open_with_small_buffers(&client);
     let sender = send_endlessly(&batch);
     until("a window, full", || client.metric::<u64>("twinmesh_batch_update_items_in_flight") >= 4_096);
     assert_eq!(client.metric::<u64>("twinmesh_batch_update_items_in_flight"), 4_096, "and no fuller");
@@ -55,7 +55,7 @@ async fn a_client_that_reads_nothing_is_disconnected() {
     let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
     register(&world.node, "t", 1_000).await;
     let client = world.client();
-    let batch = Batch::open(&client);
+    let batch = Batch::open_with_small_buffers(&client);
     let sender = send_endlessly(&batch);
     until("the connection is closed", || sender.is_finished());
     until("the batch ends", || client.metric::<u64>("twinmesh_batch_updates_open") == 0);

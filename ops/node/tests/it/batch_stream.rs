@@ -5,6 +5,7 @@ use std::io::{BufReader, Read, Write as _};
 use std::net::{Shutdown, TcpStream};
 
 use serde_json::{Value, json};
+use socket2::{Domain, Socket, Type};
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::value::Value as TwinValue;
@@ -40,7 +41,19 @@ impl Batch {
 
     /// At another path below `/api/v1/`.
     pub fn open_at(client: &Client, path: &str) -> Self {
-        let mut to = client.connect();
+        Self::open_on(client.connect(), client, path)
+    }
+
+    /// On a connection whose buffers hold few results. Loopback's large segments otherwise grow them to megabytes.
+    pub fn open_with_small_buffers(client: &Client) -> Self {
+        let socket = Socket::new(Domain::for_address(client.addr), Type::STREAM, None).unwrap();
+        socket.set_recv_buffer_size(16 << 10).unwrap();
+        socket.set_tcp_mss(1_400).unwrap();
+        socket.connect(&client.addr.into()).unwrap();
+        Self::open_on(socket.into(), client, PATH)
+    }
+
+    fn open_on(mut to: TcpStream, client: &Client, path: &str) -> Self {
         to.write_all(head_at(path, &client.token, "Transfer-Encoding: chunked").as_bytes()).unwrap();
         let results = Results::new(to.try_clone().unwrap());
         Self { to, results }

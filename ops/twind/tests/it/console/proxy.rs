@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use twin_testkit::blocking::until;
 use twin_testkit::ports::free_port;
 use twin_visible_skip::skipped;
@@ -24,6 +24,15 @@ const SIGN_ON: &str = r#"
     location = /login { default_type text/plain; add_header Set-Cookie "sso=yes; Path=/"; return 200; }
     location / { return 404; }"#;
 
+/// Serves the node's API description with only the operation that the test tries. The page takes seconds of CPU time to load all of them.
+fn short_description_location(dir: &Path, node_url: &str) -> &'static str {
+    let mut response = ureq::get(format!("{node_url}/docs/openapi.json")).call().unwrap();
+    let mut description: Value = response.body_mut().read_json().unwrap();
+    description["paths"].as_object_mut().unwrap().retain(|path, _| path == "/healthz");
+    fs::write(dir.join("description.json"), description.to_string()).unwrap();
+    "location = /twins/docs/openapi.json { default_type application/json; alias description.json; }"
+}
+
 struct Nginx(Child);
 
 impl Nginx {
@@ -35,7 +44,8 @@ impl Nginx {
         let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             .map(|kind| format!("{kind}_temp_path {kind};"))
             .concat();
-        let server = format!("server {{ listen 127.0.0.1:{port}; {SIGN_ON} {location} }}");
+        let description = short_description_location(dir, node_url);
+        let server = format!("server {{ listen 127.0.0.1:{port}; {SIGN_ON} {location} {description} }}");
         let config = format!(
             "daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; {temporary} {server} }}"
         );
@@ -90,6 +100,7 @@ fn the_console_works_under_a_sub_path_over_plain_http_beside_a_sign_on_cookie_an
     browser.press_until("Preview list", "client_max_body_size");
 
     browser.open(&format!("http://{PLAIN_HOST}:{port}/twins/docs#/health/health"));
+    browser.shows("Try it out");
     browser.press("Try it out");
     browser.press_until("Execute", r#""status": "alive""#);
     browser.shows(&format!("http://{PLAIN_HOST}:{port}/twins/healthz"));
