@@ -71,10 +71,10 @@ async fn a_client_that_reads_late_gets_every_result() {
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     register(&world.node, "t", 1_000).await;
     let client = world.client();
-    let batch = Batch::open(&client);
+    let batch = Batch::open_with_small_buffers(&client);
     let mut to = batch.to().try_clone().unwrap();
     let sender = std::thread::spawn(move || {
-        for round in 0..60 {
+        for round in 0..20 {
             let text: String = (0..1_000).map(|n| setting(&format!("t-{n}"), round)).collect();
             write!(to, "{:x}\r\n{text}\r\n", text.len()).unwrap();
         }
@@ -88,11 +88,11 @@ async fn a_client_that_reads_late_gets_every_result() {
         let now = items();
         std::mem::replace(&mut before, now) == now && now > 0 || now > 12_000
     });
-    assert!(before < 60_000, "it would take more than the sockets hold to see anything");
+    assert!(before < 20_000, "it would take more than the sockets hold to see anything");
     let mut batch = batch;
     let results: Vec<_> = std::iter::from_fn(|| batch.next()).collect();
     sender.join().unwrap();
-    assert_eq!(results.len(), 60_000);
+    assert_eq!(results.len(), 20_000);
     assert!(results.iter().enumerate().all(|(n, result)| result["desiredVersion"] == n / 1_000 + 2));
     world.node.shutdown().await;
 }

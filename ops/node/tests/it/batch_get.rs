@@ -84,7 +84,8 @@ async fn a_reading_shows_what_was_committed_before_its_line_was_sent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_large_twins_whose_readings_nobody_takes_a_batch_holds_few() {
-    const ITEMS: usize = 10_000;
+    // 32 MB of results, several times what the sockets and the window hold.
+    const ITEMS: usize = 1_000;
     // Of 4 MiB.
     const IN_FLIGHT_MAX: u64 = 150;
     let world = World::start().await;
