@@ -106,7 +106,8 @@ async fn a_token_ends_by_itself_and_whoever_has_it_hears_so() {
         admin.post("tokens", json!({"name": "brief", "scope": "read", "expiresInSeconds": 1})).expect(201).json();
     let brief = with_token(&admin, made["token"].as_str().unwrap());
     assert!(made["expiresAt"].is_string());
-    admin.post("tokens", json!({"name": "lasting", "scope": "read", "expiresInSeconds": 86_400})).expect(201);
+    let lasting = admin.post("tokens", json!({"name": "lasting", "scope": "read", "expiresInSeconds": 86_400}));
+    assert_eq!(lasting.expect(201).json()["expired"], false);
     until("the token expires", || brief.get("sites").status != 200);
     assert_eq!(brief.get("sites").problem(401), "token-expired");
     // Only a client that has the secret hears so.
