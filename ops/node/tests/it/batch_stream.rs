@@ -5,7 +5,6 @@ use std::io::{BufReader, Read, Write as _};
 use std::net::{Shutdown, TcpStream};
 
 use serde_json::{Value, json};
-use socket2::{Domain, Socket, Type};
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::value::Value as TwinValue;
@@ -46,11 +45,11 @@ impl Batch {
 
     /// On a connection whose buffers hold few results. Loopback's large segments otherwise grow them to megabytes.
     pub fn open_with_small_buffers(client: &Client) -> Self {
-        let socket = Socket::new(Domain::for_address(client.addr), Type::STREAM, None).unwrap();
-        socket.set_recv_buffer_size(16 << 10).unwrap();
-        socket.set_tcp_mss(1_400).unwrap();
-        socket.connect(&client.addr.into()).unwrap();
-        Self::open_on(socket.into(), client, PATH)
+        let to = client.connect_with(|socket| {
+            socket.set_recv_buffer_size(16 << 10).unwrap();
+            socket.set_tcp_mss(1_400).unwrap();
+        });
+        Self::open_on(to, client, PATH)
     }
 
     fn open_on(mut to: TcpStream, client: &Client, path: &str) -> Self {

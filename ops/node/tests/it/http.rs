@@ -126,6 +126,15 @@ impl Client {
         stream
     }
 
+    /// Connects after `configure` has set the socket's options.
+    pub fn connect_with(&self, configure: impl FnOnce(&Socket)) -> TcpStream {
+        let socket = Socket::new(Domain::for_address(self.addr), Type::STREAM, None).unwrap();
+        configure(&socket);
+        socket.connect(&self.addr.into()).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        socket.into()
+    }
+
     /// Sends a request and reads the head of the answer.
     pub fn open(&self, method: &str, path: &str) -> (u16, Vec<(String, String)>, BufReader<TcpStream>) {
         self.open_with(method, path, "")
@@ -159,12 +168,7 @@ impl Client {
 
     /// Opens an event stream over a connection that takes little that is not read.
     pub fn observe_narrowly(&self, path: &str) -> Events {
-        let socket = Socket::new(Domain::for_address(self.addr), Type::STREAM, None).unwrap();
-        socket.set_recv_buffer_size(4096).unwrap();
-        socket.connect(&self.addr.into()).unwrap();
-        let stream = TcpStream::from(socket);
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        self.events_of(stream, path, "")
+        self.events_of(self.connect_with(|socket| socket.set_recv_buffer_size(4096).unwrap()), path, "")
     }
 
     /// Takes up an event stream after the event with this id.
