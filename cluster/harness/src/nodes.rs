@@ -1,7 +1,7 @@
 //! Nodes of a cluster for tests, each with its own storage and its own socket on 127.0.0.1.
 
 use std::fmt::Display;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -102,6 +102,8 @@ impl Member {
         peers: PeersOptions,
     ) -> Self {
         let (socket, wire) = (peers.addr, peers.advertise.as_ref().unwrap().parse().unwrap());
+        // On a restart, the stopped node's socket closes only when its Raft threads have ended, which `shutdown` does not wait for.
+        until("the node's port is free", || UdpSocket::bind(socket).is_ok()).await;
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
         let storage =
