@@ -178,7 +178,7 @@ impl Member {
             state_format,
             encrypts: Some(false),
             renewed: None,
-            features: Vec::new(),
+            features: features().names(),
         };
         join(&[self.wire.to_string()], &key.as_guest(&token.ca).unwrap(), &request).await
     }

@@ -17,7 +17,8 @@ use twin_core::refusal::Refusal;
 use twin_storage::{
     ClusterFeature, DirectoryDisk, FORMAT_NAMED_FEATURES, FORMAT_READ, FORMAT_VERSION, Storage, StorageOptions,
 };
-use twin_testkit::wait_for;
+use twin_testkit::{until, wait_for};
+use twin_wires::TestNetwork;
 
 /// Answers which cell was asked and whether its node leads, and panics the first time that a cell seals a site.
 struct Probe {
@@ -93,6 +94,23 @@ async fn a_named_feature_waits_for_all_nodes_and_then_keeps_older_ones_out() {
     let downgraded = NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await;
     assert!(matches!(downgraded, Err(StartError::UnsupportedFeature(name)) if name == "probe"));
     three.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_node_supports_its_features_from_the_moment_it_is_admitted() {
+    let wires = TestNetwork::new().unwrap();
+    let first = Member::found(&wires).await;
+    until("the first node serves", || first.cluster.is_ready()).await;
+    // The admitted nodes never start, so their join requests are all that the cluster knows of them.
+    let admit = async |name| {
+        let directory = tempfile::tempdir().unwrap();
+        first.admit(&first.invite().await, name, directory.path(), free(), FORMAT_READ).await.map(drop)
+    };
+
+    admit("n2").await.unwrap();
+    assert_eq!(first.cluster.registry().require_feature(ClusterFeature::CONTENT_RATES).await, Ok(()));
+    admit("n3").await.expect("a node of the same release may join once the feature is in use");
+    first.cluster.node().shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
