@@ -1,5 +1,7 @@
 //! Steering changes: begin, pause, resume, cancel, revert.
 
+use std::sync::atomic::Ordering;
+
 use ring::digest::{SHA256, digest};
 use twin_cluster::FIRST_CELL;
 use twin_consensus::WriteGuard;
@@ -174,13 +176,15 @@ impl Changes {
     /// # Errors
     /// As [`Self::pause`].
     pub async fn resume(&self, id: &ChangeId) -> Result<ChangeView, ChangeError> {
-        self.update_unless_over(id, |row| {
+        let resumed = self.update_unless_over(id, |row| {
             row.is_overruled |= matches!(row.hold.take(), Some(PauseReason::Rule(_)));
             if row.stage == ChangeStage::Listing && row.twins > 0 {
                 row.stage = ChangeStage::Gathering(None);
             }
-        })
-        .await
+        });
+        let resumed = resumed.await;
+        self.state.resumes.fetch_add(1, Ordering::SeqCst);
+        resumed
     }
 
     /// Ends a change. What it has changed stays so. Done twice it changes nothing.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -30,11 +31,13 @@ impl Changes {
     /// [`ChangeError::NotFound`], and [`Refusal::Busy`] while other scans hold all permits.
     pub async fn counts(&self, id: &ChangeId) -> Result<Arc<ChangeCounts>, ChangeError> {
         self.cell.confirm_committed().await?;
+        // Read before the row, so that a count is never attributed to a later pause.
+        let resumes = self.state.resumes.load(Ordering::SeqCst);
         let row = self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
         let clock = self.cell.clock();
         let known = self.state.counted.lock().get(id).cloned();
-        // Counts from before a pause would misreport what a resume changes next.
-        let paused_in = row.hold.as_ref().map(|_| row.wave);
+        // Counts from before a pause would misreport why it happened, and what a resume changes next.
+        let paused_in = row.hold.as_ref().map(|_| (row.wave, resumes));
         let stage = (row.number, row.is_over(), paused_in);
         if let Some(known) = known.filter(|known| (known.number, known.is_over, known.paused_in) == stage) {
             let age = clock.monotonic().saturating_sub(known.at);

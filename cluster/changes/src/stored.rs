@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,6 +38,8 @@ pub struct ChangesState {
     pub(crate) listed: Mutex<BTreeSet<ChangeId>>,
     /// Latest counts of each change.
     pub(crate) counted: Mutex<HashMap<ChangeId, CachedChangeCounts>>,
+    /// How often any change was resumed here, which tells one pause from the next.
+    pub(crate) resumes: AtomicU64,
     /// Held while counts are renewed for the list of all changes.
     pub(crate) recounting: tokio::sync::Mutex<()>,
     /// Earlier counts, by the number of the change.
@@ -59,8 +62,8 @@ pub(crate) struct CachedChangeCounts {
     pub(crate) number: u64,
     /// Had the change ended before the count?
     pub(crate) is_over: bool,
-    /// The wave in which the change was paused before the count.
-    pub(crate) paused_in: Option<u32>,
+    /// If the change was paused before the count: its wave, and [`ChangesState::resumes`].
+    pub(crate) paused_in: Option<(u32, u64)>,
     pub(crate) counts: Arc<ChangeCounts>,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use twin_changes::Changes;
@@ -29,11 +29,13 @@ use twin_wires::TestNetwork;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// A wall clock that can be put forward.
+/// A wall clock that can be put forward, and a monotonic one that can gain `step_ms` with each reading.
 #[derive(Default)]
 struct ClockAhead {
     clocks: SystemClock,
     by_ms: AtomicI64,
+    step_ms: AtomicU64,
+    gained_ms: AtomicU64,
 }
 
 impl Clock for ClockAhead {
@@ -42,7 +44,8 @@ impl Clock for ClockAhead {
     }
 
     fn monotonic(&self) -> Duration {
-        self.clocks.monotonic()
+        let gained_ms = self.gained_ms.fetch_add(self.step_ms.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.clocks.monotonic() + Duration::from_millis(gained_ms)
     }
 }
 
@@ -395,4 +398,31 @@ async fn at_the_limit_a_change_that_never_got_a_usable_list_makes_room() {
     changes.start(&id("new"), listed(), "t").await.unwrap();
     let cancelled = changes.list().await.unwrap().into_iter().filter(|change| change.state == ChangeState::Cancelled);
     assert_eq!(cancelled.map(|change| change.id).collect::<Vec<_>>(), [name(2)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn counts_from_one_pause_are_not_reused_in_the_next() {
+    let (clock, directory) = (Arc::<ClockAhead>::default(), tempfile::tempdir().unwrap());
+    let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
+    let options = ClusterOptions { features: features(), ..ClusterOptions::default() };
+    let cluster = NodeHandle::start(storage, options, clock.clone()).await.unwrap().first_cell();
+    let world = World { directory, cluster };
+    furnish(&world.cluster, 1, 2).await;
+    let (changes, change) = (world.cluster.feature::<Changes>(), id("price"));
+    let mut plan = plan("true", r#"{"price": 2}"#);
+    (plan.rule.next_applied, plan.rule.settle_ms) = (Some(10_000), HOUR_MS.unsigned_abs());
+    changes.start(&change, plan, "t").await.unwrap();
+    let pending = async || changes.counts(&change).await.unwrap().total.pending;
+    wait_for("both labels are pending", pending, |pending| *pending == 2).await;
+
+    // A count that takes a second is cached for several.
+    changes.pause(&change).await.unwrap();
+    clock.step_ms.store(1000, Ordering::Relaxed);
+    assert_eq!(pending().await, 2);
+    clock.step_ms.store(0, Ordering::Relaxed);
+
+    changes.resume(&change).await.unwrap();
+    steer(&world, "l-0-0", r#"{"price": 3}"#).await;
+    changes.pause(&change).await.unwrap();
+    assert_eq!(pending().await, 1, "the other label is superseded");
 }
