@@ -313,3 +313,6 @@ pub const REDIRECT_LIFE: Duration = Duration::from_secs(90);
 pub const REST_AFTER_MOVE: Duration = Duration::from_secs(3600);
 /// Deleted twins that a session remembers for its gateway: 32 KiB of ids at most. Beyond that, a box checks all of its twins.
 pub const SESSION_DELETIONS_MAX: usize = 256;
+
+/// Shared causes of offline devices, such as buses and brokers, that a site's counts keep apart.
+pub const OFFLINE_CAUSES_MAX: usize = 8;

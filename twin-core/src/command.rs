@@ -5,6 +5,7 @@ mod answer;
 use std::sync::Arc;
 
 use crate::alarm::Alarm;
+use crate::availability::Declaration;
 use crate::credentials::DeviceCredentials;
 use crate::fleet_change::FleetChangeStep;
 use crate::history::{Author, AuthoredCommand};
@@ -14,6 +15,7 @@ use crate::once::IdempotentChange;
 use crate::op::Op;
 use crate::path::Path;
 use crate::payload::Payload;
+use crate::provenance::Provenance;
 use crate::report::PackedReport;
 use crate::value::Value;
 use crate::view::ViewAudience;
@@ -244,6 +246,8 @@ pub enum TwinCommand {
         last: Seq,
         /// The alarm; `None` if the gateway has lost these numbers for good, so that they count as seen.
         alarm: Option<Box<Alarm>>,
+        /// The alarm's age.
+        provenance: Provenance,
     },
     /// The latest alarms.
     ReadAlarms,
@@ -259,6 +263,8 @@ pub enum TwinCommand {
         name: String,
         /// Payload.
         payload: Payload,
+        /// The event's age.
+        provenance: Provenance,
     },
     /// An event from a client that is not the twin's only sender, and so has no sequence numbers. Sent twice, it appears twice.
     UnnumberedEvent {
@@ -282,6 +288,13 @@ pub enum TwinCommand {
         gateway: GatewayId,
         /// See [`HeadRow::listens`](crate::rows::HeadRow::listens).
         listens: u32,
+    },
+    /// The attached gateway declares the device's availability.
+    Declare {
+        /// The authenticated gateway.
+        gateway: GatewayId,
+        /// The declaration.
+        declaration: Box<Declaration>,
     },
     /// Keeps what is said of the device that no section holds.
     Note(DeviceNote),
@@ -382,19 +395,6 @@ impl TwinCommand {
             return command.is_read();
         }
         matches!(self, Self::Read | Self::View { .. } | Self::ReadDelta { .. } | Self::ReadAlarms)
-    }
-
-    /// Does the command show that the device is alive?
-    pub fn is_of_device(&self) -> bool {
-        matches!(
-            self,
-            Self::Attach { .. }
-                | Self::State { .. }
-                | Self::Report { .. }
-                | Self::Alarm { .. }
-                | Self::Event { .. }
-                | Self::UnnumberedEvent { .. }
-        )
     }
 
     /// Is this an event that needs most of an entry for itself?

@@ -1,10 +1,11 @@
 //! The twin as people and gateways read it.
 
+use crate::availability::StoredAvailability;
 use crate::ids::{GatewayId, SiteId, TwinId};
 use crate::numbers::{AttachmentNo, Incarnation, Version, WallTime};
 use crate::value::Value;
 
-/// A committed reading of a twin. What lives in sessions (connection state, last activity) is added where it is rendered for REST.
+/// A committed reading of a twin. What lives in sessions (the connection state) is added where it is rendered for REST.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TwinDocument {
     /// The twin's id.
@@ -41,8 +42,10 @@ pub struct TwinDocument {
     pub attachment: AttachmentNo,
     /// When `reported` last changed.
     pub reported_at: WallTime,
-    /// When the device was last heard, as far as the active grain knows: at least `reported_at`.
+    /// When the device was last heard; zero: never.
     pub last_activity: WallTime,
+    /// The availability that the gateway has declared.
+    pub availability: Option<Box<StoredAvailability>>,
     /// The model that the device says it is; empty: none.
     pub model_id: String,
     /// Why the back office enabled or disabled the device, in its words.

@@ -1,6 +1,7 @@
 //! Events published to observers and gateways after the commit.
 
 use crate::alarm::RecordedAlarm;
+use crate::availability::StoredAvailability;
 use crate::ids::{GatewayId, SiteId, TwinId};
 use crate::json::compact_len_at_most;
 use crate::numbers::{AttachmentNo, Incarnation, Version, WallTime};
@@ -112,6 +113,11 @@ pub enum TwinEventKind {
     Detached {
         /// The gateway that detached the device.
         gateway: GatewayId,
+    },
+    /// The gateway declared another availability of the device.
+    Availability {
+        /// The new availability.
+        availability: Box<StoredAvailability>,
     },
     /// An alarm.
     Alarm {

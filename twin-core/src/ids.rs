@@ -12,6 +12,9 @@ use crate::limits::{
     TWIN_ID_BYTES_MAX,
 };
 
+/// Name of the gateway that a node is for a site's MQTT devices.
+pub const MQTT_GATEWAY: &str = "mqtt";
+
 /// Why a name is invalid. The message gives the value and the rule that it violates.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {

@@ -6,6 +6,7 @@
 //! that step function one command at a time, through two small traits.
 
 pub mod alarm;
+pub mod availability;
 pub mod clock;
 pub mod command;
 pub mod content;
@@ -30,6 +31,7 @@ pub mod once;
 pub mod op;
 pub mod path;
 pub mod payload;
+pub mod provenance;
 pub mod rate_text;
 pub mod recovery;
 pub mod refusal;

@@ -48,9 +48,14 @@ pub const EVENT_BYTES_MAX: usize = 640 * 1024;
 pub const LARGE_EVENT_BYTES: usize = 128 * 1024;
 /// Largest payload of a method call to such a device, and of its answer. Azure IoT Hub's bound.
 pub const CALL_BYTES_MAX: usize = 128 * 1024;
-/// Greatest age of the time at which a twin's rows say that its device was heard. Whoever reports says it with each
-/// report.
-pub const HEARD_EVERY: Duration = Duration::from_secs(600);
+/// Longest reason for an offline device or an unknown value: one line on a screen.
+pub const AVAILABILITY_REASON_BYTES_MAX: usize = 200;
+/// Longest name of a part that several offline devices share, which also names their alarm.
+pub const AVAILABILITY_CAUSE_BYTES_MAX: usize = 96;
+/// Unknown values that a twin lists. A device with more has an obvious fault.
+pub const UNKNOWN_VALUES_MAX: usize = 32;
+/// Declarations of availability in one request.
+pub const DECLARATIONS_MAX: usize = 512;
 /// Longest text that a hub keeps of a device: the id of its model, and the reason for its status.
 pub const NOTE_BYTES_MAX: usize = 512;
 /// Largest payload of an alarm: it says what is wrong, it is no log file. Small, so that the share of each budget that is kept for

@@ -10,7 +10,7 @@ pub use marks::HighWaterMarks;
 
 use crate::command::MessageSender;
 use crate::ids::GatewayId;
-use crate::numbers::{AttachmentNo, Boot, OutboxId, Seq, Stay};
+use crate::numbers::{AttachmentNo, Boot, OutboxId, Seq, Stay, WallTime};
 use crate::refusal::Refusal;
 
 crate::record! {
@@ -37,6 +37,8 @@ crate::record! {
         pub events: Option<Seq> = Some(Seq::default()),
         /// The twin was restored from a backup, and no event of this gateway came since: those before the next one may be lost.
         pub recovered: bool = false,
+        /// In the mark of the hot row: when the device was last heard, unless that is when `reported` last changed. Zero: never.
+        pub heard_at: Option<WallTime> = None,
     }
 }
 
@@ -91,6 +93,7 @@ impl HighWaterMark {
             event_boot: Boot::default(),
             events,
             recovered: false,
+            heard_at: None,
         }
     }
 

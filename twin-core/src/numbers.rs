@@ -101,6 +101,12 @@ impl WallTime {
     pub fn plus(self, by: Duration) -> Self {
         Self::new(self.get().saturating_add(i64::try_from(by.as_millis()).unwrap_or(i64::MAX)))
     }
+
+    /// The time so many milliseconds earlier, but not before 1970.
+    #[must_use]
+    pub fn minus_ms(self, ms: u64) -> Self {
+        Self::new(self.get().saturating_sub_unsigned(ms).max(0))
+    }
 }
 
 /// A gateway's period of serving one device, identified by the gateway's boot and a counter within it.

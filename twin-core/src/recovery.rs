@@ -126,6 +126,10 @@ impl CounterRaise {
         head.last_call = CallNo::new(self.number(head.last_call.get()));
         // The callers that waited for them are gone.
         head.open_calls.clear();
+        // A gateway numbers its declarations for one run, and may have restarted since the backup.
+        if let Some(availability) = &mut head.availability {
+            availability.number = 0;
+        }
         for DesiredRejection { version, .. } in &mut head.rejections {
             *version = self.version(*version);
         }

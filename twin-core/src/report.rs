@@ -12,6 +12,7 @@ use crate::limits::NESTING_MAX;
 use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 use crate::op::Op;
 use crate::path::Path;
+use crate::provenance::Provenance;
 use crate::value::Value;
 
 /// Why bytes are no report.
@@ -46,7 +47,7 @@ pub enum ReportError {
 pub struct PackedReport {
     paths: Arc<[Path]>,
     ops: Bytes,
-    age_ms: u32,
+    provenance: Provenance,
 }
 
 impl PartialEq for PackedReport {
@@ -61,8 +62,8 @@ pub struct PackedOps {
     ops: Bytes,
     /// The highest index of a path.
     highest: Option<u64>,
-    /// Time that the report has waited in its gateway.
-    pub age_ms: u32,
+    /// The report's age and origin.
+    pub provenance: Provenance,
 }
 
 impl PackedOps {
@@ -79,7 +80,7 @@ impl PackedOps {
                 RawOp::Remove => {}
             }
         }
-        Ok(Self { ops: bytes.slice(from..reader.at()), highest, age_ms: 0 })
+        Ok(Self { ops: bytes.slice(from..reader.at()), highest, provenance: Provenance::default() })
     }
 }
 
@@ -130,21 +131,30 @@ impl PackedReport {
     }
 
     /// Builds a report from operations and the table that their paths are in.
-    pub fn over(paths: Arc<[Path]>, PackedOps { ops, highest, age_ms }: PackedOps) -> Result<Self, ReportError> {
+    pub fn over(paths: Arc<[Path]>, PackedOps { ops, highest, provenance }: PackedOps) -> Result<Self, ReportError> {
         match highest {
             Some(index) if index >= paths.len() as u64 => Err(ReportError::UnknownPath { index, known: paths.len() }),
-            _ => Ok(Self { paths, ops, age_ms }),
+            _ => Ok(Self { paths, ops, provenance }),
         }
     }
 
-    /// Time that the report has waited in its gateway, in milliseconds. Zero for a fresh report, and for one from an earlier SDK.
-    pub fn age_ms(&self) -> u32 {
-        self.age_ms
+    /// The report's age and origin.
+    pub fn provenance(&self) -> Provenance {
+        self.provenance
     }
 
-    /// Sets the report's age.
-    pub fn aged(self, age_ms: u32) -> Self {
-        Self { age_ms, ..self }
+    /// Sets the report's age and origin.
+    #[must_use]
+    pub fn with_provenance(self, provenance: Provenance) -> Self {
+        Self { provenance, ..self }
+    }
+
+    /// The report with only those operations that `keep` accepts.
+    #[must_use]
+    pub fn filtered(&self, keep: impl FnMut(&Op) -> bool) -> Self {
+        let mut ops = self.unpack();
+        ops.retain(keep);
+        Self::from(&ops[..]).with_provenance(self.provenance)
     }
 
     /// The report's encoded length as received, in bytes.
@@ -183,7 +193,7 @@ impl PackedReport {
             at += 1;
         }
         // No larger than it is: it may be a small part of what came.
-        Self { paths: paths.into(), ops: ops.into_boxed_slice().into(), age_ms: 0 }
+        Self { paths: paths.into(), ops: ops.into_boxed_slice().into(), provenance: Provenance::default() }
     }
 
     /// The paths of its operations, in their order.
@@ -214,7 +224,11 @@ impl From<&[Op]> for PackedReport {
         if let Err(error) = rmp_serde::encode::write(&mut bytes, &wire) {
             unreachable!("plain operations always encode to memory: {error}");
         }
-        Self { paths: ops.iter().map(|op| op.path().clone()).collect(), ops: bytes.into(), age_ms: 0 }
+        Self {
+            paths: ops.iter().map(|op| op.path().clone()).collect(),
+            ops: bytes.into(),
+            provenance: Provenance::default(),
+        }
     }
 }
 

@@ -13,6 +13,7 @@ mod hot_head;
 
 pub use hot::HotRow;
 
+use crate::availability::StoredAvailability;
 use crate::convergence::DesiredRejection;
 use crate::ids::{GatewayId, SiteId};
 use crate::later_writes::LaterWrites;
@@ -211,7 +212,7 @@ record! {
         pub keys: Vec<KeyRecord> = Vec::new(),
         /// The subscriptions of an MQTT device, kept while it is disconnected. The bits are MQTT's (`transports/mqtt`).
         pub listens: u32 = 0,
-        /// When the device was last heard, as far as `reported` does not say it. Up to [`HEARD_EVERY`](crate::limits::HEARD_EVERY) old.
+        /// The device was heard at this time or later: see [`HighWaterMark::heard_at`](crate::mark::HighWaterMark::heard_at).
         pub heard_at: WallTime = WallTime::default(),
         /// The model that the device says it is; empty: none.
         pub model_id: String = String::new(),
@@ -219,6 +220,8 @@ record! {
         pub status_reason: String = String::new(),
         /// The properties that were written while changes of many twins were open.
         pub later_writes: LaterWrites = LaterWrites::default(),
+        /// The availability that the gateway has declared. Boxed, as most twins have none.
+        pub availability: Option<Box<StoredAvailability>> = None,
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod alarm;
 mod attach;
+mod availability;
 mod both;
 mod calls;
 mod device;
@@ -170,10 +171,13 @@ impl Twin {
             TwinCommand::By(authored) => return self.step(authored.command, context).by(&authored.author),
             _ => {}
         }
-        let is_of_device = command.is_of_device();
+        let evidence_at = self.activity_age_ms(&command).map(|age_ms| context.now.minus_ms(age_ms));
+        let heard_before = self.life.as_deref().map(ExistingTwin::heard_at).unwrap_or_default();
         let mut effect = self.effect_of(command, context);
-        if is_of_device && let (Ok(effect), Some(life)) = (&mut effect, self.life.as_deref_mut()) {
-            life.heard(&mut effect.changed, context.now);
+        if let (Ok(effect), Some(life)) = (&mut effect, self.life.as_deref_mut())
+            && !effect.changed.is_empty()
+        {
+            life.note_activity(heard_before, evidence_at, &mut effect.changed);
         }
         self.step_of(effect, context)
     }
@@ -277,18 +281,21 @@ impl Twin {
             TwinCommand::Report { sender, first, last, report } => {
                 self.life_mut()?.state(&sender, first, last, StateMessageContent::Report(report), context)
             }
-            TwinCommand::Alarm { sender, first, last, alarm } => {
+            TwinCommand::Alarm { sender, first, last, alarm, .. } => {
                 self.life_mut()?.alarm(&sender, first, last, alarm, context)
             }
             TwinCommand::ReadAlarms => {
                 Ok(CommandEffect::unchanged(CommandAnswer::Alarms(self.life()?.alarms.kept().cloned().collect())))
             }
-            TwinCommand::Event { sender, boot, seq, name, payload } => {
+            TwinCommand::Event { sender, boot, seq, name, payload, .. } => {
                 self.life_mut()?.event(sender, boot, seq, name, payload)
             }
             TwinCommand::UnnumberedEvent { site, name, payload } => self.life()?.unnumbered_event(&site, name, payload),
             TwinCommand::DesiredDelivered { gateway, version } => self.life_mut()?.delivered(&gateway, version),
             TwinCommand::Listens { gateway, listens } => self.life_mut()?.listens(&gateway, listens),
+            TwinCommand::Declare { gateway, declaration } => {
+                self.life_mut()?.declare(&gateway, *declaration, context.now)
+            }
             TwinCommand::Note(note) => self.life_mut()?.note(note),
             TwinCommand::Will(change) => self.life_mut()?.will(*change, context),
             TwinCommand::CallMethod { method, payload, timeout_ms: _ } => self.life_mut()?.call(method, &payload),

@@ -3,7 +3,7 @@
 //! A view is a MessagePack array that only ever grows at its end:
 //! `[incarnation, attachment, tags version, delivered, acked, rejections, desired, reported, office]`. The sections are the bytes
 //! that they are stored as, each behind its length, so that a reader of one property skips the rest at once. `office` is what
-//! only the back office is shown: `[site, gateway, listens, tags]`; for gateways it is nil.
+//! only the back office is shown: `[site, gateway, listens, tags, availability]`; for gateways it is nil.
 //!
 //! **Invariant:** a view shows what [`Twin::document`](crate::twin::Twin::document) shows of the same twin. The trees are the
 //! definition; the property tests compare the two.
@@ -20,6 +20,7 @@ mod stored;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
+use crate::availability::StoredAvailability;
 use crate::convergence::DesiredRejection;
 use crate::ids::{GatewayId, SiteId};
 use crate::limits::NESTING_MAX;
@@ -265,6 +266,14 @@ impl OpenView<'_> {
         let Some((mut reader, _)) = self.0.office()? else { return Ok(None) };
         let site = record(reader.raw()?)?;
         Ok(Some(Office { site, gateway: record(reader.raw()?)?, listens: record(reader.raw()?)? }))
+    }
+
+    /// The availability that the gateway has declared; `None` also in a gateway's view.
+    pub fn availability(&self) -> Result<Option<StoredAvailability>, ViewError> {
+        let mut reader = self.0.office;
+        let MsgpackToken::Array(5..) = reader.next_item()? else { return Ok(None) };
+        stored::skip(&mut reader, 4)?;
+        record(reader.raw()?)
     }
 
     /// The etag that REST's `If-Match` compares: see [`TwinDocument`](crate::document::TwinDocument::steering_etag).

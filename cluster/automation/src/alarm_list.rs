@@ -181,7 +181,8 @@ impl Automation {
         }
     }
 
-    pub(crate) async fn own_alarms(&self, query: AlarmQuery) -> Result<AlarmPage, Refusal> {
+    /// Lists a page of this cell's alarms.
+    pub async fn own_alarms(&self, query: AlarmQuery) -> Result<AlarmPage, Refusal> {
         let leader = self.leader()?;
         self.cell.confirm_committed().await?;
         let site = query.site.clone();

@@ -13,7 +13,8 @@ use serde::de::DeserializeOwned;
 use twin_automation::limits::{EDIT_BYTES_MAX, SERIES_POINTS_MAX};
 use twin_automation::store::EditRecord;
 use twin_automation::{
-    Agenda, Alarm, Effects, Environment as _, ItemContent, OfflineGateway, Point, SeriesPoints, SiteTime, TurnCounts,
+    Agenda, Alarm, Effects, Environment as _, ItemContent, OfflineGateway, OutageChange, Point, SeriesPoints, SiteTime,
+    TurnCounts,
 };
 use twin_cluster::rows::encode;
 use twin_consensus::CommitCallback;
@@ -31,8 +32,8 @@ use crate::runtime::Runtime;
 
 /// Upper bound of a small row with its key, such as a clock's or a queue's counters.
 const SMALL_ROW_BYTES: usize = 200;
-/// Upper bound of a twin's stored points: four series of up to 28 bytes a point.
-const SERIES_ROW_BYTES: usize = 4 * 28 * SERIES_POINTS_MAX;
+/// Upper bound of a twin's stored points: four series of up to 29 bytes a point.
+const SERIES_ROW_BYTES: usize = 4 * 29 * SERIES_POINTS_MAX;
 
 /// The leader's cache of automation's rows, which can be rebuilt from them.
 #[derive(Default)]
@@ -70,6 +71,7 @@ pub(crate) struct TurnRows {
     /// Encoded items, whether each is an alarm, and its sinks.
     items: Vec<(Bytes, bool, Vec<u64>)>,
     offline_gateways: Vec<OfflineGateway>,
+    outages: Vec<(String, OutageChange)>,
     mail: TurnMail,
     pub(crate) counts: TurnCounts,
     edit: Option<Box<EditRecord>>,
@@ -86,6 +88,7 @@ impl TurnRows {
             points,
             items,
             offline_gateways,
+            outages,
             edit,
             counts,
             ..
@@ -109,6 +112,7 @@ impl TurnRows {
             points,
             items: items.collect(),
             offline_gateways,
+            outages,
             edit,
             counts,
             mail,
@@ -127,7 +131,7 @@ impl TurnRows {
             + series
             + edit
             + self.mail.bytes()
-            + SMALL_ROW_BYTES * (1 + 16 * self.offline_gateways.len())
+            + SMALL_ROW_BYTES * (1 + 16 * (self.offline_gateways.len() + self.outages.len()))
     }
 }
 
@@ -173,7 +177,7 @@ impl<'a> Batch<'a> {
 
     pub(crate) fn add_turn(
         &mut self,
-        TurnRows { site, twin, rows, wake_added, points, items, offline_gateways, edit, mail, .. }: TurnRows,
+        TurnRows { site, twin, rows, wake_added, points, items, offline_gateways, outages, edit, mail, .. }: TurnRows,
     ) {
         // With each change of an agenda, so that a new leader's clock is never behind by more than the failover.
         if !rows.is_empty() && !self.clocks.contains(&site) {
@@ -196,6 +200,9 @@ impl<'a> Batch<'a> {
         }
         for offline in offline_gateways {
             self.note_offline_gateway(&site, offline);
+        }
+        for (cause, change) in outages {
+            self.change_outage(&site, &twin, &cause, change);
         }
         self.add_mail(&site, &twin, mail);
     }

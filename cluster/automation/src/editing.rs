@@ -96,7 +96,7 @@ impl Automation {
         let runtime = self.leader()?.runtime;
         let definitions = runtime.definitions();
         let Some(sink) = definitions.sinks.iter().find(|sink| sink.name == *name) else { return Ok(None) };
-        let item = Item { twin: None, at: self.cell.clock().wall(), content: ItemContent::Test };
+        let item = Item::new(None, self.cell.clock().wall(), ItemContent::Test);
         let sample = [Delivery { site: SiteId::default_site(), stream: runtime.nonce(), sequence: 0, item }];
         let client =
             SinkClient::new(sink, &runtime.settings.sink_hosts, runtime.nonce(), runtime.context.clock.clone());
@@ -104,7 +104,7 @@ impl Automation {
     }
 
     /// Begins the use of automation in the cluster and in this cell, unless it has begun.
-    pub(crate) async fn activate(&self) -> Result<(), FeatureError> {
+    pub async fn activate(&self) -> Result<(), FeatureError> {
         if !self.leader()?.runtime.is_active() {
             self.cell.require(ClusterFeature::AUTOMATION).await?;
             self.cell.ask::<Self>(FIRST_CELL, Request::Activate).await?;

@@ -84,3 +84,10 @@ pub const EDIT_TOKENS_FRESH: Duration = Duration::from_secs(2);
 
 /// Twins that a rule test names.
 pub const EXAMPLES_MAX: usize = 10;
+
+/// Outages of a site that have alarms of their own. Further ones share one.
+pub const OUTAGES_MAX: usize = 16;
+/// Devices that an outage keeps by name: more than fit into its alarm's details.
+pub const OUTAGE_DEVICES_NAMED_MAX: usize = 16;
+/// Bytes of the reason in a site's alarm, which leaves half of the details to names.
+pub const ALARM_REASON_BYTES_MAX: usize = 100;

@@ -6,8 +6,10 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use twin_automation::store::EditPolicy;
 use twin_automation::{DefinitionKind, DefinitionSet, Definitions, Rule, StoredDefinition, TwinFields};
+use twin_cluster::feature::FeatureContext;
 use twin_consensus::refusals::owner_changed;
-use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::availability::AvailabilityState;
+use twin_core::ids::{DefinitionName, GatewayId, SiteId, TwinId};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
@@ -111,7 +113,11 @@ fn scan(Leader { cell, runtime }: &Leader, rule: &Rule) -> Result<RulePreview, R
                 preview.without_agent.push(id.to_string());
             }
             preview.conflicts.extend(rivals.iter().filter(|rival| rival.selects(twin)).map(|rival| rival.name.clone()));
-            let heard_at = || stored.heard_at().ok().flatten().unwrap_or_default();
+            let is_polled = || {
+                let state = stored.availability().ok().flatten().and_then(|stored| stored.declared.state);
+                state == Some(AvailabilityState::Polled) && is_connected(cell, &id, stored)
+            };
+            let heard_at = || if is_polled() { now } else { stored.heard_at().ok().flatten().unwrap_or_default() };
             match rule.holds(twin, || now.get().saturating_sub(heard_at().get()).max(0).cast_unsigned()) {
                 Some(true) => {
                     preview.holds_now += 1;
@@ -139,4 +145,11 @@ fn has_agent(reader: &GroupReader, twin: StoredTwin<'_>) -> Result<bool, Refusal
     let rows = reader.join_keys(&[Family::TwinHead, Family::TwinHot], &[twin_head::key(&id)]).map_err(broken)?;
     let own = StoredTwin { head: rows[0].value(0), hot: rows[0].value(1), desired: None };
     Ok(own.head.is_some() && own.scalar(SectionKind::Reported, &Path::from_keys(["agent"])).map_err(broken)?.is_some())
+}
+
+fn is_connected(cell: &FeatureContext, twin: &str, stored: StoredTwin<'_>) -> bool {
+    let gateway = stored.gateway().ok().flatten();
+    let gateway =
+        gateway.and_then(|(site, name)| Some(GatewayId { site: site.parse().ok()?, name: name.parse().ok()? }));
+    gateway.zip(twin.parse().ok()).is_some_and(|(gateway, twin)| cell.is_connected_through(&gateway, &twin))
 }

@@ -16,7 +16,7 @@ use twin_consensus::refusals::owner_changed;
 use twin_consensus::{CommitCallback, LeaderHandle};
 use twin_core::command::{HookRequestClass, TwinCommand};
 use twin_core::grain::{CommitTicket, HookEffects, HookState, TurnHook};
-use twin_core::ids::{GatewayId, SiteId};
+use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::twin::HookedTurn;
 use twin_core::twin::Twin;
@@ -170,6 +170,14 @@ impl Environment for Runtime {
         let is_connected = is_connected || self.context.is_gateway_removed(gateway);
         let since_ms = since.map_or(0, |since| since.as_millis() as u64).max(self.begun_ms);
         GatewayConnection { is_connected, for_ms: self.monotonic_ms().saturating_sub(since_ms) }
+    }
+
+    fn serves(&self, gateway: &GatewayId, twin: &TwinId) -> bool {
+        self.context.serves(gateway, twin)
+    }
+
+    fn has_system_alarms(&self, site: &SiteId) -> bool {
+        self.context.has_system_alarms(site)
     }
 
     fn mail_bytes(&self, site: &SiteId) -> MailBytes {

@@ -53,7 +53,7 @@ fn load_ledger(Leader { cell, runtime }: &Leader) -> Result<(), Refusal> {
     })
 }
 
-/// Stores the clocks of sites with deadlines, and clears the alarms of sites whose gateways are back.
+/// Stores the clocks of sites with deadlines, and reviews the alarms of sites themselves.
 async fn keep_time(leader: &Leader) {
     loop {
         pause(CLOCK_INTERVAL).await;
@@ -68,7 +68,12 @@ async fn keep_time(leader: &Leader) {
         }
         for site in &alarmed {
             let review = |batch: &mut Batch<'_>| {
-                if leader.is_open(site) { batch.review_site_alarms(site) } else { batch.watch_site_alarms(site) }
+                if leader.is_open(site) {
+                    batch.review_outages(site);
+                    batch.review_site_alarms(site);
+                } else {
+                    batch.watch_site_alarms(site);
+                }
             };
             drop(leader.runtime.write(review).await);
         }

@@ -1,12 +1,13 @@
-//! The alarms of a site itself: one for each rule whose devices are silent because their gateways are offline.
+//! The alarms of a site itself, and among them those of rules whose devices are silent because their gateways are offline.
 
-use twin_automation::limits::CLEARED_ALARMS_MAX;
+use twin_automation::limits::{BACKLOG_AGE_MS, CLEARED_ALARMS_MAX};
 use twin_automation::{
     Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Environment as _, Item, ItemContent, OfflineGateway,
     Stamp, TwinFields,
 };
 use twin_cluster::rows::encode;
 use twin_core::ids::{DefinitionName, GatewayId, GatewayName, SiteId};
+use twin_core::numbers::WallTime;
 use twin_core::record;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
@@ -15,22 +16,25 @@ use twin_storage::families::RowType;
 use crate::batch::{Batch, alarm_row};
 use crate::keys;
 use crate::limits::{GATEWAYS_NAMED_MAX, GATEWAYS_WATCHED_MAX};
+use crate::outages::Outage;
 use crate::settings::count;
 
 record! {
     #[derive(Debug, Default)]
-    struct SiteAlarms {
+    pub(crate) struct SiteAlarms {
         last_number: u64,
         /// The open alarms and the latest cleared ones.
-        alarms: Vec<Alarm>,
+        pub(crate) alarms: Vec<Alarm>,
         /// The offline gateways behind the open alarms, by rule.
-        gateways: Vec<(DefinitionName, GatewayName)>,
+        pub(crate) gateways: Vec<(DefinitionName, GatewayName)>,
+        /// The failed parts that several devices share.
+        pub(crate) outages: Vec<Outage> = Vec::new(),
     }
 }
 
 impl SiteAlarms {
-    fn open_at(&self, rule: &DefinitionName) -> Option<usize> {
-        self.alarms.iter().position(|alarm| alarm.is_open() && alarm.name == rule.as_str())
+    pub(crate) fn open_at(&self, source: AlarmSource, name: &str) -> Option<usize> {
+        self.alarms.iter().position(|alarm| alarm.is_open() && alarm.source == source && alarm.name == name)
     }
 
     fn details(&self, rule: &DefinitionName) -> Value {
@@ -56,19 +60,10 @@ impl Batch<'_> {
         }
         let rule = entry.0.clone();
         row.gateways.push(entry);
-        if row.open_at(&rule).is_none() {
-            row.last_number += 1;
-            let alarm = Alarm::new(
-                row.last_number,
-                AlarmSource::Rule,
-                rule.to_string(),
-                severity,
-                self.runtime.context.clock.wall(),
-            );
+        if row.open_at(AlarmSource::Rule, rule.as_str()).is_none() {
+            let alarm = Alarm::new(0, AlarmSource::Rule, rule.to_string(), severity, self.runtime.context.clock.wall());
             let alarm = alarm.with_details(row.details(&rule));
-            self.announce(site, AlarmChange::Opened, &alarm);
-            row.alarms.push(alarm);
-            count(&self.runtime.settings.counters.alarms_opened, 1);
+            self.open_site_alarm(site, &mut row, alarm);
         }
         self.store_site_alarms(site, row);
     }
@@ -85,17 +80,20 @@ impl Batch<'_> {
             return self.watch_site_alarms(site);
         }
         let is_over = |row: &SiteAlarms, alarm: &Alarm| {
-            alarm.is_open() && row.gateways.iter().all(|(rule, _)| rule.as_str() != alarm.name)
+            alarm.is_open()
+                && alarm.source == AlarmSource::Rule
+                && row.gateways.iter().all(|(rule, _)| rule.as_str() != alarm.name)
         };
         while let Some(at) = row.alarms.iter().position(|alarm| is_over(&row, alarm)) {
-            self.clear_site_alarm(site, &mut row, at, None);
+            self.clear_site_alarm(site, &mut row, at, Stamp { at: self.runtime.context.clock.wall(), by: None });
         }
         self.store_site_alarms(site, row);
     }
 
-    /// Has the ledger watch a site exactly while it has open alarms.
+    /// Has the ledger watch a site exactly while it has outages, or open alarms of rules.
     pub(crate) fn watch_site_alarms(&mut self, site: &SiteId) {
-        if self.site_alarms(site).gateways.is_empty() {
+        let row = self.site_alarms(site);
+        if row.gateways.is_empty() && row.outages.is_empty() {
             self.ledger.alarmed_sites.remove(site);
         } else {
             self.ledger.alarmed_sites.insert(site.clone());
@@ -111,13 +109,18 @@ impl Batch<'_> {
     ) -> Result<Option<Alarm>, Refusal> {
         let mut row = self.site_alarms(site);
         let Some(at) = selector.find(&row.alarms)? else { return Ok(None) };
+        let now = self.runtime.context.clock.wall();
         let alarm = match action {
-            AlarmAction::Clear => self.clear_site_alarm(site, &mut row, at, Some(by)),
+            AlarmAction::Clear => {
+                let alarm = self.clear_site_alarm(site, &mut row, at, Stamp { at: now, by: Some(by) });
+                self.rearm_outage(site, &mut row, &alarm);
+                alarm
+            }
             AlarmAction::Acknowledge => {
                 let alarm = &mut row.alarms[at];
                 if alarm.acknowledged.is_none() {
-                    alarm.acknowledged = Some(Stamp { at: self.runtime.context.clock.wall(), by: Some(by) });
-                    self.announce(site, AlarmChange::Acknowledged, alarm);
+                    alarm.acknowledged = Some(Stamp { at: now, by: Some(by) });
+                    self.announce(site, AlarmChange::Acknowledged, alarm, now);
                 }
                 alarm.clone()
             }
@@ -126,12 +129,23 @@ impl Batch<'_> {
         Ok(Some(alarm))
     }
 
-    fn clear_site_alarm(&mut self, site: &SiteId, row: &mut SiteAlarms, at: usize, by: Option<String>) -> Alarm {
+    /// Numbers an alarm, and opens it.
+    pub(crate) fn open_site_alarm(&mut self, site: &SiteId, row: &mut SiteAlarms, alarm: Alarm) {
+        row.last_number += 1;
+        let is_late = alarm.opened_at < self.runtime.context.clock.wall().minus_ms(BACKLOG_AGE_MS);
+        let alarm = Alarm { number: row.last_number, is_late, ..alarm };
+        self.announce(site, AlarmChange::Opened, &alarm, alarm.opened_at);
+        row.alarms.push(alarm);
+        count(&self.runtime.settings.counters.alarms_opened, 1);
+    }
+
+    pub(crate) fn clear_site_alarm(&mut self, site: &SiteId, row: &mut SiteAlarms, at: usize, stamp: Stamp) -> Alarm {
         let open = row.alarms.remove(at);
         self.rows.push(alarm_row(site, None, &open, false));
-        row.gateways.retain(|(rule, _)| rule.as_str() != open.name);
-        let cleared = Alarm { cleared: Some(Stamp { at: self.runtime.context.clock.wall(), by }), ..open };
-        self.announce(site, AlarmChange::Cleared, &cleared);
+        row.gateways.retain(|(rule, _)| open.source != AlarmSource::Rule || rule.as_str() != open.name);
+        let cleared_at = stamp.at;
+        let cleared = Alarm { cleared: Some(stamp), ..open };
+        self.announce(site, AlarmChange::Cleared, &cleared, cleared_at);
         row.alarms.push(cleared.clone());
         if row.alarms.iter().filter(|alarm| !alarm.is_open()).count() > CLEARED_ALARMS_MAX
             && let Some(oldest) = row.alarms.iter().position(|alarm| !alarm.is_open())
@@ -142,10 +156,10 @@ impl Batch<'_> {
     }
 
     /// Writes the alarm's row, and queues it for the site's sinks.
-    fn announce(&mut self, site: &SiteId, change: AlarmChange, alarm: &Alarm) {
+    pub(crate) fn announce(&mut self, site: &SiteId, change: AlarmChange, alarm: &Alarm, at: WallTime) {
         self.rows.push(alarm_row(site, None, alarm, true));
         let content = ItemContent::Alarm(change, Box::new(alarm.clone()));
-        let item = encode(&Item { twin: None, at: self.runtime.context.clock.wall(), content });
+        let item = encode(&Item::new(None, at, content));
         let definitions = self.runtime.definitions();
         for sink in
             definitions.sinks.iter().filter(|sink| sink.sends_alarms() && sink.selects(TwinFields::Site(site.as_str())))
@@ -154,11 +168,11 @@ impl Batch<'_> {
         }
     }
 
-    fn site_alarms(&self, site: &SiteId) -> SiteAlarms {
+    pub(crate) fn site_alarms(&self, site: &SiteId) -> SiteAlarms {
         self.get(&keys::of_site(&RowType::SITE_ALARMS, site)).unwrap_or_default()
     }
 
-    fn store_site_alarms(&mut self, site: &SiteId, row: SiteAlarms) {
+    pub(crate) fn store_site_alarms(&mut self, site: &SiteId, row: SiteAlarms) {
         self.set(keys::of_site(&RowType::SITE_ALARMS, site), Some(encode(&row)));
         self.watch_site_alarms(site);
     }

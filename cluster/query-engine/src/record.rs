@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use twin_cluster::feature::FeatureContext;
 use twin_cluster::rows::unreadable;
 use twin_cluster::{FIRST_CELL, FIRST_CELL_NAME};
+use twin_core::availability::{StoredAvailability, UnknownValue};
 use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::Version;
@@ -15,7 +16,7 @@ use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
 use twin_core::value::Value;
 use twin_core::view::{Scalar, StoredTwin, ViewError};
-use twin_query::{FieldSource, SectionPart, TwinField};
+use twin_query::{AvailabilityField, FieldSource, SectionPart, TwinField};
 use twin_transports::auth::hex;
 
 use crate::search_text::search_text;
@@ -77,6 +78,7 @@ pub(crate) struct TwinRecord<'a> {
     etag: OnceCell<String>,
     search_text: OnceCell<String>,
     registration: OnceCell<DeviceRegistration>,
+    availability: OnceCell<Option<StoredAvailability>>,
 }
 
 impl<'a> TwinRecord<'a> {
@@ -89,6 +91,7 @@ impl<'a> TwinRecord<'a> {
             etag: OnceCell::new(),
             search_text: OnceCell::new(),
             registration: OnceCell::new(),
+            availability: OnceCell::new(),
         }
     }
 
@@ -125,9 +128,19 @@ impl<'a> TwinRecord<'a> {
         Ok(self.registration.get_or_init(|| registration))
     }
 
+    fn availability(&self) -> Result<Option<&StoredAvailability>, Refusal> {
+        if let Some(availability) = self.availability.get() {
+            return Ok(availability.as_ref());
+        }
+        let availability = self.readable(self.stored.availability())?;
+        Ok(self.availability.get_or_init(|| availability).as_ref())
+    }
+
     fn connection_state(&self) -> Result<&'static str, Refusal> {
         let Some((site, name)) = self.readable(self.stored.gateway())? else { return Ok("Disconnected") };
-        if !self.beside.is_active {
+        if self.availability()?.is_some_and(|stored| stored.declared.is_offline()) {
+            return Ok("Disconnected");
+        } else if !self.beside.is_active {
             return Ok("Unknown");
         }
         let wrong = |error| unreadable(self.id, error);
@@ -170,6 +183,7 @@ impl FieldSource for TwinRecord<'_> {
             TwinField::Gateway => self.readable(stored.gateway())?.map(|(_, name)| Scalar::Text(name)),
             TwinField::Cell => Some(Scalar::Text(self.cell()?)),
             TwinField::ConnectionState => Some(Scalar::Text(self.connection_state()?)),
+            TwinField::Availability(part) => self.availability()?.and_then(|stored| availability_part(stored, *part)),
             TwinField::LastActivityTime => {
                 self.readable(stored.heard_at())?.or(self.beside.is_azure_form.then_some(YEAR_ONE)).map(Scalar::Time)
             }
@@ -212,6 +226,23 @@ impl FieldSource for TwinRecord<'_> {
         if let TwinField::Section(kind, SectionPart::Value(path)) = field {
             return self.readable(self.stored.value(*kind, path));
         }
+        if *field == TwinField::Availability(AvailabilityField::Unknown) {
+            let unknown =
+                self.availability()?.map(|stored| &stored.declared.unknown).filter(|unknown| !unknown.is_empty());
+            let member = |value: &UnknownValue| (value.path.to_string().into(), value.reason.as_str().into());
+            return Ok(unknown.map(|unknown| Value::Object(unknown.iter().map(member).collect())));
+        }
         Ok(self.scalar(field)?.and_then(Scalar::to_value))
+    }
+}
+
+fn availability_part(stored: &StoredAvailability, part: AvailabilityField) -> Option<Scalar<'_>> {
+    let declared = &stored.declared;
+    match part {
+        AvailabilityField::State => declared.state.map(|state| Scalar::Text(state.name())),
+        AvailabilityField::Since => Some(Scalar::Time(stored.since)),
+        AvailabilityField::Reason => (!declared.reason.is_empty()).then(|| Scalar::Text(&declared.reason)),
+        AvailabilityField::Cause => (!declared.cause.is_empty()).then(|| Scalar::Text(&declared.cause)),
+        AvailabilityField::Unknown => (!declared.unknown.is_empty()).then_some(Scalar::Other),
     }
 }

@@ -11,8 +11,7 @@ use twin_storage::families::{Family, cluster as cluster_family, gateway, site_de
 use super::certificates::DeviceCertificateRow;
 use super::directory::{Directory, unreadable};
 
-/// Name of the gateway that the node is for a site's MQTT devices.
-pub(crate) const MQTT_GATEWAY: &str = "mqtt";
+pub(crate) use twin_core::ids::MQTT_GATEWAY;
 
 impl Directory {
     /// A device's row of credentials. `latest`: what its grain has committed last, which may not be applied yet.

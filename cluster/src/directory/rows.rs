@@ -199,6 +199,8 @@ record! {
         pub claims_from: u64 = 0,
         /// Higher than that of every earlier site of this id: the cluster's epoch floor when the site was created.
         pub incarnation: u64 = 0,
+        /// Offline gateways and devices, and faults of boxes, open alarms without any rule.
+        pub has_system_alarms: bool = true,
     }
 }
 
@@ -217,6 +219,7 @@ impl SiteRow {
             title: String::new(),
             claims_from: 0,
             incarnation: epoch_floor,
+            has_system_alarms: true,
         }
     }
 }

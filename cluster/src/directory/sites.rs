@@ -41,6 +41,8 @@ pub struct SiteChange {
     pub pinned: Option<Option<GatewayName>>,
     /// Title for people; empty: they call it by its id.
     pub title: Option<String>,
+    /// Whether offline gateways and devices, and faults of boxes, open alarms without any rule.
+    pub has_system_alarms: Option<bool>,
 }
 
 /// The outcome of a change of a site, made now or earlier.

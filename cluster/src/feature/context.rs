@@ -299,6 +299,16 @@ impl FeatureContext {
 
 /// Sites, and their moves between cells.
 impl FeatureContext {
+    /// Returns whether a gateway has a session, and since when that has been so by the node's monotonic clock, if this node knows.
+    pub fn gateway_connection(&self, gateway: &GatewayId) -> (bool, Option<std::time::Duration>) {
+        self.cell.sessions.connection(gateway)
+    }
+
+    /// The cell's sites, with their gateways.
+    pub fn sites(&self) -> crate::Sites {
+        self.cell.sites()
+    }
+
     /// Refuses unless the site's twins can be read in this cell.
     pub fn check_site(&self, site: &SiteId) -> Result<(), Refusal> {
         self.cell.check_site(Some(site))

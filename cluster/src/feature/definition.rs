@@ -159,7 +159,14 @@ impl Features {
 
     /// The names that a node with these features announces.
     pub fn names(&self) -> Vec<String> {
-        self.supported().filter(|feature| feature.is_named()).map(|feature| feature.name().to_owned()).collect()
+        let mut names = Vec::new();
+        // Two features may share a name.
+        for name in self.supported().filter(|feature| feature.is_named()).map(|feature| feature.name().to_owned()) {
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        names
     }
 
     /// The cluster features of these features, and the named one of the core.

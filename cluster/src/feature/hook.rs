@@ -8,13 +8,14 @@ use ring::rand::SecureRandom;
 use twin_consensus::LeaderHandle;
 use twin_core::clock::Clock;
 use twin_core::grain::{CommitTicket, HookEffects, TurnHook};
-use twin_core::ids::{GatewayId, GatewayName, SiteId};
+use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::twin::Twin;
-use twin_storage::families::{Family, gateway};
+use twin_storage::families::{Family, gateway, site};
 use twin_storage::{GroupReader, RowChange};
 
 use super::definition::Features;
+use crate::directory::SiteRow;
 use crate::gateways::{GatewayRow, GatewaySessions};
 use crate::rows::decode;
 
@@ -65,6 +66,17 @@ impl HookContext {
     /// MQTT gateway, and for a gateway that this node has not seen: nothing has changed since it began to lead.
     pub fn gateway_connection(&self, gateway: &GatewayId) -> (bool, Option<Duration>) {
         if self.mqtt_gateway.as_ref() == Some(&gateway.name) { (true, None) } else { self.sessions.connection(gateway) }
+    }
+
+    /// Returns whether a gateway's session serves a device.
+    pub fn serves(&self, gateway: &GatewayId, twin: &TwinId) -> bool {
+        self.sessions.serves(gateway, twin)
+    }
+
+    /// Returns whether a site gets alarms about health without any rule. `true` if its row cannot be read.
+    pub fn has_system_alarms(&self, site: &SiteId) -> bool {
+        let row = self.reader.get(Family::Site, &site::key(site)).ok().flatten();
+        row.and_then(|row| decode::<SiteRow>("site", &row).ok()).is_none_or(|row| row.has_system_alarms)
     }
 
     /// Returns whether a gateway's credentials have been removed. `false` if its row cannot be read.

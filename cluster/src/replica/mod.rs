@@ -26,4 +26,4 @@ pub use listing::{TwinPage, TwinQuery};
 pub use method_calls::MethodCall;
 pub(crate) use open::{OpenedCell, ReplicaOptions};
 pub use stats::ClusterStats;
-pub use twin_counts::{SiteAlarm, SiteCounts};
+pub use twin_counts::{FaultCount, SiteAlarm, SiteCounts};

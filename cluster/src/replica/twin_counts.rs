@@ -1,4 +1,4 @@
-//! Counts the twins of each site, and those that lack a desired value.
+//! Counts the twins of each site, and those that lack a desired value or have a fault.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 use twin_consensus::refusals::owner_changed;
 use twin_core::alarm::Severity;
+use twin_core::availability::StoredAvailability;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -16,7 +17,9 @@ use twin_storage::families::{Family, twin_alarms, twin_head};
 
 use super::handle::CellHandle;
 use crate::grains::load_many;
-use crate::limits::{ALARM_SHOWN_FOR, COUNT_PAUSE_TIMES, LATE_AFTER, LOAD_TWINS_MAX, QUESTION_PAGE_TWINS};
+use crate::limits::{
+    ALARM_SHOWN_FOR, COUNT_PAUSE_TIMES, LATE_AFTER, LOAD_TWINS_MAX, OFFLINE_CAUSES_MAX, QUESTION_PAGE_TWINS,
+};
 use crate::refusals::unreadable;
 
 /// The twins of a site in a few numbers.
@@ -44,6 +47,33 @@ pub struct SiteCounts {
     pub mqtt: u64,
     /// Twins whose device is connected over MQTT now.
     pub mqtt_connected: u64,
+    /// The devices that are declared offline, by their shared cause. The empty cause has those with a fault of their own, and those
+    /// beyond [`OFFLINE_CAUSES_MAX`].
+    pub offline: BTreeMap<String, FaultCount>,
+    /// The other devices that have unknown values.
+    pub sensor_faults: Option<FaultCount>,
+}
+
+/// The devices of a site that have one kind of fault.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FaultCount {
+    /// Number of devices.
+    pub devices: u64,
+    /// The device whose state is oldest.
+    pub twin: TwinId,
+    /// The declaration about that device.
+    pub availability: StoredAvailability,
+}
+
+impl FaultCount {
+    fn add(count: Option<Self>, twin: TwinId, availability: StoredAvailability) -> Self {
+        match count {
+            Some(count) if count.availability.since <= availability.since => {
+                Self { devices: count.devices + 1, ..count }
+            }
+            count => Self { devices: count.map_or(1, |count| count.devices + 1), twin, availability },
+        }
+    }
 }
 
 /// An alarm of a site's device.
@@ -79,6 +109,19 @@ impl SiteCounts {
             }
         }
         Ok(())
+    }
+
+    fn add_fault(&mut self, twin: TwinId, availability: StoredAvailability) {
+        if !availability.declared.is_offline() {
+            self.sensor_faults = Some(FaultCount::add(self.sensor_faults.take(), twin, availability));
+            return;
+        }
+        let mut cause = availability.declared.cause.clone();
+        if self.offline.len() >= OFFLINE_CAUSES_MAX && !self.offline.contains_key(&cause) {
+            cause.clear();
+        }
+        let count = FaultCount::add(self.offline.remove(&cause), twin, availability);
+        self.offline.insert(cause, count);
     }
 
     fn add_alarm(&mut self, alarm: SiteAlarm) {
@@ -152,6 +195,10 @@ fn count_twins(
         let unapplied = twin.view().and_then(|view| view.unapplied()).map_err(|error| broken(&error))?;
         let site_counts = counts.entry(site.clone()).or_default();
         site_counts.add_twin(rows, unapplied, now)?;
+        let availability = twin.availability().map_err(|error| broken(&error))?;
+        if let Some(availability) = availability.filter(|stored| stored.declared.has_fault()) {
+            site_counts.add_fault(twin_head::decode(&rows.key).map_err(|error| broken(&error))?, availability);
+        }
         if let Some((mqtt, _)) = &cell.node.options.mqtt_gateway
             && twin.last_gateway().map_err(|error| broken(&error))?.is_some_and(|(_, name)| name == mqtt.as_str())
         {

@@ -34,6 +34,8 @@ pub struct SiteView {
     pub incarnation: u64,
     /// The policy for two gateways with the same credentials.
     pub conflict: ConflictPolicy,
+    /// Offline gateways and devices, and faults of boxes, open alarms without any rule.
+    pub has_system_alarms: bool,
     /// The site is being deleted, with all that belongs to it.
     pub deleting: bool,
     /// The way in which the site's gateways reach the nodes.
@@ -79,6 +81,8 @@ pub struct GatewayView {
     pub created_at: WallTime,
     /// Whether the gateway has a session now.
     pub connected: bool,
+    /// The gateway has had a session at some time.
+    pub has_connected: bool,
     /// Address that the gateway connects from.
     pub peer: Option<String>,
     /// The route of the gateway's session.
@@ -227,6 +231,7 @@ impl Sites {
             epoch: row.epoch,
             incarnation: row.incarnation,
             conflict: row.conflict,
+            has_system_alarms: row.has_system_alarms,
             deleting: row.deleting,
             uplink: UplinkView::new(row, &gateways, |pinned| self.cell.uplinks.is_reached_by_fewer(site, pinned)),
             gateways,
@@ -272,6 +277,7 @@ impl Sites {
                 title: row.title.clone(),
                 created_at: row.created_at,
                 connected: session.is_some(),
+                has_connected: row.outbox.is_some(),
                 peer: session.map(|session| session.hello.peer.clone()),
                 way: session.map(|session| session.hello.way.clone()),
                 is_on_lan: session.is_some_and(|session| session.hello.lan.is_some()),

@@ -34,7 +34,10 @@ async fn tell(world: &World, number: u64, payload_bytes: usize) {
     loop {
         let (sender, boot, seq) = (sender("g"), Boot::new(1), Seq::new(number));
         let (name, payload) = (number.to_string(), payload.as_str().into());
-        match world.submit("label", TwinCommand::Event { sender, boot, seq, name, payload }).await {
+        match world
+            .submit("label", TwinCommand::Event { sender, boot, seq, name, payload, provenance: <_>::default() })
+            .await
+        {
             Ok(CommandAnswer::Done | CommandAnswer::Duplicate) => return,
             Err(Refusal::Busy { retry_after_ms, .. } | Refusal::Unavailable { retry_after_ms, .. })
                 if begun.elapsed() < PATIENCE =>
@@ -51,7 +54,8 @@ async fn alarm(world: &World, twin: &str, number: u64) {
     let (sender, seq) = (sender("g"), Seq::new(number));
     let (name, payload) = (number.to_string(), "open".into());
     let alarm = Alarm { name, severity: Severity::Major, raised_at: WallTime::new(1), payload };
-    let alarm = TwinCommand::Alarm { sender, first: seq, last: seq, alarm: Some(Box::new(alarm)) };
+    let alarm =
+        TwinCommand::Alarm { sender, first: seq, last: seq, alarm: Some(Box::new(alarm)), provenance: <_>::default() };
     assert_eq!(world.submit(twin, alarm).await, Ok(CommandAnswer::Done));
 }
 

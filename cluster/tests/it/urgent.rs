@@ -55,7 +55,13 @@ fn alarm(sender: &MessageSender) -> TwinCommand {
         payload: Value::from("open"),
     };
     let first = Seq::new(1);
-    TwinCommand::Alarm { sender: sender.clone(), first, last: first, alarm: Some(Box::new(alarm)) }
+    TwinCommand::Alarm {
+        sender: sender.clone(),
+        first,
+        last: first,
+        alarm: Some(Box::new(alarm)),
+        provenance: <_>::default(),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,7 +107,14 @@ async fn the_last_part_of_the_memory_for_commands_is_for_reports_and_not_for_eve
     }
     let event = |number| {
         let (sender, boot, seq) = (gateway.clone(), Boot::new(1), Seq::new(number));
-        TwinCommand::Event { sender, boot, seq, name: "button".into(), payload: "pressed".into() }
+        TwinCommand::Event {
+            sender,
+            boot,
+            seq,
+            name: "button".into(),
+            payload: "pressed".into(),
+            provenance: <_>::default(),
+        }
     };
     // Nothing is committed soon, so four fifths stay used.
     disk.be_slow(Duration::from_millis(300));

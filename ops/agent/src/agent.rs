@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use twin_automation::store::DeviceAnswer;
-use twin_gateway::{Gateway, Path, Refusal, Report, ReportError, SiteId, SourcePosition, TwinId, TwinLink};
+use twin_gateway::{
+    Gateway, Path, Refusal, Report, ReportError, ReportOrigin, SiteId, SourcePosition, TwinId, TwinLink,
+};
 
 use crate::behaviour_code::CodeCache;
 use crate::behaviours::Behaviours;
@@ -43,8 +45,8 @@ pub(crate) struct Agent {
     pub(crate) signals: EditSignals,
     /// Held while twins are saved, so that an older state never overwrites a newer one.
     saving: tokio::sync::Mutex<()>,
-    /// The drivers' reports that wait for the outbox or for their twin's registration, merged for each twin.
-    queued: Mutex<HashMap<TwinId, ReportPatch>>,
+    /// The drivers' reports that wait for the outbox or for their twin's registration, merged for each twin and origin.
+    queued: Mutex<HashMap<(TwinId, ReportOrigin), ReportPatch>>,
     has_queued: Notify,
 }
 
@@ -139,7 +141,7 @@ impl Agent {
         }
         taken?;
         for (id, patch) in reports {
-            if !patch.is_retained && id != self.own_id {
+            if patch.origin != ReportOrigin::Retained && id != self.own_id {
                 self.behaviours.post_report(&twins, &id, &patch.values);
             }
             twins.note_report(&id, patch);
@@ -169,7 +171,7 @@ impl Agent {
         reports.retain(|(id, patch)| match self.gateway.link(id) {
             // The outbox would keep every report until the twin is registered.
             TwinLink::NotRegistered => {
-                self.queued.lock().entry(id.clone()).or_default().merge(patch.clone());
+                self.queued.lock().entry((id.clone(), patch.origin)).or_default().merge(patch.clone());
                 false
             }
             TwinLink::NotServed if self.gateway.status().unregistered >= UNREGISTERED_MAX => {
@@ -184,7 +186,7 @@ impl Agent {
         });
         // What waits for a twin is older than this.
         for (id, patch) in &mut reports {
-            if let Some(mut older) = self.queued.lock().remove(id) {
+            if let Some(mut older) = self.queued.lock().remove(&(id.clone(), patch.origin)) {
                 older.merge(std::mem::take(patch));
                 *patch = older;
             }
@@ -203,8 +205,8 @@ impl Agent {
     }
 
     /// Reports soon, without waiting. Until then, later values of the twin replace earlier ones.
-    pub(crate) fn report_soon(&self, id: &TwinId, patch: Object) {
-        self.queued.lock().entry(id.clone()).or_default().merge(ReportPatch::live(patch));
+    pub(crate) fn report_soon(&self, id: &TwinId, patch: ReportPatch) {
+        self.queued.lock().entry((id.clone(), patch.origin)).or_default().merge(patch);
         self.has_queued.notify_one();
     }
 
@@ -311,13 +313,18 @@ impl Agent {
                 () = self.has_queued.notified() => {}
                 () = sleep_until(Instant::now() + TICK) => {}
             }
-            let is_ready = |id: &TwinId, _: &mut ReportPatch| self.gateway.link(id) != TwinLink::NotRegistered;
-            let reports: Vec<_> = self.queued.lock().extract_if(is_ready).collect();
+            let is_ready = |(id, _): &(TwinId, ReportOrigin), _: &mut ReportPatch| {
+                self.gateway.link(id) != TwinLink::NotRegistered
+            };
+            let reports: Vec<_> = self.queued.lock().extract_if(is_ready).map(|((id, _), patch)| (id, patch)).collect();
             if !reports.is_empty() && self.report_from_driver(reports.clone()).await.is_err() {
                 for (id, mut older) in reports {
                     let mut queued = self.queued.lock();
-                    older.merge(queued.remove(&id).unwrap_or_default());
-                    queued.insert(id, older);
+                    let key = (id, older.origin);
+                    if let Some(newer) = queued.remove(&key) {
+                        older.merge(newer);
+                    }
+                    queued.insert(key, older);
                 }
                 sleep_until(Instant::now() + TICK).await;
             }

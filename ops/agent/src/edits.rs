@@ -8,7 +8,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use twin_automation::SiteTime;
 use twin_automation::limits::TERMS_SAVE_MS;
 use twin_automation::store::{DeviceAnswer, StoreSite};
-use twin_gateway::{Gateway, ReportError, TwinId, Version};
+use twin_gateway::{Gateway, ReportError, ReportOrigin, TwinId, Version};
 
 use crate::agent::Agent;
 use crate::limits::RULES_TICK;
@@ -129,7 +129,7 @@ pub(crate) fn send_soon(gateway: &Gateway, id: &TwinId, answers: Vec<(DeviceAnsw
 /// Reports that the outbox has not taken will be repeated. Only their last values count, at the next tick, so that a repeat fires no rule again.
 pub(crate) fn hear(agent: &Agent, twins: &mut LocalTwins, reports: &[(TwinId, ReportPatch)], are_taken: bool) {
     let LocalTwins { by_id, site, unsaved, .. } = twins;
-    for (id, patch) in reports.iter().filter(|(_, patch)| !patch.is_retained) {
+    for (id, patch) in reports.iter().filter(|(_, patch)| patch.origin != ReportOrigin::Retained) {
         let Some(twin) = by_id.get_mut(id).filter(|twin| twin.store.rules().next().is_some()) else { continue };
         twin.store.hear(site, &twin_value(&patch.values));
         if are_taken && step_rules(agent, site, id, twin) {

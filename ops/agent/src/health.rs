@@ -1,11 +1,11 @@
 //! The results of the self-test, and the count of unreadable values. Drivers keep both current.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::limits::{MESSAGE_CHARS_MAX, NAMED_MAX};
+use crate::limits::{BOX_FAILURES_MAX, MESSAGE_CHARS_MAX, NAMED_MAX};
 
 #[derive(Default)]
 pub(crate) struct Health(Mutex<HealthState>);
@@ -14,6 +14,10 @@ pub(crate) struct Health(Mutex<HealthState>);
 struct HealthState {
     /// The result of each check; `None`: undecided.
     checks: BTreeMap<String, Option<Result<(), String>>>,
+    /// The checks whose failures devices show themselves, by their availability.
+    of_devices: BTreeSet<String>,
+    /// The devices with invalid values, each with the first reason.
+    sensor_faults: Vec<(String, String)>,
     unreadable: u64,
     /// The latest sources of unreadable values, each with its reason.
     latest: VecDeque<(String, String)>,
@@ -25,8 +29,25 @@ impl Health {
         self.0.lock().checks.insert(check.to_owned(), None);
     }
 
-    /// Sets the result of a check, and logs a change.
+    /// Sets the result of a check of the box itself, and logs a change.
     pub(crate) fn set(&self, check: &str, result: Result<(), String>) {
+        self.0.lock().of_devices.remove(check);
+        self.record(check, result);
+    }
+
+    /// Like [`Self::set`], for a failure that devices are declared offline for. That fails the self-test, but is no fault of the box.
+    pub(crate) fn set_for_devices(&self, check: &str, result: Result<(), String>) {
+        self.0.lock().of_devices.insert(check.to_owned());
+        self.record(check, result);
+    }
+
+    /// Sets the devices with invalid values, which fail the self-test too.
+    pub(crate) fn set_sensor_faults(&self, mut faults: Vec<(String, String)>) {
+        faults.sort_unstable();
+        self.0.lock().sensor_faults = faults;
+    }
+
+    fn record(&self, check: &str, result: Result<(), String>) {
         let before = self.0.lock().checks.insert(check.to_owned(), Some(result.clone())).flatten();
         match (before, result) {
             (None | Some(Ok(())), Err(error)) => tracing::warn!(check, error, "self-test check failed"),
@@ -37,7 +58,9 @@ impl Health {
 
     /// Removes the checks of drivers that have stopped.
     pub(crate) fn forget(&self, prefix: &str) {
-        self.0.lock().checks.retain(|check, _| !check.starts_with(prefix));
+        let mut state = self.0.lock();
+        state.checks.retain(|check, _| !check.starts_with(prefix));
+        state.of_devices.retain(|check| !check.starts_with(prefix));
     }
 
     /// Counts a payload or register that gave no value. A source is logged when it is new among the latest.
@@ -68,9 +91,14 @@ impl Health {
             Some(Err(error)) => Some(shortened(&format!("{check}: {error}"))),
             None => Some(shortened(&format!("{check}: no result yet"))),
         };
-        let failures: Vec<String> = state.checks.iter().filter_map(failure).collect();
+        let mut failures: Vec<String> = state.checks.iter().filter_map(failure).collect();
+        let passed = state.checks.len() - failures.len();
+        failures.extend(state.sensor_faults.iter().map(|(check, error)| shortened(&format!("{check}: {error}"))));
+        let of_box =
+            state.checks.iter().filter(|(check, result)| result.is_some() && !state.of_devices.contains(*check));
+        let of_box: Vec<String> = of_box.filter_map(failure).take(BOX_FAILURES_MAX).collect();
         let named = &failures[..failures.len().min(NAMED_MAX)];
-        json!({"ok": failures.is_empty(), "passed": state.checks.len() - failures.len(), "failed": failures.len(), "failures": named})
+        json!({"ok": failures.is_empty(), "passed": passed, "failed": failures.len(), "failures": named, "boxFailures": of_box})
     }
 
     pub(crate) fn unreadable_values(&self) -> Value {

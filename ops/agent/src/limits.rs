@@ -65,12 +65,22 @@ pub(crate) const HANDHELD_HEAD_BYTES_MAX: usize = 16 << 10;
 pub(crate) const SELF_TEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Failures and unreadable sources that the status names.
 pub(crate) const NAMED_MAX: usize = 20;
+/// Failures of the box itself that the self-test repeats apart from those of devices.
+pub(crate) const BOX_FAILURES_MAX: usize = 4;
 /// Characters of each such message.
 pub(crate) const MESSAGE_CHARS_MAX: usize = 200;
 /// Least time between two reports of the status in which only counters differ.
 pub(crate) const COUNTERS_EVERY: Duration = Duration::from_secs(60);
 /// Free disk space below which the self-test fails: the outbox's default cap.
 pub(crate) const DISK_FREE_BYTES_MIN: u64 = 64 << 20;
+
+/// Time after which an invalid value raises an alarm. A defrost or a restart of the controller can cause a shorter one.
+pub(crate) const SENSOR_FAULT_AFTER: Duration = Duration::from_secs(30);
+/// Shorter faults of one device that raise the alarm too, if each begins within [`SHORT_FAULTS_GAP`] of the one before.
+pub(crate) const SHORT_FAULTS: u32 = 3;
+pub(crate) const SHORT_FAULTS_GAP: Duration = Duration::from_secs(600);
+/// Time for which the values of such a device must be valid before its alarm clears.
+pub(crate) const SHORT_FAULTS_HOLD: Duration = Duration::from_secs(60);
 
 /// Largest maps file for `try`. A twin's `desired` holds far less.
 pub(crate) const MAPS_BYTES_MAX: u64 = 1 << 20;

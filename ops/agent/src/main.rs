@@ -2,6 +2,7 @@
 //!
 //! - `agent` joins the SDK with the local copies of the served twins (`twins`, stored by `twin_file`, read by `twin_reader`);
 //! - `api` serves local programs, and `modbus` and `mqtt` are the drivers. All three learn of desired changes through `subscriptions`;
+//! - `availability` declares which devices are offline or have `faults`, and `settled` says which desired values need no write;
 //! - `edits` shows edits and runs store rules, and `cell_link` has the cell judge them;
 //! - `behaviours` runs the code that `behaviour_code` fetches, in a child process of this program;
 //! - `contents` caches the files that twins name, and serves them in the LAN;
@@ -11,6 +12,7 @@
 
 mod agent;
 mod api;
+mod availability;
 mod behaviour_code;
 mod behaviours;
 mod cell_link;
@@ -19,6 +21,7 @@ mod contents;
 mod deletions;
 mod edits;
 mod enrolment;
+mod faults;
 mod health;
 mod limits;
 mod log_tail;
@@ -28,6 +31,7 @@ mod mqtt;
 mod own_twin;
 mod remote;
 mod service;
+mod settled;
 mod subscriptions;
 mod systemd;
 mod trial;

@@ -17,7 +17,7 @@ use crate::limits::{
 use crate::maps::{LocalPermissions, Maps};
 use crate::mqtt::Broker;
 use crate::subscriptions::TwinPatterns;
-use crate::twins::Object;
+use crate::twins::{Object, ReportPatch};
 use crate::{modbus, mqtt};
 
 /// The running drivers.
@@ -165,13 +165,17 @@ pub(crate) async fn report_health(agent: Arc<Agent>, state_dir: &Path) {
             "agent": env!("CARGO_PKG_VERSION"), "starts": status.boot.get(),
             "selfTest": agent.health.self_test(), "unreadable": agent.health.unreadable_values(),
         });
-        let has_new_result =
-            ["ok", "failed", "passed"].iter().any(|member| report["selfTest"][member] != last["selfTest"][member]);
+        let has_new_result = ["ok", "failed", "passed", "boxFailures"]
+            .iter()
+            .any(|member| report["selfTest"][member] != last["selfTest"][member]);
         let is_first_unreadable = last["unreadable"]["count"] == 0 && report["unreadable"]["count"] != 0;
         let is_due = has_new_result || is_first_unreadable || report != last && reported_at.elapsed() >= COUNTERS_EVERY;
         if is_due && (agent.health.is_decided() || started.elapsed() >= SELF_TEST_TIMEOUT) {
             (last, reported_at) = (report.clone(), Instant::now());
-            agent.report_soon(&agent.own_id, report.as_object_mut().map(std::mem::take).unwrap_or_default());
+            agent.report_soon(
+                &agent.own_id,
+                ReportPatch::live(report.as_object_mut().map(std::mem::take).unwrap_or_default()),
+            );
         }
     }
 }

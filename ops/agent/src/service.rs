@@ -20,7 +20,8 @@ use crate::mqtt::Broker;
 use crate::own_twin::{Drivers, report_health};
 use crate::twin_file::TwinFile;
 use crate::twin_reader::TwinReader;
-use crate::{api, behaviours, cell_link, deletions, edits, remote, systemd, tunnels};
+use crate::twins::ReportPatch;
+use crate::{api, availability, behaviours, cell_link, deletions, edits, remote, systemd, tunnels};
 
 pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     let RunArgs {
@@ -74,6 +75,7 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     let gateway = Gateway::open(options)?;
     let contents = content.open(&gateway)?;
     let agent = Agent::new(gateway, contents, credentials.site.clone(), file, reader)?;
+    availability::resume(&agent)?;
     let permissions = LocalPermissions { buses, command_topics, has_broker: broker.is_some() };
     tasks.spawn(remote::serve(&agent, targets));
     if let Some(invited) = invited {
@@ -89,6 +91,7 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     tasks.spawn(Arc::clone(&agent).follow_desired());
     tasks.spawn(Arc::clone(&agent).flush_queued());
     tasks.spawn(Arc::clone(&agent).maintain());
+    tasks.spawn(availability::watch_faults(Arc::clone(&agent)));
     tasks.spawn(edits::run_timers(Arc::clone(&agent)));
     tasks.spawn(behaviours::run(Arc::clone(&agent)));
     tasks.spawn(cell_link::run(Arc::clone(&agent)));
@@ -101,7 +104,7 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
         tasks.spawn(handhelds.serve(Arc::clone(&agent)));
     }
     if !served.is_null() || agent.twins.lock().served(&agent.own_id).reported.contains_key("handhelds") {
-        agent.report_soon(&agent.own_id, [("handhelds".to_owned(), served)].into_iter().collect());
+        agent.report_soon(&agent.own_id, ReportPatch::live([("handhelds".to_owned(), served)].into_iter().collect()));
     }
     let reporter = Arc::clone(&agent);
     tasks.spawn(async move { report_health(reporter, &state_dir).await });

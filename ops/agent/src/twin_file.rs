@@ -84,11 +84,11 @@ impl TwinFile {
             write.commit()?;
         }
         let mut twins = LocalTwins::default();
+        let has_drivers = !file.maps()?.is_empty();
         for row in file.0.begin_read()?.open_table(TWINS)?.iter()? {
             let (id, twin) = row?;
             let mut twin: LocalTwin = serde_json::from_slice(twin.value())?;
-            twin.store.resume();
-            twin.mark_reported_stale();
+            twin.resume(has_drivers);
             twins.by_id.insert(TwinId::new(id.value())?, twin);
         }
         twins.site = file.meta("site")?.map(|json| serde_json::from_slice(&json)).transpose()?.unwrap_or_default();

@@ -6,9 +6,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 use twin_automation::store::{StoreSite, StoreTwin};
-use twin_gateway::TwinId;
+use twin_gateway::{Path, ReportOrigin, TwinId, WallTime};
 
+use crate::faults::{Faults, lookup};
 use crate::limits::REPORTED_BYTES_MAX;
+use crate::settled::Settled;
 
 /// A JSON object.
 pub(crate) type Object = Map<String, Value>;
@@ -20,20 +22,47 @@ pub(crate) type Placeholders = BTreeMap<String, String>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReportPatch {
     pub(crate) values: Object,
-    /// Some values are from a retained MQTT message, of unknown age. The patch then only fills `reported`.
-    pub(crate) is_retained: bool,
+    pub(crate) origin: ReportOrigin,
+    /// The properties that `values` removes because the device gives no valid value, each with the reason.
+    pub(crate) unknown: Vec<(Path, String)>,
+    /// When the values were measured; `None`: just now.
+    pub(crate) measured_at: Option<WallTime>,
 }
 
 impl ReportPatch {
     /// Values that a device has just sent.
     pub(crate) fn live(values: Object) -> Self {
-        Self { values, is_retained: false }
+        Self { values, ..Self::default() }
     }
 
-    /// Merges a later patch into this one.
+    /// Removes a property for which the device gives no valid value.
+    pub(crate) fn set_unknown(&mut self, path: Path, reason: String) {
+        let Some((last, parents)) = path.keys().split_last() else { return };
+        let removal = Object::from_iter([(last.to_string(), Value::Null)]);
+        let removal = parents.iter().rfold(removal, |inner, key| Object::from_iter([(key.to_string(), inner.into())]));
+        compose(&mut self.values, removal);
+        self.unknown.retain(|(other, _)| *other != path);
+        self.unknown.push((path, reason));
+    }
+
+    /// Merges a later patch of the same origin into this one.
     pub(crate) fn merge(&mut self, later: Self) {
-        merge(&mut self.values, later.values);
-        self.is_retained |= later.is_retained;
+        self.unknown.retain(|(path, _)| {
+            lookup(&later.values, path).is_none() && later.unknown.iter().all(|(other, _)| other != path)
+        });
+        self.unknown.extend(later.unknown);
+        compose(&mut self.values, later.values);
+        (self.origin, self.measured_at) = (later.origin, later.measured_at);
+    }
+}
+
+/// Joins two merge patches. Unlike [`merge`], keeps their nulls.
+fn compose(earlier: &mut Object, later: Object) {
+    for (key, value) in later {
+        match (earlier.get_mut(&key), value) {
+            (Some(Value::Object(earlier)), Value::Object(later)) => compose(earlier, later),
+            (_, value) => drop(earlier.insert(key, value)),
+        }
     }
 }
 
@@ -55,6 +84,15 @@ pub(crate) struct LocalTwin {
     pub(crate) topics: BTreeMap<String, Placeholders>,
     /// The twin's edits and store rules.
     pub(crate) store: StoreTwin,
+    /// The desired values that drivers need not write.
+    #[serde(default = "Settled::upgraded")]
+    pub(crate) settled: Settled,
+    /// The cause and the reason, while the device is declared offline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) offline: Option<(String, String)>,
+    /// Boxed, as most devices have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) faults: Option<Box<Faults>>,
     /// `desired` with the edits on top; `None`: there are none.
     #[serde(skip)]
     shown: Option<Object>,
@@ -92,6 +130,15 @@ impl LocalTwin {
             .then_some(self.shown.as_ref().unwrap_or(&self.desired))
     }
 
+    /// Prepares a twin that was read from the file.
+    pub(crate) fn resume(&mut self, has_drivers: bool) {
+        self.store.resume();
+        self.mark_reported_stale();
+        let is_settled = has_drivers && self.store.queue.pending() == 0;
+        self.settled
+            .resume(self.desired.iter().filter(|(property, _)| is_settled && self.reported.contains_key(*property)));
+    }
+
     /// Hides the cached reports from new rules, until the device repeats them.
     pub(crate) fn mark_reported_stale(&mut self) {
         self.stale_members = self.reported.keys().cloned().collect();
@@ -117,6 +164,7 @@ impl LocalTwin {
             _ => None,
         });
         self.store.desired_changed();
+        self.settled.follow(self.shown.as_ref().unwrap_or(&self.desired));
         has_changed
     }
 }
@@ -150,12 +198,34 @@ impl LocalTwins {
         self.by_id.values().map(|twin| twin.store.queue.pending()).sum()
     }
 
+    /// Notes that a device has taken or rejected a desired value.
+    pub(crate) fn settle(&mut self, id: &TwinId, property: &str, value: &Value) {
+        if let Some(twin) = self.by_id.get_mut(id).filter(|twin| !twin.settled.has(property, value)) {
+            twin.settled.insert(property, value);
+            self.unsaved.insert(id.clone());
+        }
+    }
+
+    /// Has a device's desired values compared with its next fresh ones, because it may have been reset.
+    pub(crate) fn unsettle(&mut self, id: &TwinId) {
+        if self.by_id.get_mut(id).is_some_and(|twin| twin.settled.clear()) {
+            self.unsaved.insert(id.clone());
+        }
+    }
+
     /// Merges a report into the cache.
     pub(crate) fn note_report(&mut self, id: &TwinId, patch: ReportPatch) {
         let twin = self.served(id);
-        twin.is_heard |= !patch.is_retained;
+        twin.is_heard |= patch.origin == ReportOrigin::Device;
+        if patch.origin == ReportOrigin::Device && (twin.faults.is_some() || !patch.unknown.is_empty()) {
+            let (faults, now) = (twin.faults.get_or_insert_default(), Instant::now());
+            faults.valid(&patch.values, now);
+            for (path, reason) in &patch.unknown {
+                faults.invalid(path, reason, lookup(&twin.reported, path).is_some(), now);
+            }
+        }
         for (key, value) in &patch.values {
-            if patch.is_retained && !value.is_null() {
+            if patch.origin == ReportOrigin::Retained && !value.is_null() {
                 twin.stale_members.insert(key.clone());
             } else if twin.stale_members.contains(key) && twin.reported.get(key).is_none_or(|old| replaces(value, old))
             {
@@ -229,7 +299,10 @@ mod tests {
         twins.served(&id).reported =
             object(r#"{"old": 1, "repeated": 1, "partly": {"a": 1, "b": 1}, "whole": {"a": 1}}"#);
         twins.served(&id).mark_reported_stale();
-        twins.note_report(&id, ReportPatch { values: object(r#"{"retained": 1}"#), is_retained: true });
+        twins.note_report(
+            &id,
+            ReportPatch { origin: ReportOrigin::Retained, ..ReportPatch::live(object(r#"{"retained": 1}"#)) },
+        );
         twins.note_report(
             &id,
             ReportPatch::live(object(r#"{"new": 2, "repeated": 1, "partly": {"a": 2}, "whole": {"a": 2}}"#)),
@@ -241,10 +314,11 @@ mod tests {
     fn retained_values_fill_reported_without_counting_as_heard() {
         let (mut twins, id) = (LocalTwins::default(), TwinId::new("fridge-3").unwrap());
         let values = |key: &str| Object::from_iter([(key.to_owned(), Value::from(9))]);
-        let mut queued = ReportPatch { values: values("temperature"), is_retained: true };
-        queued.merge(ReportPatch::live(values("battery")));
-        twins.note_report(&id, queued);
-        assert_eq!((twins.by_id[&id].reported.len(), twins.by_id[&id].is_heard), (2, false));
+        twins.note_report(
+            &id,
+            ReportPatch { origin: ReportOrigin::Retained, ..ReportPatch::live(values("temperature")) },
+        );
+        assert_eq!((twins.by_id[&id].reported.len(), twins.by_id[&id].is_heard), (1, false));
         twins.note_report(&id, ReportPatch::live(values("temperature")));
         assert!(twins.by_id[&id].is_heard);
     }

@@ -6,6 +6,7 @@ use twin_cluster::Fleet;
 use twin_cluster::feature::Features;
 use twin_content::Contents;
 use twin_content_delivery::ContentDelivery;
+use twin_health::Health;
 
 /// All features of this release.
 pub(crate) fn features() -> Features {
@@ -15,6 +16,7 @@ pub(crate) fn features() -> Features {
         .with::<Fleet>()
         .with::<Contents>()
         .with::<ContentDelivery>()
+        .with::<Health>()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use twin_transports::limits::FEATURE_REQUEST_BYTES_MAX;
 use crate::error::GetError;
 use crate::gateway::Gateway;
 use crate::limits::{FEATURE_REQUESTS_MAX, GET_TIMEOUT};
+use crate::shared::GatewayShared;
 
 type Response = Result<Bytes, Refusal>;
 
@@ -19,6 +20,8 @@ type Response = Result<Bytes, Refusal>;
 pub(crate) struct FeatureRequests {
     /// Whether the node takes requests; `None`: there is no session.
     is_supported: Option<bool>,
+    /// Rises when a session begins or ends.
+    session: u64,
     last: u64,
     unsent: Vec<FeatureRequest>,
     waiting: HashMap<u64, oneshot::Sender<Response>>,
@@ -27,7 +30,11 @@ pub(crate) struct FeatureRequests {
 impl FeatureRequests {
     /// Notes a new session, or with `None` the end of one. Open requests fail.
     pub(crate) fn session_changed(&mut self, is_supported: Option<bool>) {
-        *self = Self { is_supported, last: self.last, ..Self::default() };
+        *self = Self { is_supported, session: self.session + 1, last: self.last, ..Self::default() };
+    }
+
+    pub(crate) fn session(&self) -> u64 {
+        self.session
     }
 
     pub(crate) fn take_unsent(&mut self) -> Vec<FeatureRequest> {
@@ -69,9 +76,14 @@ impl Gateway {
     ///
     /// The request is not retried. After [`GetError::NotConnected`] or [`GetError::TimedOut`] it may or may not have taken effect.
     pub async fn ask_feature(&self, feature: &str, body: Bytes) -> Result<Bytes, GetError> {
-        let shared = self.shared();
-        let receiver = shared.feature_requests.lock().add(feature, body)?;
-        shared.control_wake.notify_one();
+        self.shared().ask_feature(feature, body).await
+    }
+}
+
+impl GatewayShared {
+    pub(crate) async fn ask_feature(&self, feature: &str, body: Bytes) -> Result<Bytes, GetError> {
+        let receiver = self.feature_requests.lock().add(feature, body)?;
+        self.control_wake.notify_one();
         let response = tokio::time::timeout(GET_TIMEOUT, receiver).await.map_err(|_| GetError::TimedOut)?;
         response.map_err(|_| GetError::NotConnected)?.map_err(GetError::Refused)
     }

@@ -115,6 +115,7 @@ impl Gateway {
         })?;
         let connector = Connector::new(options, nodes, Arc::clone(&gateway.shared))?;
         *gateway.running.session.lock() = Some(tokio::spawn(connector.run()));
+        tokio::spawn(crate::availability::run(Arc::clone(&gateway.shared)));
         Ok(gateway)
     }
 

@@ -22,6 +22,7 @@
 //! - **Neighbour**: another gateway on the same LAN. The **proxy** is the gateway that holds the site's shared uplink
 //!   and relays its neighbours' sessions; see [`Lan`].
 
+mod availability;
 mod backoff;
 mod contest;
 mod core;
@@ -46,6 +47,7 @@ mod status;
 mod stay;
 mod update;
 
+pub use crate::availability::Availability;
 pub use crate::core::admission::AppendError;
 pub use crate::core::attaching::TwinLink;
 pub use crate::core::dead_letters::{DeadLetterPage, ListedDeadLetter, NotReplayed, Outlook};
@@ -79,12 +81,14 @@ pub use redb;
 pub use tracing::Span;
 // Types from other crates that appear in this API, so that applications need not depend on those crates.
 pub use twin_core::alarm::{Alarm, Severity};
+pub use twin_core::availability::{AvailabilityState, UnknownValue};
 pub use twin_core::clock::{Clock, SystemClock};
 pub use twin_core::command::StateBody;
 pub use twin_core::ids::{GatewayId, GatewayName, IdError, SiteId, TwinId};
 pub use twin_core::numbers::{AttachmentNo, Boot, Incarnation, OutboxId, Seq, Stay, Version, WallTime};
 pub use twin_core::op::Op;
 pub use twin_core::path::{Path, PointerError};
+pub use twin_core::provenance::ReportOrigin;
 pub use twin_core::refusal::{Refusal, RuleViolation};
 pub use twin_core::section::{Reported, Section, Versioned};
 pub use twin_core::value::{Members, Number, Value};

@@ -219,6 +219,16 @@ pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 pub const GET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Requests to features that may be open at once. Contents use six. The node shares 16 places between them and attaches.
 pub const FEATURE_REQUESTS_MAX: usize = 10;
+/// Interval at which leases are checked, and declarations of availability are retried.
+pub(crate) const AVAILABILITY_TICK: Duration = Duration::from_secs(1);
+/// Changes of one device's availability that wait during an outage. Beyond that, the shortest period is dropped.
+pub(crate) const AVAILABILITY_CHANGES_MAX: usize = 16;
+/// Times that a device may go offline, each within [`FLAPPING_QUIET`] of the one before, until it counts as flapping.
+pub(crate) const FLAPPING_OUTAGES: u32 = 5;
+/// Time without going offline after which a device's earlier outages are forgotten.
+pub(crate) const FLAPPING_QUIET: Duration = Duration::from_secs(300);
+/// Time for which a flapping device must be reachable before it is declared so.
+pub(crate) const FLAPPING_HOLD: Duration = Duration::from_secs(60);
 /// Maximum number of twins being read concurrently: four times what the node serves at once, and a few megabytes of
 /// typical views.
 pub const READINGS_MAX: usize = 8192;

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use twin_core::clock::Clock;
 use twin_transports::entropy::Entropy;
 
+use crate::availability::Tracker;
 use crate::core::GatewayCore;
 use crate::core::twin::AckReceiver;
 use crate::feature_requests::FeatureRequests;
@@ -26,6 +27,10 @@ pub(crate) struct GatewayShared {
     /// Readings under way, apart from the rest: they are many, and touch none of it.
     pub(crate) readings: Mutex<PendingReads>,
     pub(crate) feature_requests: Mutex<FeatureRequests>,
+    /// Locked before `core`, never after it.
+    pub(crate) availability: Mutex<Tracker>,
+    /// Notified when a device's availability has changed.
+    pub(crate) availability_wake: Notify,
     /// The outbox's paths by number: the state's, for those who encode and send without its lock.
     pub(crate) dictionary: Arc<RwLock<PathDictionary>>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -91,6 +96,8 @@ impl GatewayShared {
             core: Mutex::new(core),
             readings: Mutex::default(),
             feature_requests: Mutex::default(),
+            availability: Mutex::default(),
+            availability_wake: Notify::new(),
             clock,
             entropy,
             trace_batch,

@@ -192,8 +192,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     ) -> Result<Result<(), Refusal>, DisconnectReason> {
         let (sender, seq) = (self.asking.sender.clone(), self.events.next());
         let (boot, bytes) = (sender.stay.boot, payload.len());
-        let taken =
-            self.number(TwinCommand::Event { sender, boot, seq, name: name.to_owned(), payload }, bytes).await?;
+        let taken = self
+            .number(
+                TwinCommand::Event { sender, boot, seq, name: name.to_owned(), payload, provenance: <_>::default() },
+                bytes,
+            )
+            .await?;
         if taken.is_ok() {
             self.events = seq;
         }
@@ -204,7 +208,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     pub(crate) async fn alarm(&mut self, alarm: Alarm) -> Result<Result<(), Refusal>, DisconnectReason> {
         let (sender, number, bytes) = (self.asking.sender.clone(), self.alarms.next(), compact_len(&alarm.payload));
         let alarm = Some(Box::new(alarm));
-        let taken = self.number(TwinCommand::Alarm { sender, first: number, last: number, alarm }, bytes).await?;
+        let taken = self
+            .number(
+                TwinCommand::Alarm { sender, first: number, last: number, alarm, provenance: <_>::default() },
+                bytes,
+            )
+            .await?;
         if taken.is_ok() {
             self.alarms = number;
         }

@@ -116,7 +116,7 @@ impl<'a> FrameBodyDecoder<'a> {
         if fields > 5 {
             let age_ms = small(&mut MsgpackReader::new(reader.raw()?)).unwrap_or(0);
             if let IncomingBody::Report(ops) = &mut body {
-                ops.age_ms = age_ms;
+                ops.provenance.age_ms = age_ms.into();
             }
             skip(reader, fields - 6)?;
         }

@@ -168,8 +168,12 @@ impl UplinkStream {
             let bytes = weight::message_bytes(&body);
             let sender = session.sender(stay);
             let command = match body {
-                ReceivedBody::Alarm(alarm) => TwinCommand::Alarm { sender, first, last, alarm: Some(alarm) },
-                ReceivedBody::Other(_) if alarms => TwinCommand::Alarm { sender, first, last, alarm: None },
+                ReceivedBody::Alarm(alarm) => {
+                    TwinCommand::Alarm { sender, first, last, alarm: Some(alarm), provenance: <_>::default() }
+                }
+                ReceivedBody::Other(_) if alarms => {
+                    TwinCommand::Alarm { sender, first, last, alarm: None, provenance: <_>::default() }
+                }
                 ReceivedBody::Report(report) => TwinCommand::Report { sender, first, last, report },
                 ReceivedBody::Other(body) => TwinCommand::State { sender, first, last, body },
             };
@@ -200,6 +204,7 @@ impl UplinkStream {
                 twin: self.tables.twin(message.twin).map_err(bad_index)?.clone(),
                 bytes: weight::event_bytes(&message.name, &message.payload),
                 command: TwinCommand::Event {
+                    provenance: <_>::default(),
                     sender: session.sender(twin_core::numbers::Stay::default()),
                     boot: message.boot,
                     seq: message.seq,

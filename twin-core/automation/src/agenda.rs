@@ -38,6 +38,19 @@ record! {
         pub(crate) store_rules: Vec<DefinitionName> = Vec::new(),
         /// Boxed, as most twins have no behaviour.
         pub(crate) behaviour: Option<Box<BehaviourState>> = None,
+        /// Set from when the device is declared offline until there is evidence of its return.
+        pub(crate) offline: Option<Box<OfflinePeriod>> = None,
+    }
+}
+
+record! {
+    /// A period in which a device is offline.
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct OfflinePeriod {
+        /// The failed part that the device shares with others; empty: the fault is its own.
+        pub(crate) cause: String,
+        /// When the alarm is due.
+        pub(crate) due: SiteTime,
     }
 }
 
@@ -124,6 +137,7 @@ impl Agenda {
         let has_lists = has_lists || !(self.edit_marks.is_empty() && self.store_rules.is_empty());
         !has_lists
             && self.behaviour.is_none()
+            && self.offline.is_none()
             && self.wake_at.is_none()
             && self.heard_until.is_none()
             && self.backlog_until.is_none()

@@ -20,7 +20,7 @@ pub enum AlarmSource {
     Device,
     /// The rule of the alarm's name.
     Rule,
-    /// The cluster: `rule-flapping`, `rule-failed`, `behaviour-failed` and `edit-overruled`.
+    /// The cluster: `rule-flapping`, `rule-failed`, `behaviour-failed`, `edit-overruled`, and the alarms about health.
     System,
     /// The twin's behaviour.
     Behaviour,
@@ -115,6 +115,8 @@ record! {
         pub acknowledged: Option<Stamp>,
         /// The clearing; `None`: the alarm is open.
         pub cleared: Option<Stamp>,
+        /// The time of the opening or of the clearing is an estimate.
+        pub is_approximate: bool = false,
     }
 }
 
@@ -134,6 +136,7 @@ impl Alarm {
             count: 1,
             acknowledged,
             cleared,
+            is_approximate: false,
         }
     }
 

@@ -18,6 +18,15 @@ record! {
         pub at: WallTime,
         /// The item's content.
         pub content: ItemContent,
+        /// `at` is an estimate.
+        pub is_approximate: bool = false,
+    }
+}
+
+impl Item {
+    /// Creates an item with an exact time.
+    pub const fn new(twin: Option<TwinId>, at: WallTime, content: ItemContent) -> Self {
+        Self { twin, at, content, is_approximate: false }
     }
 }
 

@@ -36,4 +36,6 @@ pub use item::{Item, ItemContent};
 pub use points::{Point, SeriesPoints};
 pub use request::{BehaviourView, NewReminder, ReminderView, SeriesView, TwinRequest, TwinResponse};
 pub use time::SiteTime;
-pub use turn::{Effects, Environment, GatewayConnection, MailBytes, OfflineGateway, TurnCounts, TwinAutomation};
+pub use turn::{
+    Effects, Environment, GatewayConnection, MailBytes, OfflineGateway, OutageChange, TurnCounts, TwinAutomation,
+};

@@ -33,6 +33,8 @@ pub const SILENCE_PRECISION_DIVISOR: u64 = 10;
 pub const GATEWAY_SETTLE_MS: u64 = 5 * MINUTE_MS;
 /// Time that a gateway must be offline before its site gets an alarm, unless `silentFor` is shorter.
 pub const GATEWAY_OFFLINE_MS: u64 = MINUTE_MS;
+/// Time that a gateway or a declared device must be offline before it gets an alarm without any rule. A restart takes less.
+pub const OFFLINE_ALARM_MS: u64 = 5 * MINUTE_MS;
 /// Transitions of a rule per twin and [`FLAPPING_WINDOW_MS`] after which the rule stays active. Bounds loops through the device.
 pub const FLAPPING_TRANSITIONS: u8 = 10;
 /// The window of [`FLAPPING_TRANSITIONS`], and the quiet time that ends flapping.

@@ -17,16 +17,32 @@ record! {
         transitions: u8,
         /// Set while the rule is flapping: the last time that its ending condition changed.
         quiet_since: Option<SiteTime>,
+        /// The timer waits for a value that is unknown.
+        is_held: bool = false,
+        /// The timer has run on readings whose times are approximate.
+        pub(crate) is_approximate: bool = false,
     }
 }
 
 /// The conditions of a rule at one moment, and the time that each must hold.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Conditions {
     pub(crate) starts: bool,
     pub(crate) ends: bool,
     pub(crate) start_ms: u64,
     pub(crate) end_ms: u64,
+    /// A value that the rule reads is missing.
+    pub(crate) is_unknown: bool,
+}
+
+impl Conditions {
+    /// The conditions of a rule with `when`. `truth` is that of `when`, and `until` says whether `until` holds, if the rule has one.
+    pub(crate) fn of(truth: Option<bool>, until: Option<bool>, for_ms: u64) -> Self {
+        let ends = until.unwrap_or(truth == Some(false));
+        let end_ms = if until.is_some() { 0 } else { for_ms };
+        let is_unknown = truth.is_none() && !ends;
+        Self { starts: truth == Some(true) && !ends, ends, start_ms: for_ms, end_ms, is_unknown }
+    }
 }
 
 impl RulePhase {
@@ -36,11 +52,21 @@ impl RulePhase {
     }
 
     /// Notes whether the condition for the next transition holds at `now`.
+    ///
+    /// **Invariant:** an unknown value neither resets a timer nor causes a transition. A timer that ran out meanwhile fires when the value returns.
     pub(crate) fn observe(&mut self, conditions: Conditions, now: SiteTime) {
+        if conditions.is_unknown {
+            self.is_held = self.since.is_some();
+            return;
+        }
+        if std::mem::take(&mut self.is_held) {
+            self.since = self.since.map(|since| since.max(now.minus(self.wait_ms(conditions))));
+        }
         let holds = if self.is_active { conditions.ends } else { conditions.starts };
         if holds != self.since.is_some() {
             self.since = holds.then_some(now);
             self.quiet_since = self.quiet_since.map(|_| now);
+            self.is_approximate = false;
         }
     }
 
@@ -63,7 +89,7 @@ impl RulePhase {
             }
             self.transitions += 1;
         }
-        (self.is_active, self.since) = (!self.is_active, None);
+        (self.is_active, self.since, self.is_approximate) = (!self.is_active, None, false);
         Some(due)
     }
 
@@ -87,7 +113,11 @@ impl RulePhase {
     }
 
     fn due(&self, conditions: Conditions) -> Option<SiteTime> {
-        Some(self.since?.plus(if self.is_active { conditions.end_ms } else { conditions.start_ms }))
+        self.since.filter(|_| !self.is_held).map(|since| since.plus(self.wait_ms(conditions)))
+    }
+
+    const fn wait_ms(&self, conditions: Conditions) -> u64 {
+        if self.is_active { conditions.end_ms } else { conditions.start_ms }
     }
 
     fn is_in_window(&self, now: SiteTime) -> bool {

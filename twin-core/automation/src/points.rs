@@ -14,13 +14,16 @@ record! {
         pub min: f64,
         /// The highest value.
         pub max: f64,
+        /// The time of one of the values is an estimate.
+        pub is_approximate: bool = false,
     }
 }
 
 impl Point {
     /// Widens the point to cover another of the same step.
     pub(crate) fn merged(self, other: Self) -> Self {
-        Self { start_s: self.start_s, min: self.min.min(other.min), max: self.max.max(other.max) }
+        let is_approximate = self.is_approximate || other.is_approximate;
+        Self { start_s: self.start_s, min: self.min.min(other.min), max: self.max.max(other.max), is_approximate }
     }
 }
 

@@ -29,6 +29,8 @@ pub enum TwinField {
     Cell,
     /// `Connected` or `Disconnected`.
     ConnectionState,
+    /// A part of the availability that the gateway has declared; missing where it declares none.
+    Availability(AvailabilityField),
     /// When the device was last heard, as RFC 3339 in UTC with milliseconds; missing if never.
     LastActivityTime,
     /// Rises with every effective change of the twin.
@@ -59,6 +61,21 @@ pub enum TwinField {
     Job(JobField),
     /// Azure has it, and no twin here does.
     Missing,
+}
+
+/// A part of a device's declared availability.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AvailabilityField {
+    /// `polled`, `online` or `offline`.
+    State,
+    /// When the state began.
+    Since,
+    /// Why the device is offline.
+    Reason,
+    /// The failed part that the device shares with others.
+    Cause,
+    /// The properties without a valid value: an object of reasons by JSON pointer.
+    Unknown,
 }
 
 /// A field of a device's row in a job.
@@ -135,6 +152,7 @@ pub(crate) fn field(
         "gateway" => single(TwinField::Gateway, "gateway"),
         "cell" => single(TwinField::Cell, "cell"),
         "connectionstate" => single(TwinField::ConnectionState, "connectionState"),
+        "availability" => availability(below),
         "lastactivitytime" => single(TwinField::LastActivityTime, "lastActivityTime"),
         "version" => single(TwinField::Version, "version"),
         "etag" => single(TwinField::Etag, "etag"),
@@ -165,11 +183,19 @@ pub(crate) fn field(
             Some(name) => Ok((TwinField::Missing, last_key(below).unwrap_or(name).to_owned())),
             None => Err(format!(
                 "there is no field {first:?}: valid fields are deviceId, site, gateway, cell, status, \
-                 connectionState, lastActivityTime, version, etag, tags, properties.desired, properties.reported and \
+                 connectionState, availability.state, lastActivityTime, version, etag, tags, properties.desired, properties.reported and \
                  convergence./property. A string needs quotes: '{first}'"
             )),
         },
     }
+}
+
+fn availability(below: &[FieldPathSegment]) -> Result<(TwinField, String), String> {
+    use AvailabilityField::{Cause, Reason, Since, State, Unknown};
+    let parts = [("state", State), ("since", Since), ("reason", Reason), ("cause", Cause), ("unknown", Unknown)];
+    let part = parts.into_iter().find(|(name, _)| is_key(below, name));
+    part.map(|(name, part)| (TwinField::Availability(part), name.to_owned()))
+        .ok_or_else(|| "expected availability.state, .since, .reason, .cause or .unknown".to_owned())
 }
 
 fn job_field(segments: &[FieldPathSegment]) -> Result<(TwinField, String), String> {
@@ -284,6 +310,7 @@ impl TwinField {
         matches!(
             self,
             Self::LastActivityTime
+                | Self::Availability(AvailabilityField::Since)
                 | Self::Section(_, SectionPart::ChangedAt(_))
                 | Self::Job(JobField::CreatedAt | JobField::StartedAt | JobField::EndedAt | JobField::UpdatedAt)
         )
@@ -293,6 +320,7 @@ impl TwinField {
     pub(crate) fn fixed_values(&self) -> Option<&'static [&'static str]> {
         Some(match self {
             Self::ConnectionState => &["Connected", "Disconnected", "Unknown"],
+            Self::Availability(AvailabilityField::State) => &["polled", "online", "offline"],
             Self::Status => &["enabled", "disabled"],
             Self::AuthenticationType => &["sas", "selfSigned", "certificateAuthority", "none"],
             Self::Convergence(_) => &["pending", "delivered", "applied", "rejected", "superseded"],

@@ -38,7 +38,7 @@ mod token;
 pub mod truth;
 
 pub use error::{QueryParseError, QueryResultError};
-pub use field::{JobField, QueriedCollection, SectionPart, TwinField};
+pub use field::{AvailabilityField, JobField, QueriedCollection, SectionPart, TwinField};
 pub use group::GroupAggregator;
 pub use parts::{OptionalValue, PartialGroup};
 pub use question::{ParsedQuery, ResultShape};

@@ -91,22 +91,6 @@ pub enum CommandAnswer {
     },
 }
 
-impl CommandAnswer {
-    /// Adds what only the active grain knows: when it last heard the device.
-    pub fn heard(&mut self, at: WallTime) {
-        match self {
-            Self::Document { document, .. } => document.last_activity = document.last_activity.max(at),
-            Self::View { last_activity, .. } => *last_activity = (*last_activity).max(at),
-            Self::Once(once) => {
-                if let Some(document) = &mut once.document {
-                    document.last_activity = document.last_activity.max(at);
-                }
-            }
-            _ => {}
-        }
-    }
-}
-
 /// How `desired` differs from what a reader at version `from` knows.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DesiredDelta {

@@ -26,7 +26,6 @@ pub type GrainGuard = ArcMutexGuard<RawMutex, GrainState>;
 pub struct GrainState {
     /// The twin; `None` until it is loaded.
     twin: Option<Twin>,
-    last_activity: WallTime,
     /// The last commit that this grain asked for.
     newest: CommitTicket,
     /// The credentials that this grain has committed last. Until they are applied, the stored row is older.
@@ -171,7 +170,6 @@ impl GrainState {
     pub(super) fn copy(&self, owner: &impl OwningCell) -> Self {
         Self {
             twin: self.twin.clone(),
-            last_activity: self.last_activity,
             newest: self.newest,
             registered: self.registered.clone(),
             hook_state: owner.hook().and_then(|hook| hook.copy_state(&self.hook_state)),
@@ -226,9 +224,6 @@ impl GrainState {
         self.is_broken = true;
         // Only a life that begins or ends asks for the floor, and all twins share its lock.
         let floor = if command.may_begin_or_end() { owner.floor(twin.id()) } else { Floor::default() };
-        if command.is_of_device() {
-            self.last_activity = now;
-        }
         // Asked with the seat held: an observer that began to watch and then read the twin did both before this turn.
         let gateway_away = matches!(command, TwinCommand::Attach { .. })
             && twin.gateway().is_some_and(|gateway| owner.is_away(gateway, twin.id()));
@@ -274,10 +269,6 @@ impl GrainState {
             hook,
         });
         self.is_broken = false;
-        let mut answer = step.answer;
-        if let Ok(answer) = &mut answer {
-            answer.heard(self.last_activity);
-        }
-        TurnResult { answer, change }
+        TurnResult { answer: step.answer, change }
     }
 }

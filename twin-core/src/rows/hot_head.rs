@@ -49,8 +49,9 @@ impl HotRowHeader {
             event_boot,
             events,
             recovered,
+            heard_at,
         } = mark;
-        self.0.extend_from_slice(&[0x9a, 0x92]);
+        self.0.extend_from_slice(&[0x9b, 0x92]);
         self.text(gateway.site.as_str());
         self.text(gateway.name.as_str());
         self.outbox(outbox);
@@ -67,6 +68,10 @@ impl HotRowHeader {
             None => self.0.push(0xc0),
         }
         self.bool(*recovered);
+        match heard_at {
+            Some(at) => self.unsigned(u64::try_from(at.get()).unwrap_or(0)),
+            None => self.0.push(0xc0),
+        }
     }
 
     fn bool(&mut self, value: bool) {
@@ -110,7 +115,7 @@ mod tests {
 
     use super::*;
     use crate::ids::{GatewayId, GatewayName, SiteId};
-    use crate::numbers::{Boot, Seq, Stay};
+    use crate::numbers::{Boot, Seq, Stay, WallTime};
 
     fn number() -> impl Strategy<Value = u64> {
         (any::<u64>(), 0_u32..64).prop_map(|(number, shift)| number >> shift)
@@ -124,7 +129,7 @@ mod tests {
             |(
                 (site, name),
                 (outbox, event_outbox),
-                [boot, attachment, state, alarm, event_boot, _],
+                [boot, attachment, state, alarm, event_boot, heard_at],
                 counter,
                 events,
                 recovered,
@@ -139,6 +144,7 @@ mod tests {
                 event_boot: Boot::new(event_boot),
                 events: events.map(Seq::new),
                 recovered,
+                heard_at: i64::try_from(heard_at).ok().map(WallTime::new),
             },
         )
     }

@@ -87,6 +87,8 @@ impl ExistingTwin {
         let attachment = ahead.unwrap_or(last).next();
         let mut changed = ChangedRows::from(RowKind::Hot);
         let before = self.gateway().filter(|gateway| **gateway != sender.gateway).cloned();
+        let is_restart = self.hot.mark.as_ref().is_some_and(|mark| mark.gateway == sender.gateway);
+        self.reset_availability(is_restart, &mut changed);
         let mut mark = match self.hot.mark.take() {
             Some(mark) if mark.gateway == sender.gateway => mark,
             other => {
@@ -153,7 +155,9 @@ impl ExistingTwin {
             return Ok(CommandEffect::unchanged(CommandAnswer::Duplicate));
         }
         self.hot.attached = false;
-        Ok(CommandEffect::done(RowKind::Hot).event(TwinEventKind::Detached { gateway: sender.gateway.clone() }))
+        let mut changed = ChangedRows::from(RowKind::Hot);
+        self.reset_availability(false, &mut changed);
+        Ok(CommandEffect::done(changed).event(TwinEventKind::Detached { gateway: sender.gateway.clone() }))
     }
 
     /// The gateway's mark, wherever it is kept.

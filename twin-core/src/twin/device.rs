@@ -11,6 +11,7 @@ use crate::mark::{SequencePosition, check_range, place};
 use crate::numbers::{Boot, Seq, Version};
 use crate::path::Path;
 use crate::payload::Payload;
+use crate::provenance::ReportOrigin;
 use crate::refusal::Refusal;
 use crate::report::PackedReport;
 use crate::rows::{ChangedRows, RowKind};
@@ -58,6 +59,9 @@ impl ExistingTwin {
             return Err(Refusal::Superseded);
         }
         let mut effect = match said {
+            StateMessageContent::Report(report) if report.provenance().origin == ReportOrigin::Retained => {
+                self.report(&report.filtered(|op| self.is_filled_by(op)), context)?
+            }
             StateMessageContent::Report(report) => self.report(&report, context)?,
             StateMessageContent::Other(StateBody::Report(ops)) => {
                 self.report(&PackedReport::from(&ops[..]), context)?

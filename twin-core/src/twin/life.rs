@@ -4,10 +4,9 @@ use crate::alarm::Alarms;
 use crate::delta::Desired;
 use crate::ids::{GatewayId, SiteId};
 use crate::later_writes::LaterWrites;
-use crate::limits::HEARD_EVERY;
 use crate::mark::HighWaterMarks;
 use crate::numbers::{AttachmentNo, CallNo, Floor, Incarnation, Version, WallTime};
-use crate::rows::{ChangedRows, HeadRow, HotRow, RowKind};
+use crate::rows::{HeadRow, HotRow};
 use crate::section::{PackedReported, Section};
 
 /// The rows of an existing twin, in memory.
@@ -47,6 +46,7 @@ impl ExistingTwin {
                 model_id: String::new(),
                 status_reason: String::new(),
                 later_writes: LaterWrites::default(),
+                availability: None,
             },
             desired: Desired::new(version, now),
             marks: HighWaterMarks::default(),
@@ -79,21 +79,6 @@ impl ExistingTwin {
     pub(super) fn reported_at(&self) -> WallTime {
         let is_reported = self.hot.reported.version().get() > self.head.incarnation.get();
         if is_reported { self.hot.reported.updated() } else { WallTime::default() }
-    }
-
-    /// The time at which the device was last heard, as far as the rows say; zero: never.
-    pub(super) fn heard_at(&self) -> WallTime {
-        self.reported_at().max(self.head.heard_at)
-    }
-
-    /// The device is heard in a step that changes these rows.
-    pub(super) fn heard(&mut self, changed: &mut ChangedRows, now: WallTime) {
-        if now.get().saturating_sub(self.heard_at().get()) >= HEARD_EVERY.as_millis() as i64 {
-            changed.insert(RowKind::Head);
-        }
-        if changed.contains(RowKind::Head) {
-            self.head.heard_at = self.head.heard_at.max(now);
-        }
     }
 
     /// The twin's site.

@@ -50,6 +50,7 @@ impl Twin {
             attachment: life.hot.attachment,
             reported_at: reported.updated(),
             last_activity: life.heard_at(),
+            availability: life.head.availability.clone(),
             model_id: life.head.model_id.clone(),
             status_reason: life.head.status_reason.clone(),
         })
@@ -68,7 +69,7 @@ impl Twin {
                 return Err(Refusal::NotFound { twin: self.id.to_string() });
             }
             ViewAudience::Site(_) => None,
-            ViewAudience::BackOffice => Some((&life.head.site, life.gateway(), &life.head.tags, life.head.listens)),
+            ViewAudience::BackOffice => Some((&life.head, life.gateway())),
         };
         Ok(pack(&ViewFields {
             incarnation: life.head.incarnation,

@@ -3,8 +3,9 @@
 //! **Invariant:** a field shows what [`Twin::document`](crate::twin::Twin::document) shows of the same twin; the property tests compare the two.
 
 use super::converge::{PackedConvergenceInputs, state_at};
-use super::stored::{EnteredNode, LastChange, StoredSection, StoredSectionKind, text};
+use super::stored::{EnteredNode, LastChange, StoredSection, StoredSectionKind, skip, text};
 use super::{TwinView, ViewError};
+use crate::availability::StoredAvailability;
 use crate::convergence::{Convergence, derive};
 use crate::fleet_change::{FleetChangedProperty, PropertyAfterChange};
 use crate::msgpack::{MsgpackReader, MsgpackToken};
@@ -113,8 +114,24 @@ impl<'a> StoredTwin<'a> {
     pub fn heard_at(&self) -> Result<Option<WallTime>, ViewError> {
         let reported = self.section(SectionKind::Reported)?;
         let reported_at = (reported.version.get() > self.incarnation()?.get()).then_some(reported.updated);
+        let (mut hot, _) = row(self.hot, RowKind::Hot, 4)?;
+        skip(&mut hot, 2)?;
+        let mut marked_at = None;
+        if let MsgpackToken::Array(11..) = hot.next_item()? {
+            skip(&mut hot, 10)?;
+            marked_at = super::record::<Option<WallTime>>(hot.raw()?)?;
+        }
         let noted_at = self.head_from(11)?.map(|mut reader| reader.integer()).transpose()?.map(WallTime::new);
-        Ok(reported_at.max(noted_at.filter(|at| *at > WallTime::default())))
+        Ok(marked_at.or(reported_at).max(noted_at).filter(|at| *at > WallTime::default()))
+    }
+
+    /// The availability that the gateway has declared.
+    pub fn availability(&self) -> Result<Option<StoredAvailability>, ViewError> {
+        super::record(self.raw_availability()?)
+    }
+
+    fn raw_availability(&self) -> Result<&'a [u8], ViewError> {
+        Ok(self.head_from(15)?.map(|mut reader| reader.raw()).transpose()?.unwrap_or(&[0xc0]))
     }
 
     /// The model that the device says it is, and why the back office enabled or disabled it. Empty: none.
@@ -222,11 +239,12 @@ impl<'a> StoredTwin<'a> {
         }
         put_section(&mut out, desired);
         put_section(&mut out, reported);
-        out.push(0x94);
+        out.push(0x95);
         out.extend_from_slice(site.raw()?);
         out.extend_from_slice(gateway);
         out.extend_from_slice(if fields < 10 { &[0] } else { listens });
         put_section(&mut out, tags);
+        out.extend_from_slice(self.raw_availability()?);
         Ok(TwinView::new(out.into()))
     }
 

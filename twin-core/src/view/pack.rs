@@ -5,9 +5,10 @@ use serde::Serialize;
 
 use super::TwinView;
 use crate::convergence::DesiredRejection;
-use crate::ids::{GatewayId, SiteId};
+use crate::ids::GatewayId;
 use crate::numbers::{AttachmentNo, Incarnation, Version};
-use crate::section::{PackedReported, Section, Tags, Versioned};
+use crate::rows::HeadRow;
+use crate::section::{PackedReported, Section, Versioned};
 
 /// Bytes of a view beside `reported`, about: numbers, and a small `desired`.
 const HEAD_BYTES: usize = 160;
@@ -22,7 +23,7 @@ pub(crate) struct ViewFields<'a> {
     pub(crate) rejections: &'a [DesiredRejection],
     pub(crate) desired: &'a Section<Versioned>,
     pub(crate) reported: &'a PackedReported,
-    pub(crate) office: Option<(&'a SiteId, Option<&'a GatewayId>, &'a Tags, u32)>,
+    pub(crate) office: Option<(&'a HeadRow, Option<&'a GatewayId>)>,
 }
 
 pub(crate) fn pack(shown: &ViewFields<'_>) -> TwinView {
@@ -43,12 +44,13 @@ pub(crate) fn pack(shown: &ViewFields<'_>) -> TwinView {
     section(&mut out, |out| shown.reported.write(out));
     match shown.office {
         None => out.push(0xc0),
-        Some((site, gateway, tags, listens)) => {
-            out.push(0x94);
-            record(&mut out, site);
+        Some((head, gateway)) => {
+            out.push(0x95);
+            record(&mut out, &head.site);
             record(&mut out, &gateway);
-            record(&mut out, &listens);
-            section(&mut out, |out| record(out, tags));
+            record(&mut out, &head.listens);
+            section(&mut out, |out| record(out, &head.tags));
+            record(&mut out, &head.availability);
         }
     }
     TwinView { packed: Bytes::from(out) }

@@ -59,8 +59,7 @@ fn read_open_alarms(
             twin.as_ref().map_or(TwinFields::Site(site.as_str()), |twin| TwinFields::Stored(twin.as_str(), rows));
         if sink.selects(fields) && leader.is_open(&site) {
             let alarm: Alarm = keys::parse(value)?;
-            let item =
-                Item { twin, at: alarm.opened_at, content: ItemContent::Alarm(AlarmChange::Repeated, Box::new(alarm)) };
+            let item = Item::new(twin, alarm.opened_at, ItemContent::Alarm(AlarmChange::Repeated, Box::new(alarm)));
             alerts.push(Delivery { site, stream: 0, sequence: 0, item });
         }
     }

@@ -111,7 +111,7 @@ fn read_pages(
         let mut deliveries = Vec::with_capacity(1 + items.len());
         if row.dropped > row.reported {
             let content = ItemContent::Gap { dropped: row.dropped - row.reported, total: row.dropped };
-            deliveries.push(delivery(row.dropped, Item { twin: None, at: leader.cell.clock().wall(), content }));
+            deliveries.push(delivery(row.dropped, Item::new(None, leader.cell.clock().wall(), content)));
         }
         for item in &items {
             deliveries.push(delivery(item.sequence, keys::parse(&item.value)?));

@@ -13,7 +13,7 @@ use super::unit::{UnitValues, WriteStep};
 use crate::agent::Agent;
 use crate::limits::{MODBUS_BACKOFF_MAX, MODBUS_HEARTBEAT, TICK};
 use crate::subscriptions::{Notice, TwinPatterns};
-use crate::twins::Object;
+use crate::twins::{Object, ReportPatch};
 
 /// A silent or slow unit rests for this many times as long as its request took.
 const REST_TIMES: u32 = 10;
@@ -110,7 +110,7 @@ impl PolledUnit {
         }
         agent.health.set(&self.check, Ok(()));
         if !patch.is_empty() {
-            agent.report_soon(&self.unit.twin, patch);
+            agent.report_soon(&self.unit.twin, ReportPatch::live(patch));
         }
         (self.backoff, self.has_writes) = (Duration::ZERO, block.registers.iter().any(|register| register.is_writable));
     }

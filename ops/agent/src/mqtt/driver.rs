@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
-use twin_gateway::{TwinId, TwinLink};
+use twin_gateway::{ReportOrigin, TwinId, TwinLink};
 
 use super::commands::{CommandStep, Commands};
 use super::connection::{Broker, Connection, Message};
@@ -96,7 +96,8 @@ impl Session<'_> {
             }
             // A retained message comes again with every connection, and must not make a dead device look active.
             if !(reported.is_empty() || message.is_retained && self.is_known(&twin, &reported)) {
-                reports.push((twin, ReportPatch { values: reported, is_retained: message.is_retained }));
+                let origin = if message.is_retained { ReportOrigin::Retained } else { ReportOrigin::Device };
+                reports.push((twin, ReportPatch { origin, ..ReportPatch::live(reported) }));
             }
         }
         self.store(reports, events).await?;

@@ -303,7 +303,11 @@ async fn an_observer_that_hardly_reads_misses_no_event_that_a_device_was_acknowl
     let tell = |number: i64| {
         let (seq, payload) = (Seq::new(number.unsigned_abs()), Value::Array(vec![number.into(); NUMBERS]).into());
         let (sender, boot, name) = (sender.clone(), Boot::new(1), "tick".to_owned());
-        world.node.cluster().call(&twin, TwinCommand::Event { sender, boot, seq, name, payload }, 4 * NUMBERS)
+        world.node.cluster().call(
+            &twin,
+            TwinCommand::Event { sender, boot, seq, name, payload, provenance: <_>::default() },
+            4 * NUMBERS,
+        )
     };
     let (mut heard, mut gaps) = (0, 0);
     let mut hear = || {

@@ -24,6 +24,9 @@ fn alert(Delivery { site, item, .. }: &Delivery) -> Option<Value> {
             if let Some(twin) = &item.twin {
                 alert["labels"]["device"] = json!(twin);
             }
+            if alarm.is_approximate {
+                alert["annotations"]["approximate"] = "true".into();
+            }
             if let Some(stamp) = &alarm.acknowledged {
                 alert["annotations"]["acknowledgedBy"] = json!(stamp.by);
             }

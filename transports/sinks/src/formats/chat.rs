@@ -26,7 +26,8 @@ pub(crate) fn chat(Delivery { site, item, .. }: &Delivery) -> String {
         ItemContent::Test => "Test message from Twinmesh".to_owned(),
     };
     // A message may have waited for hours.
-    json!({ "text": format!("{text} ({})", rfc3339(item.at)) }).to_string()
+    let about = if item.is_approximate { "about " } else { "" };
+    json!({ "text": format!("{text} ({about}{})", rfc3339(item.at)) }).to_string()
 }
 
 fn alarm_line(change: AlarmChange, alarm: &Alarm, place: &str) -> String {

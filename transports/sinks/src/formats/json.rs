@@ -33,14 +33,15 @@ pub(crate) fn json(delivery: &Delivery) -> String {
     };
     let (id, kind, at, twin) = (delivery.id(), item.content.type_name(), rfc3339(item.at), json!(item.twin));
     let sequence = json!(Some(sequence).filter(|_| !matches!(item.content, ItemContent::Gap { .. })));
+    let approximate = if item.is_approximate { r#","approximate":true"# } else { "" };
     format!(
-        r#"{{"id":"{id}","type":"{kind}","timestamp":"{at}","site":"{site}","deviceId":{twin},"sequence":{sequence},"data":{data}}}"#
+        r#"{{"id":"{id}","type":"{kind}","timestamp":"{at}"{approximate},"site":"{site}","deviceId":{twin},"sequence":{sequence},"data":{data}}}"#
     )
 }
 
 fn alarm_data(change: AlarmChange, alarm: &Alarm) -> serde_json::Value {
     let stamp = |stamp: &Stamp| json!({"at": rfc3339(stamp.at), "by": stamp.by});
-    json!({
+    let mut data = json!({
         "change": change.name(),
         "name": alarm.name,
         "source": alarm.source.name(),
@@ -54,7 +55,11 @@ fn alarm_data(change: AlarmChange, alarm: &Alarm) -> serde_json::Value {
         "detailsCut": alarm.is_cut,
         "acknowledged": alarm.acknowledged.as_ref().map(stamp),
         "cleared": alarm.cleared.as_ref().map(stamp),
-    })
+    });
+    if alarm.is_approximate {
+        data["approximate"] = true.into();
+    }
+    data
 }
 
 /// Fills in a topic template. An item of the site itself has `~` for its twin, which is no valid id.

@@ -18,6 +18,9 @@ pub(crate) fn lines(batch: &[Delivery]) -> Option<String> {
                 out.push_str("readings,device=");
                 write_name(&mut out, twin.as_str());
                 let _ = write!(out, ",site={site}");
+                if item.is_approximate {
+                    out.push_str(",time_quality=approximate");
+                }
                 for (at, (name, value)) in values.iter().enumerate() {
                     out.push(if at == 0 { ' ' } else { ',' });
                     write_field(&mut out, name, value);

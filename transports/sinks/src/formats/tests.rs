@@ -6,7 +6,7 @@ use super::*;
 use crate::client::Delivery;
 
 fn delivery(twin: &str, content: ItemContent) -> Delivery {
-    let item = Item { twin: twin.parse().ok(), at: WallTime::new(1_800_000_000_123), content };
+    let item = Item::new(twin.parse().ok(), WallTime::new(1_800_000_000_123), content);
     Delivery { site: "store-1".parse().unwrap(), stream: 0xab, sequence: 7, item }
 }
 

@@ -78,10 +78,8 @@ impl StoreTwin {
             let desired = self.queue.latest(committed);
             let fields =
                 TwinFields::Local(LocalFields { twin: ids.0, site: ids.1, desired: &desired, reported: &self.heard });
-            let truth = when.truth(fields);
-            let ends = until.as_ref().map_or(truth == Some(false), |until| until.holds(fields));
-            let end_ms = if until.is_some() { 0 } else { *for_ms };
-            let conditions = Conditions { starts: truth == Some(true) && !ends, ends, start_ms: *for_ms, end_ms };
+            let conditions =
+                Conditions::of(when.truth(fields), until.as_ref().map(|until| until.holds(fields)), *for_ms);
             let details = details_of(rule, fields);
 
             let mut phase = self.rules[at].phase.unwrap_or_else(|| RulePhase::resumed(self.rules[at].is_active));

@@ -17,8 +17,9 @@ use crate::request::TwinResponse;
 
 impl Turn<'_, '_> {
     /// Follows an alarm that the device has sent. Another severity replaces the open alarm, and so its acknowledgement.
-    pub(super) fn take_device_alarm(&mut self, recorded: &RecordedAlarm) {
-        let (new, now) = (Alarm::of_device(recorded), self.hooked.now());
+    pub(super) fn take_device_alarm(&mut self, recorded: &RecordedAlarm, age_ms: u64) {
+        let now = self.hooked.now().minus_ms(age_ms);
+        let new = self.dated(Alarm::of_device(recorded), now);
         let whole = |alarm: Alarm| Box::new(Alarm { details: recorded.alarm.payload.clone(), is_cut: false, ..alarm });
         let open = self.open_alarm_at(AlarmSource::Device, &new.name);
         if let Some(at) = open.filter(|at| self.agenda.alarms[*at].severity == new.severity) {
@@ -66,8 +67,7 @@ impl Turn<'_, '_> {
         if self.open_alarm_at(source, name).is_some() {
             return;
         }
-        let is_late = self.hooked.now().get().saturating_sub(at.get()) > BACKLOG_AGE_MS.cast_signed();
-        let alarm = Alarm { is_late, ..Alarm::new(0, source, name.to_owned(), severity, at) }.with_details(details);
+        let alarm = self.dated(Alarm::new(0, source, name.to_owned(), severity, at), at).with_details(details);
         let alarm = Alarm { number: self.publish(name, severity, alarm.details.clone(), at), ..alarm };
         self.store_open(alarm.clone());
         self.effects.counts.alarms_opened += 1;
@@ -108,6 +108,8 @@ impl Turn<'_, '_> {
                 let alarm = self.clear_at(at, stamp);
                 if alarm.source == AlarmSource::Rule {
                     self.rearm(&alarm.name);
+                } else if alarm.source == AlarmSource::System {
+                    self.rearm_offline_alarm(&alarm.name);
                 }
                 alarm
             }
@@ -131,6 +133,11 @@ impl Turn<'_, '_> {
         self.agenda.alarms.iter().position(|alarm| alarm.is_open() && alarm.source == source && alarm.name == name)
     }
 
+    fn dated(&self, alarm: Alarm, opened_at: WallTime) -> Alarm {
+        let is_late = opened_at < self.hooked.now().minus_ms(BACKLOG_AGE_MS);
+        Alarm { opened_at, is_late, is_approximate: self.is_approximate, ..alarm }
+    }
+
     fn open_device_alarms(&self) -> impl Iterator<Item = usize> {
         let alarms = self.agenda.alarms.iter().enumerate();
         alarms.filter_map(|(at, alarm)| (alarm.is_open() && alarm.source == AlarmSource::Device).then_some(at))
@@ -151,7 +158,8 @@ impl Turn<'_, '_> {
 
     fn clear_at(&mut self, index: usize, stamp: Stamp) -> Alarm {
         let (open, at) = (self.edit().alarms.remove(index), stamp.at);
-        let cleared = Alarm { cleared: Some(stamp), ..open.clone() };
+        let is_approximate = open.is_approximate || self.is_approximate;
+        let cleared = Alarm { cleared: Some(stamp), is_approximate, ..open.clone() };
         self.effects.alarms.extend([(open, false), (cleared.clone(), true)]);
         self.queue(ItemKind::Alarm, at, ItemContent::Alarm(AlarmChange::Cleared, Box::new(cleared.clone())));
 

@@ -1,7 +1,8 @@
 //! The inputs that a turn needs from its cell, and the effects that it returns.
 
 use twin_core::alarm::Severity;
-use twin_core::ids::{DefinitionName, GatewayId, GatewayName, SiteId};
+use twin_core::ids::{DefinitionName, GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::numbers::WallTime;
 
 use crate::alarm::Alarm;
 use crate::behaviour::{MailItem, Message};
@@ -17,6 +18,12 @@ pub trait Environment {
 
     /// The state of a gateway's connection.
     fn gateway(&self, gateway: &GatewayId) -> GatewayConnection;
+
+    /// Does the gateway's session serve the device?
+    fn serves(&self, gateway: &GatewayId, twin: &TwinId) -> bool;
+
+    /// Does the site get alarms about health without any rule?
+    fn has_system_alarms(&self, site: &SiteId) -> bool;
 
     /// The size of a site's queues for behaviours.
     fn mail_bytes(&self, site: &SiteId) -> MailBytes;
@@ -54,6 +61,27 @@ pub struct OfflineGateway {
     pub gateway: GatewayName,
 }
 
+/// A device's part in an outage: the failure of a bus, bridge or broker that it shares with others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OutageChange {
+    /// The device went offline.
+    Joined {
+        /// The gateway's reason.
+        reason: String,
+        /// When the outage's alarm is due.
+        due: SiteTime,
+        /// The alarm's time for people. For an outage in the past, that is earlier than `due`.
+        alarm_at: WallTime,
+    },
+    /// A rule with an alarm of this severity finds the device silent.
+    Escalated(Severity),
+    /// The device is back, deleted, or offline for another cause.
+    Left {
+        /// When.
+        at: WallTime,
+    },
+}
+
 /// Counts of a turn's actions, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TurnCounts {
@@ -86,6 +114,8 @@ pub struct Effects {
     pub items: Vec<(Item, Vec<u64>)>,
     /// Gateways for which the site gets an alarm.
     pub offline_gateways: Vec<OfflineGateway>,
+    /// Changes of the site's outages, each with its cause.
+    pub outages: Vec<(String, OutageChange)>,
     /// Items to append to the twin's own mailbox.
     pub mail: Vec<MailItem>,
     /// Messages that the twin sends. The agenda changes with them.
@@ -105,5 +135,6 @@ impl Effects {
             && self.items.is_empty()
             && self.mail.is_empty()
             && self.offline_gateways.is_empty()
+            && self.outages.is_empty()
     }
 }

@@ -4,6 +4,7 @@
 //! command, and never a report.
 
 mod alarms;
+mod availability;
 mod behaviour;
 mod edits;
 mod effects;
@@ -15,5 +16,5 @@ mod state;
 mod turn;
 mod writes;
 
-pub use effects::{Effects, Environment, GatewayConnection, MailBytes, OfflineGateway, TurnCounts};
+pub use effects::{Effects, Environment, GatewayConnection, MailBytes, OfflineGateway, OutageChange, TurnCounts};
 pub use state::TwinAutomation;

@@ -44,13 +44,16 @@ impl Turn<'_, '_> {
     }
 
     pub(super) fn record_readings(&mut self, report: &Report) {
-        let measured_at = WallTime::new(self.hooked.now().get().saturating_sub(report.age_ms.cast_signed()));
+        let measured_at = self.hooked.now().minus_ms(report.age_ms);
         let (definitions, selection) = (self.definitions, self.selection);
         for series in selection.series.iter().map(|at| &definitions.series[*at]) {
             let Some(value) = self.reported(report, &series.path).and_then(number) else { continue };
             let step_s = (series.step_ms / 1000).cast_signed();
             let start_s = measured_at.get().div_euclid(1000 * step_s) * step_s;
-            self.add_point(series.number, Point { start_s, min: value, max: value });
+            self.add_point(
+                series.number,
+                Point { start_s, min: value, max: value, is_approximate: self.is_approximate },
+            );
         }
         for sink in selection.sinks.iter().map(|at| &definitions.sinks[*at]) {
             if let Some(item) = self.reading_for(sink, report, measured_at) {
@@ -81,8 +84,13 @@ impl Turn<'_, '_> {
         if values.is_empty() {
             return None;
         }
-        let at = sink.time.as_ref().and_then(|path| timestamp(self.reported(report, path)?)).unwrap_or(measured_at);
-        Some(Item { twin: Some(self.hooked.twin().id().clone()), at, content: ItemContent::Reading(values) })
+        let own_time = sink.time.as_ref().and_then(|path| timestamp(self.reported(report, path)?));
+        Some(Item {
+            twin: Some(self.hooked.twin().id().clone()),
+            at: own_time.unwrap_or(measured_at),
+            content: ItemContent::Reading(values),
+            is_approximate: self.is_approximate && own_time.is_none(),
+        })
     }
 
     /// The value of a property, if this report has carried it.

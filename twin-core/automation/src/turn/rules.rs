@@ -27,19 +27,34 @@ impl<'t> Turn<'t, '_> {
     }
 
     /// Keeps the time last heard while a rule watches for silence. Silence counts from when the rule first selects the twin.
-    pub(super) fn watch_silence(&mut self, is_heard: bool) {
-        let silences = self.selected_rules().filter_map(|rule| match rule.trigger {
-            Trigger::Silence { for_ms } => Some(for_ms),
-            Trigger::Condition { .. } => None,
-        });
+    ///
+    /// `evidence_age_ms` is set if the turn shows that the device was alive.
+    pub(super) fn watch_silence(&mut self, evidence_age_ms: Option<u64>) {
+        let silences = || {
+            self.selected_rules().filter_map(|rule| match rule.trigger {
+                Trigger::Silence { for_ms } => Some((rule, for_ms)),
+                Trigger::Condition { .. } => None,
+            })
+        };
         let stored = self.agenda.heard_until;
-        let heard_until = silences.min().map(|for_ms| match stored {
-            Some(until) if !is_heard || self.now() < until => until,
-            _ => self.now().plus(for_ms / SILENCE_PRECISION_DIVISOR),
+        let heard_until = silences().map(|(_, for_ms)| for_ms).min().map(|for_ms| {
+            // Old evidence ends no silence. Neither does it start one, since newer messages follow it.
+            let is_silent = || silences().any(|(rule, _)| self.is_active(rule));
+            let age_ms = evidence_age_ms.map(|age_ms| if age_ms > 0 && is_silent() { age_ms } else { 0 });
+            let heard_at = age_ms.into_iter().chain(self.polled_age_ms()).min().map(|age_ms| self.now().minus(age_ms));
+            match (stored, heard_at) {
+                (Some(until), _) if heard_at.is_none_or(|at| at < until) => until,
+                (Some(_), Some(at)) => at.plus(for_ms / SILENCE_PRECISION_DIVISOR),
+                _ => self.now().plus(for_ms / SILENCE_PRECISION_DIVISOR),
+            }
         });
         if heard_until != stored {
             self.edit().heard_until = heard_until;
         }
+    }
+
+    fn is_active(&self, rule: &Rule) -> bool {
+        self.agenda.rules.iter().any(|state| state.name == rule.name && state.phase.is_active)
     }
 
     /// Evaluates all rules. `report_age_ms` is set if the turn has applied a report.
@@ -86,7 +101,7 @@ impl<'t> Turn<'t, '_> {
         });
         let mut rearm = RulePhase::default();
         if let Some(start_ms) = silence_ms {
-            rearm.observe(Conditions { starts: true, ends: false, start_ms, end_ms: 0 }, self.now());
+            rearm.observe(Conditions { starts: true, start_ms, ..Conditions::default() }, self.now());
         }
         if let Some(state) = self.edit().rules.iter_mut().find(|state| state.name.as_str() == name) {
             state.rearm = Some(rearm);
@@ -141,9 +156,13 @@ impl<'t> Turn<'t, '_> {
             if is_observed {
                 phase.observe(conditions, now);
             }
+            phase.is_approximate |= self.is_approximate && phase.has_timer();
+            let is_approximate = phase.is_approximate;
             if let Some(due) = phase.advance(conditions, now, counts) {
                 rearm = None;
+                let of_turn = std::mem::replace(&mut self.is_approximate, is_approximate);
                 self.transition(rule, phase.is_active, due);
+                self.is_approximate = of_turn;
             }
         }
         if is_edited && phase.is_active && rearm.is_none() {
@@ -190,13 +209,9 @@ impl<'t> Turn<'t, '_> {
             Trigger::Condition { when, until, for_ms } => {
                 let twin = TwinFields::Live(self.hooked.twin());
                 let truth = when.truth(twin);
-                let ends = match until {
-                    None => truth == Some(false),
-                    // An idle rule, which is the common case, does not need to know.
-                    Some(until) => (truth == Some(true) || phase.is_active || phase.has_timer()) && until.holds(twin),
-                };
-                let end_ms = if until.is_some() { 0 } else { *for_ms };
-                Conditions { starts: truth == Some(true) && !ends, ends, start_ms: *for_ms, end_ms }
+                // An idle rule, which is the common case, does not need to know whether `until` holds.
+                let is_idle = truth != Some(true) && !phase.is_active && !phase.has_timer();
+                Conditions::of(truth, until.as_ref().map(|until| !is_idle && until.holds(twin)), *for_ms)
             }
             Trigger::Silence { for_ms } => {
                 let deadline = self.agenda.heard_until.unwrap_or(self.now()).plus(*for_ms);
@@ -205,13 +220,18 @@ impl<'t> Turn<'t, '_> {
                     self.wake_at(deadline);
                 }
                 let starts = is_silent && (phase.is_active || self.could_have_been_heard(rule, *for_ms));
-                Conditions { starts, ends: !is_silent, start_ms: 0, end_ms: 0 }
+                Conditions { starts, ends: !is_silent, ..Conditions::default() }
             }
         }
     }
 
-    /// Has the silent device's gateway been connected for long enough? If it is offline, the site gets one alarm instead.
+    /// Has the silent device's gateway been connected for long enough? If that is offline, or a part that the device shares with others,
+    /// the site gets one alarm instead.
     fn could_have_been_heard(&mut self, rule: &Rule, silence_ms: u64) -> bool {
+        if rule.severity.is_some_and(|severity| self.escalate_outage(severity)) {
+            self.wake_at(self.now().plus(silence_ms));
+            return false;
+        }
         let Some(gateway) = self.hooked.twin().last_gateway() else { return true };
         let connection = self.environment.gateway(gateway);
         let needed_ms = silence_ms.min(if connection.is_connected { GATEWAY_SETTLE_MS } else { GATEWAY_OFFLINE_MS });

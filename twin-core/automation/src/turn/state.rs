@@ -4,21 +4,23 @@ use std::sync::Arc;
 
 use twin_core::command::{CommandAnswer, StateBody, TwinCommand};
 use twin_core::fleet_change::FleetChangeAction;
-use twin_core::ids::SiteId;
+use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::numbers::Version;
+use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::refusal::Refusal;
 use twin_core::report::PackedReport;
 use twin_core::rows::RowKind;
-use twin_core::section::Section;
+use twin_core::section::{Section, SectionKind};
 use twin_core::twin::{HookedTurn, Twin, WriteCheck};
 use twin_core::will::{WillChange, WillMessage};
 
+use super::availability::{DeclaredTimes, is_polled};
 use super::effects::{Effects, Environment};
 use super::mail::mailbox_full;
 use super::turn::{Cause, Report, Turn};
 use crate::agenda::Agenda;
 use crate::behaviour::CauseKind;
-use crate::definitions::{Definitions, Selection};
+use crate::definitions::{Definitions, Rule, Selection};
 use crate::limits::MAILBOX_REFUSE_BYTES;
 use crate::request::TwinRequest;
 
@@ -69,6 +71,7 @@ impl TwinAutomation {
         }
         let is_delete = is_deletion(&command);
         let deleted_from = if is_delete { self.select(hooked.twin()).cloned() } else { None };
+        let command = self.without_retained_rule_values(command);
         let cause = self.cause_of(&command, hooked.twin());
         self.run(hooked, command, environment);
 
@@ -82,7 +85,7 @@ impl TwinAutomation {
         let site = if is_delete { deleted_from.as_ref() } else { self.select(hooked.twin()) }?;
         let Selection { rules, series, sinks, behaviour } = &self.selection;
         let is_unselected = rules.is_empty() && series.is_empty() && sinks.is_empty() && behaviour.is_none();
-        if !has_alarm && is_unselected && self.agenda.is_empty() {
+        if !has_alarm && cause.declared.is_none() && is_unselected && self.agenda.is_empty() {
             return None;
         }
         let site = site.clone();
@@ -139,6 +142,22 @@ impl TwinAutomation {
             && environment.mail_bytes(site).mailbox >= MAILBOX_REFUSE_BYTES
     }
 
+    /// Drops the values of a retained report that could end a rule or reset its timer.
+    fn without_retained_rule_values(&self, mut command: TwinCommand) -> TwinCommand {
+        if let TwinCommand::Report { report, .. } = &mut command
+            && report.provenance().origin == ReportOrigin::Retained
+        {
+            let is_running = |name: &DefinitionName| {
+                self.agenda.rules.iter().any(|state| state.name == *name) || self.agenda.store_rules.contains(name)
+            };
+            let running = self.definitions.rules.iter().filter(|rule| is_running(&rule.name));
+            let read: Vec<_> =
+                running.flat_map(Rule::reads).filter(|(kind, _)| *kind == SectionKind::Reported).collect();
+            *report = report.filtered(|op| !read.iter().any(|(_, path)| op.path().covers(path)));
+        }
+        command
+    }
+
     fn cause_of(&mut self, command: &TwinCommand, twin: &Twin) -> Cause {
         let is_reporting = matches!(command, TwinCommand::Report { .. } | TwinCommand::State { .. });
         let needs_paths = is_reporting
@@ -146,35 +165,32 @@ impl TwinAutomation {
             && !(self.selection.series.is_empty()
                 && self.selection.sinks.is_empty()
                 && self.selection.behaviour.is_none());
-        let (report, is_heard) = match command.bare() {
+        let provenance = match command {
+            TwinCommand::Report { report, .. } => report.provenance(),
+            TwinCommand::Event { provenance, .. } | TwinCommand::Alarm { provenance, .. } => *provenance,
+            _ => Provenance::default(),
+        };
+        let report = match command.bare() {
             TwinCommand::Report { report, .. } => {
-                (Some(Report { age_ms: report.age_ms().into(), ops: needs_paths.then(|| report.clone()) }), true)
+                Some(Report { age_ms: provenance.age_ms, ops: needs_paths.then(|| report.clone()) })
             }
             TwinCommand::State { body: StateBody::Report(ops), .. } => {
-                (Some(Report { age_ms: 0, ops: needs_paths.then(|| PackedReport::from(&ops[..])) }), true)
+                Some(Report { age_ms: 0, ops: needs_paths.then(|| PackedReport::from(&ops[..])) })
             }
-            TwinCommand::ChangeBoth { reported: Some(change), .. } => (Some(Report::of_change(change)), true),
-            // A will says that the device is gone.
+            TwinCommand::ChangeBoth { reported: Some(change), .. } => Some(Report::of_change(change)),
             TwinCommand::Will(change) => match &**change {
                 WillChange::Publish(_, WillMessage::Report(ops)) => {
-                    (Some(Report { age_ms: 0, ops: Some((&ops[..]).into()) }), false)
+                    Some(Report { age_ms: 0, ops: Some((&ops[..]).into()) })
                 }
-                _ => (None, false),
+                _ => None,
             },
-            // An attach is no sign of life: a restarting gateway attaches its dead devices too.
-            TwinCommand::State { body: StateBody::Lost, .. } | TwinCommand::Alarm { alarm: None, .. } => (None, false),
-            command => (
-                None,
-                matches!(
-                    command,
-                    TwinCommand::State { .. }
-                        | TwinCommand::Alarm { .. }
-                        | TwinCommand::Event { .. }
-                        | TwinCommand::UnnumberedEvent { .. }
-                ),
-            ),
+            _ => None,
         };
-        Cause { report, is_heard, is_large: command.is_large_event() }
+        let declared = DeclaredTimes::of(command);
+        // A polled device was heard until the declaration that ends the polling.
+        let polling_end = declared.filter(|_| is_polled(twin)).map(|declared| declared.age_ms);
+        let evidence_age_ms = twin.evidence_age_ms(command).or(polling_end);
+        Cause { report, provenance, evidence_age_ms, declared, is_large: command.is_large_event() }
     }
 
     fn run(&self, hooked: &mut HookedTurn<'_>, command: TwinCommand, environment: &dyn Environment) {

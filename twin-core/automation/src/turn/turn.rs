@@ -7,11 +7,13 @@ use twin_core::event::TwinEventKind;
 use twin_core::ids::SiteId;
 use twin_core::merge::ops_of_patch;
 use twin_core::numbers::WallTime;
+use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::refusal::Refusal;
 use twin_core::report::PackedReport;
 use twin_core::twin::HookedTurn;
 use twin_core::used_keys::KeyedChange;
 
+use super::availability::DeclaredTimes;
 use super::effects::{Effects, Environment};
 use crate::agenda::Agenda;
 use crate::definitions::{Definitions, ItemKind, Selection};
@@ -23,8 +25,12 @@ use crate::time::SiteTime;
 /// The meaning of a command for automation.
 pub(super) struct Cause {
     pub(super) report: Option<Report>,
-    /// The command shows that the device is alive.
-    pub(super) is_heard: bool,
+    /// The age and origin of the device's message.
+    pub(super) provenance: Provenance,
+    /// Set if the command shows that the device was alive: how long ago.
+    pub(super) evidence_age_ms: Option<u64>,
+    /// Set if the gateway has declared the device's availability, or has released the device.
+    pub(super) declared: Option<DeclaredTimes>,
     /// The command leaves no room in its entry for the effects of rules.
     pub(super) is_large: bool,
 }
@@ -58,6 +64,8 @@ pub(super) struct Turn<'t, 'h> {
     pub(super) effects: Effects,
     /// No reminder wakes the twin before this time.
     pub(super) reminders_from: SiteTime,
+    /// The times of the turn's effects are estimates.
+    pub(super) is_approximate: bool,
     now: OnceCell<SiteTime>,
     /// The earliest deadline found so far.
     deadline: Option<SiteTime>,
@@ -73,7 +81,19 @@ impl<'t, 'h> Turn<'t, 'h> {
         site: SiteId,
     ) -> Self {
         let (effects, reminders_from, now) = (Effects::default(), SiteTime::default(), OnceCell::new());
-        Self { hooked, definitions, selection, agenda, environment, site, effects, reminders_from, now, deadline: None }
+        Self {
+            hooked,
+            definitions,
+            selection,
+            agenda,
+            environment,
+            site,
+            effects,
+            reminders_from,
+            is_approximate: false,
+            now,
+            deadline: None,
+        }
     }
 
     /// The site's time. Most turns never read it.
@@ -100,12 +120,18 @@ impl<'t, 'h> Turn<'t, 'h> {
 
     /// Does everything that follows from a command that had an effect.
     pub(super) fn follow_command(&mut self, cause: &Cause) {
+        let Provenance { age_ms, is_approximate, origin } = cause.provenance;
+        self.is_approximate = is_approximate;
         for at in 0..self.hooked.step().events.len() {
             match &self.hooked.step().events[at].kind {
-                TwinEventKind::Alarm { alarm } => self.take_device_alarm(&alarm.clone()),
+                TwinEventKind::Alarm { alarm } => self.take_device_alarm(&alarm.clone(), age_ms),
                 TwinEventKind::Event { name, payload } if self.sinks_of(ItemKind::Event).next().is_some() => {
                     let payload = (payload.len() <= ITEM_PAYLOAD_BYTES_MAX).then(|| payload.to_text());
-                    self.queue(ItemKind::Event, self.hooked.now(), ItemContent::Event { name: name.clone(), payload });
+                    self.queue(
+                        ItemKind::Event,
+                        self.hooked.now().minus_ms(age_ms),
+                        ItemContent::Event { name: name.clone(), payload },
+                    );
                 }
                 _ => {}
             }
@@ -115,10 +141,11 @@ impl<'t, 'h> Turn<'t, 'h> {
         }
         self.post_causes(cause.report.as_ref());
         self.drop_unselected_series();
-        if let Some(report) = &cause.report {
+        if let Some(report) = cause.report.as_ref().filter(|_| origin != ReportOrigin::Retained) {
             self.record_readings(report);
         }
-        self.watch_silence(cause.is_heard);
+        self.watch_availability(cause.declared, cause.evidence_age_ms);
+        self.watch_silence(cause.evidence_age_ms);
         if !cause.is_large {
             self.evaluate_rules(cause.report.as_ref().map(|report| report.age_ms));
         } else if !self.selection.rules.is_empty() || !self.agenda.rules.is_empty() {
@@ -170,7 +197,8 @@ impl<'t, 'h> Turn<'t, 'h> {
             }
         };
         self.drop_unselected_series();
-        self.watch_silence(false);
+        self.watch_availability(None, None);
+        self.watch_silence(None);
         self.evaluate_rules(None);
         self.schedule();
         Ok(response)
@@ -181,6 +209,7 @@ impl<'t, 'h> Turn<'t, 'h> {
         if self.agenda.is_empty() {
             return;
         }
+        self.leave_outage(self.hooked.now());
         let agenda = std::mem::take(self.edit());
         self.effects.wakes_removed.extend(agenda.wake_at);
         self.effects.points.extend(agenda.steps.iter().map(|(number, _)| (*number, None)));
@@ -191,7 +220,8 @@ impl<'t, 'h> Turn<'t, 'h> {
     pub(super) fn queue(&mut self, kind: ItemKind, at: WallTime, content: ItemContent) {
         let sinks: Vec<u64> = self.sinks_of(kind).collect();
         if !sinks.is_empty() {
-            self.effects.items.push((Item { twin: Some(self.hooked.twin().id().clone()), at, content }, sinks));
+            let twin = Some(self.hooked.twin().id().clone());
+            self.effects.items.push((Item { twin, at, content, is_approximate: self.is_approximate }, sinks));
         }
     }
 

@@ -7,17 +7,19 @@ use std::time::Duration;
 use twin_automation::store::EditRecord;
 use twin_automation::{
     Activation, Agenda, BehaviourOutput, Completion, DefinitionKind, DefinitionSet, Definitions, Environment,
-    GatewayConnection, Item, ItemContent, MailBytes, MailItem, Message, OfflineGateway, SeriesPoints, SiteTime,
-    TwinAutomation, TwinRequest, TwinResponse,
+    GatewayConnection, Item, ItemContent, MailBytes, MailItem, Message, OfflineGateway, OutageChange, SeriesPoints,
+    SiteTime, TwinAutomation, TwinRequest, TwinResponse,
 };
+use twin_core::availability::{Declaration, DeviceAvailability};
 use twin_core::command::{ChangeKind, CommandAnswer, MessageSender, Precondition, SectionChange, TwinCommand};
-use twin_core::ids::{DefinitionName, GatewayId, SiteId};
+use twin_core::ids::{DefinitionName, GatewayId, SiteId, TwinId};
 use twin_core::json::to_compact;
 use twin_core::later_writes::OpenChanges;
 use twin_core::merge::ops_of_patch;
 use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay, WallTime};
 use twin_core::once::OwnerTime;
 use twin_core::path::Path;
+use twin_core::provenance::Provenance;
 use twin_core::refusal::Refusal;
 use twin_core::report::PackedReport;
 use twin_core::section::Section;
@@ -40,6 +42,7 @@ pub(crate) struct Cell {
     /// Whether the gateway is connected, and since when.
     connection: (bool, u64),
     mail_bytes: MailBytes,
+    has_system_alarms: bool,
 }
 
 impl Environment for Cell {
@@ -49,6 +52,14 @@ impl Environment for Cell {
 
     fn gateway(&self, _: &GatewayId) -> GatewayConnection {
         GatewayConnection { is_connected: self.connection.0, for_ms: self.now_ms - self.connection.1 }
+    }
+
+    fn serves(&self, _: &GatewayId, _: &TwinId) -> bool {
+        self.connection.0
+    }
+
+    fn has_system_alarms(&self, _: &SiteId) -> bool {
+        self.has_system_alarms
     }
 
     fn mail_bytes(&self, _: &SiteId) -> MailBytes {
@@ -63,6 +74,8 @@ pub(crate) struct Fridge {
     pub(crate) edits: Vec<EditRecord>,
     cell: Cell,
     seq: u64,
+    declarations: u64,
+    pub(crate) outages: Vec<(String, OutageChange)>,
     /// The agenda as it is stored. Each turn starts from it, as after a failover.
     agenda: Vec<u8>,
     pub(crate) is_site_token: bool,
@@ -88,8 +101,10 @@ impl Fridge {
             set: DefinitionSet::first(),
             open_changes: OpenChanges::NONE,
             edits: Vec::new(),
-            cell: Cell { now_ms: 0, connection: (true, 0), mail_bytes: MailBytes::default() },
+            cell: Cell { now_ms: 0, connection: (true, 0), mail_bytes: MailBytes::default(), has_system_alarms: true },
             seq: 0,
+            declarations: 0,
+            outages: Vec::new(),
             agenda: rmp_serde::to_vec(&Agenda::default()).unwrap(),
             is_site_token: false,
             wakes: BTreeSet::new(),
@@ -163,6 +178,7 @@ impl Fridge {
                 }
             }
             self.items.extend(effects.items.into_iter().map(|(item, _)| item));
+            self.outages.extend(effects.outages);
             self.offline.extend(effects.offline_gateways);
             self.edits.extend(effects.edit.map(|record| *record));
             self.mailbox.retain(|(sequence, _)| effects.consumed.is_none_or(|(consumed, _)| consumed != *sequence));
@@ -237,9 +253,31 @@ impl Fridge {
 
     /// Sends a report that was measured so many seconds ago.
     pub(crate) fn report_aged(&mut self, patch: &str, age_s: u32) {
+        self.report_with(patch, Provenance { age_ms: u64::from(age_s) * 1000, ..Provenance::default() });
+    }
+
+    pub(crate) fn report_with(&mut self, patch: &str, provenance: Provenance) {
         self.seq += 1;
-        let (seq, report) = (Seq::new(self.seq), PackedReport::from(&ops_of_patch(json(patch))[..]).aged(age_s * 1000));
+        let seq = Seq::new(self.seq);
+        let report = PackedReport::from(&ops_of_patch(json(patch))[..]).with_provenance(provenance);
         self.turn(TwinCommand::Report { sender: sender(), first: seq, last: seq, report }).unwrap();
+    }
+
+    /// Declares an availability that began `age_s` seconds ago, and has held for `lasted_s`.
+    pub(crate) fn declare(&mut self, availability: DeviceAvailability, age_s: u64, lasted_s: u64) {
+        self.declarations += 1;
+        let declaration = Box::new(Declaration {
+            attachment: self.twin.document().unwrap().attachment,
+            number: self.declarations,
+            age_ms: age_s * 1000,
+            lasted_ms: lasted_s * 1000,
+            availability,
+        });
+        self.turn(TwinCommand::Declare { gateway: self.twin.last_gateway().unwrap().clone(), declaration }).unwrap();
+    }
+
+    pub(crate) fn set_system_alarms(&mut self, is_on: bool) {
+        self.cell.has_system_alarms = is_on;
     }
 
     /// Merges patches into `tags` and `desired`.
@@ -259,7 +297,7 @@ impl Fridge {
 
     /// Takes the sink's items, each as its second and a few words.
     pub(crate) fn sent(&mut self) -> Vec<String> {
-        let line = |Item { at, content, .. }: Item| {
+        let line = |Item { at, content, is_approximate, .. }: Item| {
             let what = match content {
                 ItemContent::Alarm(change, alarm) => {
                     format!("{} {}{}", alarm.name, change.name(), if alarm.is_late { " late" } else { "" })
@@ -270,7 +308,7 @@ impl Fridge {
                 }
                 other => other.type_name().to_owned(),
             };
-            format!("{}: {what}", at.get() / 1000 - EPOCH_S)
+            format!("{}{}: {what}", if is_approximate { "~" } else { "" }, at.get() / 1000 - EPOCH_S)
         };
         self.items.drain(..).map(line).collect()
     }

@@ -201,7 +201,9 @@ fn a_device_opens_repeats_and_clears_its_alarm_and_a_duplicate_changes_nothing()
     for (seq, severity) in [(1, Severity::Major), (1, Severity::Major), (2, Severity::Major), (3, Severity::Info)] {
         let alarm = Alarm { name: "door".to_owned(), severity, raised_at: WallTime::new(0), payload: json("null") };
         let (seq, alarm) = (Seq::new(seq), Some(Box::new(alarm)));
-        fridge.turn(TwinCommand::Alarm { sender: sender(), first: seq, last: seq, alarm }).unwrap();
+        fridge
+            .turn(TwinCommand::Alarm { sender: sender(), first: seq, last: seq, alarm, provenance: <_>::default() })
+            .unwrap();
     }
     assert_eq!(fridge.sent(), ["0: door opened", "0: door repeated", "0: door cleared"]);
     assert!(fridge.open_alarms().is_empty());

@@ -21,12 +21,19 @@ impl Stored {
     fn raise(&mut self, sender: &MessageSender, number: u64, alarm: Alarm) -> StepResult {
         let number = Seq::new(number);
         let alarm = Some(Box::new(alarm));
-        self.step(TwinCommand::Alarm { sender: sender.clone(), first: number, last: number, alarm })
+        self.step(TwinCommand::Alarm {
+            sender: sender.clone(),
+            first: number,
+            last: number,
+            alarm,
+            provenance: <_>::default(),
+        })
     }
 
     fn lose(&mut self, sender: &MessageSender, first: u64, last: u64) -> Result<CommandAnswer, Refusal> {
         let (first, last) = (Seq::new(first), Seq::new(last));
-        self.step(TwinCommand::Alarm { sender: sender.clone(), first, last, alarm: None }).answer
+        self.step(TwinCommand::Alarm { sender: sender.clone(), first, last, alarm: None, provenance: <_>::default() })
+            .answer
     }
 
     fn alarms(&mut self) -> Vec<RecordedAlarm> {
@@ -123,6 +130,7 @@ fn what_is_no_alarm_changes_nothing_and_says_why() {
     assert!(matches!(twin.raise(&bs1, 1, nameless).answer, Err(Refusal::Invalid { .. })));
     assert!(matches!(twin.lose(&bs1, 0, 1), Err(Refusal::Invalid { .. })));
     let two = TwinCommand::Alarm {
+        provenance: <_>::default(),
         sender: bs1.clone(),
         first: Seq::new(1),
         last: Seq::new(2),

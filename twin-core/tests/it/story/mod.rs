@@ -127,6 +127,7 @@ impl Stored {
 
     pub(crate) fn event(&mut self, sender: &MessageSender, boot: u64, seq: u64) -> Result<CommandAnswer, Refusal> {
         let command = TwinCommand::Event {
+            provenance: <_>::default(),
             sender: sender.clone(),
             boot: Boot::new(boot),
             seq: Seq::new(seq),

@@ -102,6 +102,7 @@ impl Bench {
                 let seen = life.and_then(|life| life.alarm_marks.get(&number)).copied().unwrap_or(0);
                 let first = relative(seen, from);
                 TwinCommand::Alarm {
+                    provenance: <_>::default(),
                     sender: who.sender(),
                     first: Seq::new(first),
                     last: Seq::new(first + length),
@@ -112,6 +113,7 @@ impl Bench {
                 let seen =
                     life.and_then(|life| life.events.get(&(who.gateway, who.outbox, boot))).copied().unwrap_or(0);
                 TwinCommand::Event {
+                    provenance: <_>::default(),
                     sender: who.sender(),
                     boot: Boot::new(boot),
                     seq: Seq::new(relative(seen, ahead)),

@@ -24,7 +24,7 @@ use crate::limits::{BUSY_RETRY_AFTER, DELETE_ATTEMPTS_MAX, REQUEST_BYTES};
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, read_json};
 use crate::rest::request::conditional::precondition;
-use crate::rest::request::document::{json as answer_json, time};
+use crate::rest::request::document::{is_declared_offline, json as answer_json, time};
 use crate::rest::request::once::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
@@ -222,7 +222,7 @@ pub(super) fn identity(
         // Neither time is kept, but the SDK for Java cannot update a device that it has read without them.
         "statusUpdatedTime": NEVER,
         "connectionStateUpdatedTime": NEVER,
-        "connectionState": if connected { "Connected" } else { "Disconnected" },
+        "connectionState": if connected && !is_declared_offline(document) { "Connected" } else { "Disconnected" },
         "lastActivityTime": time(document.last_activity).as_deref().unwrap_or(NEVER),
         "cloudToDeviceMessageCount": 0,
         "capabilities": { "iotEdge": false },

@@ -12,6 +12,7 @@ use twin_core::value::Value;
 use twin_core::view::{OpenView, ViewError};
 use utoipa::ToSchema;
 
+use super::availability::AvailabilityBody;
 use super::body::JSON;
 use super::conditional::{ConditionalRead, etag, read_condition};
 use super::problem::HttpProblem;
@@ -40,6 +41,9 @@ pub(crate) struct TwinBody<'a> {
     /// Time of the device's last activity; null if there has been none.
     #[schema(format = DateTime)]
     last_activity_time: Option<String>,
+    /// Absent if the gateway declares nothing about the device.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    availability: Option<AvailabilityBody<'a>>,
     /// Written by the back office, never sent to the device.
     #[schema(value_type = Object)]
     tags: &'a Value,
@@ -49,12 +53,12 @@ pub(crate) struct TwinBody<'a> {
     convergence: &'a Value,
 }
 
-/// Whether the gateway that serves the device is connected.
+/// Whether the device is reachable through a connected gateway.
 #[derive(Clone, Copy, Serialize, ToSchema)]
 pub(crate) enum ConnectionState {
-    /// The gateway is connected.
+    /// The gateway is connected, and has not declared the device offline.
     Connected,
-    /// No connected gateway serves the device.
+    /// No connected gateway serves the device, or its gateway has declared it offline.
     Disconnected,
     /// The response came from a standby (`consistency=stale`), and only the active node knows the state.
     Unknown,
@@ -122,6 +126,11 @@ pub(crate) fn time(at: WallTime) -> Option<String> {
     (at.get() != 0).then(|| rfc3339(at))
 }
 
+/// Has the device's gateway declared it offline?
+pub(crate) fn is_declared_offline(document: &TwinDocument) -> bool {
+    document.availability.as_ref().is_some_and(|stored| stored.declared.is_offline())
+}
+
 impl<'a> TwinBody<'a> {
     pub(crate) fn new(document: &'a TwinDocument, connected: bool) -> Self {
         Self {
@@ -130,7 +139,8 @@ impl<'a> TwinBody<'a> {
             version: document.version,
             incarnation: document.incarnation.get(),
             site: document.site.as_str(),
-            connection_state: connected.into(),
+            connection_state: (connected && !is_declared_offline(document)).into(),
+            availability: document.availability.as_deref().map(AvailabilityBody::new),
             last_activity_time: time(document.last_activity),
             tags: &document.tags,
             properties: Properties { desired: &document.desired, reported: &document.reported },
@@ -140,7 +150,7 @@ impl<'a> TwinBody<'a> {
 
     /// As a node shows it that has no gateways' sessions.
     pub(crate) fn of_standby(document: &'a TwinDocument) -> Self {
-        let is_attached = document.gateway.is_some();
+        let is_attached = document.gateway.is_some() && !is_declared_offline(document);
         let connection_state = if is_attached { ConnectionState::Unknown } else { ConnectionState::Disconnected };
         Self { connection_state, ..Self::new(document, false) }
     }
@@ -168,8 +178,13 @@ pub(crate) fn render_view<C: Into<ConnectionState>>(
     let office = view.office()?.ok_or_else(|| {
         ViewError::Record("internal error: the twin was read without its tags and metadata".to_owned())
     })?;
-    let connection =
-        office.gateway.as_ref().map_or(ConnectionState::Disconnected, |gateway| connection(gateway).into());
+    let availability = view.availability()?;
+    let is_offline = availability.as_ref().is_some_and(|stored| stored.declared.is_offline());
+    let connection = office
+        .gateway
+        .as_ref()
+        .filter(|_| !is_offline)
+        .map_or(ConnectionState::Disconnected, |gateway| connection(gateway).into());
     let mut out = Vec::with_capacity(HEAD_BYTES + JSON_BYTES_PER_BYTE * view.size_bytes());
     // Put together by hand: `write!` takes as long as all else that is not a section. Ids hold nothing that JSON escapes.
     let text = |out: &mut Vec<u8>, before: &str, text: &str| {
@@ -191,6 +206,11 @@ pub(crate) fn render_view<C: Into<ConnectionState>>(
         out.push(b'"');
     } else {
         out.extend_from_slice(br#"","lastActivityTime":null"#);
+    }
+    if let Some(availability) = &availability {
+        out.extend_from_slice(br#","availability":"#);
+        serde_json::to_writer(&mut out, &AvailabilityBody::new(availability))
+            .map_err(|error| ViewError::Record(error.to_string()))?;
     }
     out.extend_from_slice(br#","tags":"#);
     view.write_tags_json(&mut out)?;

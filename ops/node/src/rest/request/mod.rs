@@ -1,5 +1,6 @@
 //! Reading a request and writing its answer, as all resources do it. Each reader refuses what it does not understand.
 
+pub(crate) mod availability;
 pub(crate) mod body;
 pub(crate) mod call_body;
 pub(crate) mod conditional;

@@ -25,6 +25,7 @@ use super::twins::document_of;
 use crate::limits::EVENTS_GONE_AFTER;
 use crate::rest::RestState;
 use crate::rest::all_cells::{self, EVENTS, EXISTENCE};
+use crate::rest::request::availability::AvailabilityBody;
 use crate::rest::request::ops_json::{OpBody, bodies};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
@@ -104,6 +105,9 @@ struct What<'a> {
     /// `rejected`: the version that set the property.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
+    /// `availability`: the gateway's new declaration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    availability: Option<AvailabilityBody<'a>>,
     /// `reported`, `desired`, `tags`: the changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     ops: Option<Vec<OpBody<'a>>>,
@@ -324,6 +328,9 @@ fn describe<'a>(kind: &'a TwinEventKind, reported: &'a [Op]) -> (&'static str, W
         ),
         TwinEventKind::Detached { gateway } => {
             ("detached", What { gateway: Some(gateway.name.as_str()), ..What::default() })
+        }
+        TwinEventKind::Availability { availability } => {
+            ("availability", What { availability: Some(AvailabilityBody::new(availability)), ..What::default() })
         }
         TwinEventKind::Alarm { alarm: taken } => (
             "alarm",

@@ -187,6 +187,7 @@ impl DocumentPath {
             TwinEventKind::Rejected { path, .. } => self.section == FilterSection::Desired && touches(path),
             TwinEventKind::Attached { .. }
             | TwinEventKind::Detached { .. }
+            | TwinEventKind::Availability { .. }
             | TwinEventKind::Alarm { .. }
             | TwinEventKind::Event { .. } => false,
         }

@@ -45,6 +45,15 @@ impl From<ConflictPolicy> for ConflictBody {
     }
 }
 
+/// Whether offline gateways and devices, and faults of boxes, open alarms without any rule.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[schema(as = SystemAlarms)]
+pub(crate) enum SystemAlarmsBody {
+    On,
+    Off,
+}
+
 /// The request body for creating or changing a site.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
@@ -58,6 +67,8 @@ pub(crate) struct PutBody {
     enrolment: Option<EnrolmentBody>,
     /// Unchanged if absent; `replace` for a new site.
     credential_conflict: Option<ConflictBody>,
+    /// Unchanged if absent; `on` for a new site.
+    system_alarms: Option<SystemAlarmsBody>,
     /// How the site's gateways reach the nodes; unchanged if absent.
     uplink: Option<UplinkPutBody>,
     /// The requested placement of the site. A site in another cell starts moving. By default a new site goes to the cell with the fewest
@@ -192,6 +203,7 @@ pub(crate) struct SiteBody {
     title: Option<String>,
     enrolment: EnrolmentBody,
     credential_conflict: ConflictBody,
+    system_alarms: SystemAlarmsBody,
     /// The Raft group that stores the site's twins.
     cell: u32,
     /// The site's placement; present only if there are several cells.
@@ -375,6 +387,7 @@ impl From<SiteView> for SiteBody {
                 EnrolmentPolicy::List => EnrolmentBody::List,
             },
             credential_conflict: site.conflict.into(),
+            system_alarms: if site.has_system_alarms { SystemAlarmsBody::On } else { SystemAlarmsBody::Off },
             cell: site.cell.get(),
             place: site.place.map(Into::into),
             epoch: site.epoch,

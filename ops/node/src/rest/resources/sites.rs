@@ -62,7 +62,11 @@ pub(crate) async fn put(
     let id = site_id(&request)?;
     unconditional(&request, "a site")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["title", "enrolment", "credentialConflict", "uplink", "place"], "a site")?;
+    let given = members(
+        body.value,
+        &["title", "enrolment", "credentialConflict", "systemAlarms", "uplink", "place"],
+        "a site",
+    )?;
     let title = given.get("title").map(title).transpose()?;
     let place = place(given.get("place"))?;
     let uplink = match given.get("uplink") {
@@ -83,12 +87,15 @@ pub(crate) async fn put(
         ("not-a-policy", "credentialConflict"),
         &[("replace", ConflictPolicy::Replace), ("deny-new", ConflictPolicy::DenyNew)],
     )?;
+    let has_system_alarms =
+        one_of(given.get("systemAlarms"), ("not-a-policy", "systemAlarms"), &[("on", true), ("off", false)])?;
     let one_uplink = one_of(uplink.get("mode"), ("not-a-mode", "uplink/mode"), &[("each", false), ("one", true)])?;
     let pinned = uplink.get("proxy").map(proxy).transpose()?;
     let mut asked = vec![format!("enrolment {enrolment:?}, credential conflict {conflict:?}")];
     if !uplink.is_empty() {
         asked.push(format!("one uplink {one_uplink:?}, proxy {pinned:?}"));
     }
+    asked.extend(has_system_alarms.map(|is_on| format!("system alarms {is_on}")));
     asked.extend(title.iter().map(|title| format!("title {title}")));
     asked.extend(place.iter().map(|place| format!("cell {:?} by {:?}", place.cell, place.by)));
     let asked: Vec<&str> = asked.iter().map(String::as_str).collect();
@@ -102,7 +109,7 @@ pub(crate) async fn put(
     let SiteChangeOutcome { created, replayed } = if only_moves {
         SiteChangeOutcome { created: false, replayed: false }
     } else {
-        let change = SiteChange { enrolment, conflict, one_uplink, pinned, title };
+        let change = SiteChange { enrolment, conflict, one_uplink, pinned, title, has_system_alarms };
         let outcome = rest.cluster.sites()?.put_site_once(&id, change, once.clone()).await;
         outcome.map_err(|refusal| rest.cluster.blame_cell(rest.cluster.id(), refusal.into()))?
     };
@@ -171,6 +178,7 @@ fn asked_in_words(given: &Members) -> String {
         ("title", given.get("title")),
         ("enrolment", given.get("enrolment")),
         ("credential conflict", given.get("credentialConflict")),
+        ("system alarms", given.get("systemAlarms")),
         ("uplink", uplink("mode")),
         ("proxy", uplink("proxy")),
         ("cell", given.get("place").and_then(Value::as_object).and_then(|place| place.get("cell"))),

@@ -14,7 +14,8 @@ use crate::rest::request::problem::HttpProblem;
 use crate::rest::routing::authentication::{self, DeviceAuthentication};
 
 /// The members that `GET` of a twin and Azure's documents and exports have besides the steering part and [`IdentityMembers`].
-const PASSED_OVER: [&str; 21] = [
+const PASSED_OVER: [&str; 22] = [
+    "availability",
     "capabilities",
     "cloudToDeviceMessageCount",
     "configurations",

@@ -48,6 +48,10 @@ pub(crate) struct AlarmBody<'a> {
     opened_at: String,
     /// Whether the alarm was detected in a backlog of reports, and so was raised after `openedAt`.
     late: bool,
+    /// True if the alarm's times are estimates, because the gateway had no trustworthy clock. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    approximate: bool,
     /// Number of times that the alarm was raised.
     count: u64,
     /// The device's payload, or the values that the rule read.
@@ -96,6 +100,7 @@ impl<'a> From<&'a ListedAlarm> for AlarmBody<'a> {
             state: if alarm.is_open() { "open" } else { "cleared" },
             opened_at: rfc3339(alarm.opened_at),
             late: alarm.is_late,
+            approximate: alarm.is_approximate,
             count: alarm.count,
             details: &alarm.details,
             details_cut: alarm.is_cut,

@@ -28,6 +28,10 @@ pub(crate) struct SeriesBody<'a> {
     step: String,
     /// The start, minimum and maximum of each step in which the property was reported, oldest first.
     points: Vec<(String, f64, f64)>,
+    /// The starts of the steps with a reading whose time is an estimate. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    approximate: Vec<String>,
 }
 
 /// The series that select a twin.
@@ -42,7 +46,8 @@ impl<'a> From<&'a SeriesView> for SeriesBody<'a> {
     fn from(series: &'a SeriesView) -> Self {
         let point = |point: &Point| (rfc3339(WallTime::new(point.start_s.saturating_mul(1000))), point.min, point.max);
         let (step, points) = (duration_text::write(series.step_ms), series.points.iter().map(point).collect());
-        Self { name: series.name.as_str(), path: &series.path, step, points }
+        let approximate = series.points.iter().filter(|point| point.is_approximate).map(|of| point(of).0).collect();
+        Self { name: series.name.as_str(), path: &series.path, step, points, approximate }
     }
 }
 

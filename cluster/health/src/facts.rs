@@ -1,0 +1,133 @@
+//! Gathers the facts about sites that are neither in their gateways' sessions nor in the counts of their twins.
+
+use std::collections::BTreeMap;
+
+use twin_automation::AlarmSource;
+use twin_automation_engine::{AlarmQuery, Automation, ListedAlarm};
+use twin_cluster::{SiteCounts, SiteView};
+use twin_consensus::refusals::owner_changed;
+use twin_core::availability::clipped;
+use twin_core::ids::{GatewayId, GatewayName, SiteId};
+use twin_core::limits::AVAILABILITY_REASON_BYTES_MAX;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::section::SectionKind;
+use twin_core::value::Value;
+use twin_core::view::StoredTwin;
+use twin_storage::families::Family;
+
+use crate::feature::Health;
+
+/// All that a cell knows about a site's health.
+#[derive(Clone, Copy, Debug)]
+pub struct SiteFacts<'a> {
+    /// The site and its gateways.
+    pub site: &'a SiteView,
+    /// The counts of its twins; `None`: they have not been counted yet.
+    pub counts: Option<&'a SiteCounts>,
+    /// The boxes whose self-test fails by a fault of their own, each with the first failure.
+    pub box_faults: &'a [(GatewayName, String)],
+    /// The open alarms, if there are any.
+    pub alarms: Option<&'a OpenAlarms>,
+}
+
+/// A site's open alarms.
+#[derive(Clone, Debug)]
+pub struct OpenAlarms {
+    /// Number of alarms.
+    pub count: u64,
+    /// The most severe alarm. Among equals, one that repeats no other problem is preferred, and then the latest.
+    pub worst: ListedAlarm,
+}
+
+impl Health {
+    /// Counts the open alarms of one site, or of all in this cell.
+    pub async fn open_alarms(&self, site: Option<SiteId>) -> Result<BTreeMap<SiteId, OpenAlarms>, Refusal> {
+        let rank = |ListedAlarm { alarm, .. }: &ListedAlarm| {
+            (alarm.severity, alarm.source != AlarmSource::System, alarm.opened_at)
+        };
+        let mut by_site: BTreeMap<SiteId, OpenAlarms> = BTreeMap::new();
+        let mut query = AlarmQuery { site, ..AlarmQuery::default() };
+        loop {
+            let page = self.cell.feature::<Automation>().own_alarms(query.clone()).await?;
+            for listed in page.alarms {
+                let open = by_site
+                    .entry(listed.site.clone())
+                    .or_insert_with(|| OpenAlarms { count: 0, worst: listed.clone() });
+                open.count += 1;
+                if rank(&listed) > rank(&open.worst) {
+                    open.worst = listed;
+                }
+            }
+            query.after = page.next;
+            if query.after.is_none() {
+                return Ok(by_site);
+            }
+        }
+    }
+
+    /// Reads the faults of each site's boxes from their twins, in the order of the sites.
+    pub async fn box_faults(&self, sites: &[SiteView]) -> Result<Vec<Vec<(GatewayName, String)>>, Refusal> {
+        let gateways = |site: &SiteView| {
+            site.gateways
+                .iter()
+                .map(|gateway| GatewayId { site: site.id.clone(), name: gateway.name.clone() })
+                .collect()
+        };
+        let sites: Vec<Vec<GatewayId>> = sites.iter().map(gateways).collect();
+        let this = self.clone();
+        let read = move || {
+            let fault =
+                |gateway: GatewayId| this.box_fault(&gateway).map(|fault| fault.map(|fault| (gateway.name, fault)));
+            sites
+                .into_iter()
+                .map(|gateways| gateways.into_iter().filter_map(|gateway| fault(gateway).transpose()).collect())
+                .collect()
+        };
+        tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+
+    /// Blocks.
+    fn box_fault(&self, gateway: &GatewayId) -> Result<Option<String>, Refusal> {
+        let Ok(twin) = gateway.box_twin() else { return Ok(None) };
+        let hot = self.cell.reader().get(Family::TwinHot, twin.as_str().as_bytes());
+        let hot = hot.map_err(|error| Refusal::Unavailable { message: error.to_string(), retry_after_ms: 1000 })?;
+        let stored = StoredTwin { hot: hot.as_deref(), ..StoredTwin::default() };
+        if stored.last_gateway().ok().flatten() != Some((gateway.site.as_str(), gateway.name.as_str())) {
+            return Ok(None);
+        }
+        let self_test = stored.value(SectionKind::Reported, &Path::from_keys(["selfTest"])).ok().flatten();
+        Ok(self_test.as_ref().and_then(own_failure))
+    }
+}
+
+/// The first failure of a self-test that is not a device's. Earlier agents do not tell the two apart.
+fn own_failure(self_test: &Value) -> Option<String> {
+    let members = self_test.as_object().filter(|members| members.get("ok") == Some(&Value::Bool(false)))?;
+    let Some(Value::Array(failures)) = members.get("boxFailures").or_else(|| members.get("failures")) else {
+        return Some("the self-test has failed".to_owned());
+    };
+    // A report that the node is unreachable is out of date once it has arrived.
+    let failure = failures.iter().filter_map(Value::as_str).find(|failure| !failure.starts_with("node:"))?;
+    Some(clipped(failure, AVAILABILITY_REASON_BYTES_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_failure_of_the_box_itself_is_its_fault() {
+        let failure = |json: &str| own_failure(&twin_core::json::parse(json.as_bytes(), "test").unwrap());
+        assert_eq!(failure(r#"{"ok": false, "failures": ["modbus unit a: timeout"], "boxFailures": []}"#), None);
+        assert_eq!(
+            failure(r#"{"ok": false, "failures": [], "boxFailures": ["node: offline", "disk: full"]}"#).unwrap(),
+            "disk: full"
+        );
+        assert_eq!(
+            failure(r#"{"ok": false, "failures": ["modbus unit a: timeout"]}"#).unwrap(),
+            "modbus unit a: timeout"
+        );
+        assert_eq!(failure(r#"{"ok": true, "failures": []}"#), None);
+    }
+}

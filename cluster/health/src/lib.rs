@@ -1,0 +1,17 @@
+//! The health of sites.
+//!
+//! - `feature` passes gateways' declarations of availability to the twins, whose turns raise the alarms of devices;
+//! - `watch` raises the alarms of offline gateways and faulty boxes;
+//! - `facts` gathers what a cell knows about a site, and `verdict` turns that into the site's problems.
+//!
+//! **Invariant:** healthy needs evidence. Missing or stale information clears no alarm.
+
+mod facts;
+mod feature;
+mod limits;
+mod verdict;
+mod watch;
+
+pub use facts::{OpenAlarms, SiteFacts};
+pub use feature::Health;
+pub use verdict::{Problem, ProblemKind, problems};

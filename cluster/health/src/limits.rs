@@ -1,0 +1,14 @@
+//! Every bound and interval of the health feature, with its reason.
+
+use std::time::Duration;
+
+/// Interval at which gateways and boxes are checked for alarms. A pass reads a few rows for each gateway.
+pub(crate) const WATCH_INTERVAL: Duration = Duration::from_secs(10);
+/// A pass is followed by a pause of at least so many times its length, which bounds its share of a core in a large cell.
+pub(crate) const WATCH_PAUSE_TIMES: u32 = 50;
+/// Sites that are read at once.
+pub(crate) const SITES_PAGE: usize = 100;
+/// Longest wait for automation to begin before declarations are applied without their alarms. Gateways wait longer for a response.
+pub(crate) const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Age of a gateway's oldest message above which its site has a backlog.
+pub(crate) const BACKLOG_AGE_MS: u64 = 60_000;

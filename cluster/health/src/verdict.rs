@@ -1,0 +1,271 @@
+//! The one verdict on a site's health, which every screen, command and metric shows. No I/O.
+
+use twin_cluster::{FaultCount, GatewayView, SiteCounts};
+use twin_core::alarm::Severity;
+use twin_core::ids::{GatewayId, TwinId};
+use twin_core::numbers::WallTime;
+
+use crate::facts::{OpenAlarms, SiteFacts};
+use crate::limits::BACKLOG_AGE_MS;
+
+/// The kinds of problems, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProblemKind {
+    /// No gateway is connected, or no device of a site that has only MQTT devices.
+    Offline,
+    /// Alarms are open.
+    Alarms,
+    /// Gateways have declared devices offline.
+    DevicesOffline,
+    /// Devices give no valid value for a property.
+    SensorFaults,
+    /// Boxes fail their self-test by a fault of their own.
+    BoxFaults,
+    /// Devices have rejected a desired value.
+    Rejected,
+    /// Devices have lacked a desired value for long.
+    Late,
+    /// Some gateways are offline, or all MQTT devices.
+    PartlyOffline,
+    /// Gateways serve devices that are not registered.
+    RefusedDevices,
+    /// Messages have been waiting in gateways for long.
+    Backlog,
+}
+
+impl ProblemKind {
+    /// All kinds, the worst first.
+    pub const ALL: [Self; 10] = [
+        Self::Offline,
+        Self::Alarms,
+        Self::DevicesOffline,
+        Self::SensorFaults,
+        Self::BoxFaults,
+        Self::Rejected,
+        Self::Late,
+        Self::PartlyOffline,
+        Self::RefusedDevices,
+        Self::Backlog,
+    ];
+
+    /// The kind's name in JSON and in metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Offline => "offline",
+            Self::Alarms => "alarms",
+            Self::DevicesOffline => "devices-offline",
+            Self::SensorFaults => "sensor-faults",
+            Self::BoxFaults => "box-faults",
+            Self::Rejected => "rejected",
+            Self::Late => "late",
+            Self::PartlyOffline => "partly-offline",
+            Self::RefusedDevices => "refused-devices",
+            Self::Backlog => "backlog",
+        }
+    }
+}
+
+/// One problem of a site.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// The kind.
+    pub kind: ProblemKind,
+    /// Number of gateways, devices, alarms or messages that are affected.
+    pub count: u64,
+    /// When the problem began, if that is known.
+    pub since: Option<WallTime>,
+    /// An affected device.
+    pub twin: Option<TwinId>,
+    /// The highest severity, for [`ProblemKind::Alarms`].
+    pub severity: Option<Severity>,
+    /// The problem and its cause, for people.
+    pub message: String,
+    /// What to do about it.
+    pub remedy: String,
+}
+
+impl Problem {
+    fn new(kind: ProblemKind, count: u64, message: String, remedy: &str) -> Self {
+        Self { kind, count, since: None, twin: None, severity: None, message, remedy: remedy.to_owned() }
+    }
+}
+
+const CHECK_LINE: &str = "Call the store: its router, internet connection or power is probably down.";
+
+/// Finds a site's problems, the worst first. A site without any is healthy only if its twins have been counted.
+pub fn problems(facts: SiteFacts<'_>, now: WallTime) -> Vec<Problem> {
+    let gateways = &facts.site.gateways[..];
+    let mut found: Vec<Problem> = connections(gateways, facts.counts);
+    found.extend(facts.alarms.map(alarms));
+    if let Some(counts) = facts.counts {
+        found.extend(counts.offline.iter().map(|(cause, offline)| offline_devices(cause, offline)));
+        found.extend(counts.sensor_faults.as_ref().map(sensor_faults));
+        found.extend(unapplied(gateways, counts));
+    }
+    if let [(name, failure), others @ ..] = facts.box_faults {
+        let count = 1 + others.len() as u64;
+        let message = match count {
+            1 => format!("Box {name} fails its self-test: {failure}"),
+            _ => format!("{} boxes fail their self-test, including {name}: {failure}", number(count)),
+        };
+        let twin = GatewayId { site: facts.site.id.clone(), name: name.clone() }.box_twin().ok();
+        found.push(Problem {
+            twin,
+            ..Problem::new(ProblemKind::BoxFaults, count, message, "The box’s twin lists all failed checks.")
+        });
+    }
+    found.extend(outboxes(gateways, now));
+    found.sort_by_key(|problem| problem.kind);
+    found
+}
+
+fn connections(gateways: &[GatewayView], counts: Option<&SiteCounts>) -> Vec<Problem> {
+    let all = gateways.len() as u64;
+    let offline = || gateways.iter().filter(|gateway| !gateway.connected);
+    let count = offline().count() as u64;
+    let last_seen = offline().filter_map(|gateway| gateway.last_seen);
+    // The node itself is the gateway of MQTT devices, and stays connected without them.
+    let mqtt_outage = counts.filter(|counts| counts.mqtt > 0 && counts.mqtt_connected == 0).map(|counts| {
+        let message = match counts.mqtt {
+            1 => "The only MQTT device is offline.".to_owned(),
+            devices => format!("All {} MQTT devices are offline.", number(devices)),
+        };
+        match all {
+            0 | 1 => Problem::new(ProblemKind::Offline, counts.mqtt, message, CHECK_LINE),
+            _ => Problem::new(
+                ProblemKind::PartlyOffline,
+                counts.mqtt,
+                message,
+                "Check their power and network connection.",
+            ),
+        }
+    });
+    if count == 0 || all == 1 && mqtt_outage.is_some() {
+        return mqtt_outage.into_iter().collect();
+    }
+    if count < all {
+        let message = format!("{count} of {all} gateways {} offline.", if count == 1 { "is" } else { "are" });
+        let remedy = "Check power and cables. Devices in range of another gateway keep working.";
+        let partly =
+            Problem { since: last_seen.min(), ..Problem::new(ProblemKind::PartlyOffline, count, message, remedy) };
+        return mqtt_outage.into_iter().chain([partly]).collect();
+    }
+    let message = match count {
+        1 => "The only gateway is offline.".to_owned(),
+        2 => "Both gateways are offline.".to_owned(),
+        _ => format!("All {count} gateways are offline."),
+    };
+    let since = last_seen.max();
+    let remedy = match since {
+        Some(_) => {
+            format!("{CHECK_LINE} No data is lost: reports are queued in the gateways, and changes in the cluster.")
+        }
+        None => format!(
+            "No gateway has connected since the last failover or restart. {CHECK_LINE} If the store is new, start its gateways."
+        ),
+    };
+    vec![Problem { since, ..Problem::new(ProblemKind::Offline, count, message, &remedy) }]
+}
+
+fn alarms(OpenAlarms { count, worst }: &OpenAlarms) -> Problem {
+    let total = if *count > 1 { format!("{} open alarms. ", number(*count)) } else { String::new() };
+    let (first, rest) = worst.alarm.severity.name().split_at(1);
+    let place = worst.twin.as_ref().map(|twin| format!(" on {twin}")).unwrap_or_default();
+    let message = format!("{total}{}{rest} alarm{place}: {}", first.to_uppercase(), worst.alarm.name);
+    let remedy = "An alarm stays open until its device or rule clears it, or you do.";
+    Problem {
+        since: Some(worst.alarm.opened_at),
+        twin: worst.twin.clone(),
+        severity: Some(worst.alarm.severity),
+        ..Problem::new(ProblemKind::Alarms, *count, message, remedy)
+    }
+}
+
+fn offline_devices(cause: &str, FaultCount { devices, twin, availability }: &FaultCount) -> Problem {
+    let subject = devices_with(*devices, "is", "are");
+    let reason = Some(&availability.declared.reason).filter(|reason| !reason.is_empty());
+    let reason = reason.map_or(".".to_owned(), |reason| format!(": {reason}"));
+    let (message, remedy) = match (cause, devices) {
+        ("", 1) => (format!("{subject} offline, {twin}{reason}"), "Check the device’s power, battery and cable."),
+        ("", _) => {
+            (format!("{subject} offline, including {twin}{reason}"), "Check the devices’ power, batteries and cables.")
+        }
+        _ => (
+            format!("{subject} offline because {cause} is down{reason}"),
+            "Check that part first: the devices themselves may be fine.",
+        ),
+    };
+    let problem = Problem::new(ProblemKind::DevicesOffline, *devices, message, remedy);
+    Problem { since: Some(availability.since), twin: Some(twin.clone()), ..problem }
+}
+
+fn sensor_faults(FaultCount { devices, twin, availability }: &FaultCount) -> Problem {
+    let first = availability.declared.unknown.first();
+    let fault =
+        first.map(|value| format!("{} is unknown ({})", value.path.keys().join("."), value.reason)).unwrap_or_default();
+    let including = if *devices > 1 { "including " } else { "" };
+    let message = format!("{} a sensor fault, {including}{twin}: {fault}", devices_with(*devices, "has", "have"));
+    let remedy = "Check the probe and its cable. Rules keep their state until the value returns.";
+    Problem { twin: Some(twin.clone()), ..Problem::new(ProblemKind::SensorFaults, *devices, message, remedy) }
+}
+
+fn unapplied(gateways: &[GatewayView], counts: &SiteCounts) -> impl Iterator<Item = Problem> {
+    let rejected = counts.rejected_by.clone().map(|twin| {
+        let including = if counts.rejected > 1 { format!(", including {twin}") } else { String::new() };
+        let message = format!("{} a value{including}.", devices_with(counts.rejected, "rejected", "rejected"));
+        let remedy = "The device’s page shows the reason. Set a value that the device accepts.";
+        Problem { twin: Some(twin), ..Problem::new(ProblemKind::Rejected, counts.rejected, message, remedy) }
+    });
+    let late = counts.latest.clone().map(|(since, twin)| {
+        let message =
+            format!("{} been out of sync for more than 15 minutes.", devices_with(counts.late, "has", "have"));
+        let remedy = if gateways.is_empty() {
+            "The store has no gateway to deliver the values."
+        } else if gateways.iter().all(|gateway| gateway.connected) {
+            "All gateways are online. Check the devices’ batteries and radio range."
+        } else {
+            "Reconnect the offline gateways. Pending values are then delivered automatically."
+        };
+        Problem {
+            since: Some(since),
+            twin: Some(twin),
+            ..Problem::new(ProblemKind::Late, counts.late, message, remedy)
+        }
+    });
+    rejected.into_iter().chain(late)
+}
+
+/// The problems that heartbeats show. Those of offline gateways are out of date.
+fn outboxes(gateways: &[GatewayView], now: WallTime) -> impl Iterator<Item = Problem> {
+    let statuses = || gateways.iter().filter(|gateway| gateway.connected).filter_map(|gateway| gateway.status);
+    let count: u64 = statuses().filter_map(|status| status.health.devices_unregistered).map(u64::from).sum();
+    let refused = (count > 0).then(|| {
+        let message = format!("{} not registered, so their messages are refused.", devices_with(count, "is", "are"));
+        let message = if count == 1 { message.replace("their", "its") } else { message };
+        let remedy =
+            "Register the devices, or remove them from the gateway’s configuration. The gateway’s status names them.";
+        Problem::new(ProblemKind::RefusedDevices, count, message, remedy)
+    });
+    let oldest_ms = statuses().filter_map(|status| status.health.oldest_message_ms).max();
+    let backlog = oldest_ms.filter(|oldest_ms| *oldest_ms > BACKLOG_AGE_MS).map(|oldest_ms| {
+        let count = statuses().fold(0, |sum, status| status.backlog_messages.saturating_add(sum));
+        let message = format!(
+            "{} {} queued in the gateways.",
+            number(count),
+            if count == 1 { "report is" } else { "reports are" }
+        );
+        let remedy = "The store’s connection is slow or congested. Alarms are sent before reports.";
+        Problem { since: Some(now.minus_ms(oldest_ms)), ..Problem::new(ProblemKind::Backlog, count, message, remedy) }
+    });
+    refused.into_iter().chain(backlog)
+}
+
+/// `1 device is`, or `1,200 devices are`.
+fn devices_with(count: u64, singular: &str, plural: &str) -> String {
+    if count == 1 { format!("1 device {singular}") } else { format!("{} devices {plural}", number(count)) }
+}
+
+/// Writes a number with thousands separators.
+fn number(count: u64) -> String {
+    if count < 1000 { count.to_string() } else { format!("{},{:03}", number(count / 1000), count % 1000) }
+}

@@ -1,0 +1,108 @@
+//! Raises and clears the system alarms about a site's gateways.
+
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use twin_automation::limits::OFFLINE_ALARM_MS;
+use twin_automation_engine::{Automation, GatewayFinding};
+use twin_cluster::feature::Driver;
+use twin_cluster::{GatewayView, SiteView};
+use twin_core::ids::{GatewayId, GatewayName, MQTT_GATEWAY};
+use twin_core::refusal::Refusal;
+
+use crate::feature::Health;
+use crate::limits::{SITES_PAGE, WATCH_INTERVAL, WATCH_PAUSE_TIMES};
+
+const OFFLINE_ALARM: &str = "gateway-offline";
+const BOX_ALARM: &str = "box-fault";
+
+/// Runs until the leadership ends.
+pub(crate) async fn run(health: Health) {
+    let watch = Watch { begun: health.cell.clock().monotonic(), health: health.clone() };
+    health.cell.supervise(watch, &Notify::new()).await;
+}
+
+#[derive(Clone)]
+struct Watch {
+    health: Health,
+    /// When the leadership began. Nothing is known about the gateways before that.
+    begun: Duration,
+}
+
+impl Driver for Watch {
+    type Job = &'static str;
+
+    const KIND: &'static str = "health";
+
+    async fn pending(&self) -> Result<Vec<Self::Job>, Refusal> {
+        Ok(vec!["watch"])
+    }
+
+    async fn drive(&self, _: &Self::Job) {
+        let cell = &self.health.cell;
+        let mut took = Duration::ZERO;
+        while cell.pause(WATCH_INTERVAL.max(took * WATCH_PAUSE_TIMES).min(WATCH_INTERVAL * 6)).await {
+            let begun = cell.clock().monotonic();
+            if let Err(refusal) = self.check_all_sites().await {
+                tracing::debug!(%refusal, "failed to check the gateways for system alarms");
+            }
+            took = cell.clock().monotonic().saturating_sub(begun);
+        }
+    }
+}
+
+impl Watch {
+    async fn check_all_sites(&self) -> Result<(), Refusal> {
+        let cell = &self.health.cell;
+        let (mut after, mut is_prepared) = (None, false);
+        loop {
+            let page = cell.sites().sites_of_copy(after, SITES_PAGE).await?;
+            for (site, box_faults) in page.sites.iter().zip(self.health.box_faults(&page.sites).await?) {
+                let offline = offline_finding(&site.gateways, |gateway| self.offline_for(site, gateway));
+                let findings = [(OFFLINE_ALARM, offline), (BOX_ALARM, box_finding(&site.gateways, box_faults))];
+                let is_faulty = findings.iter().any(|(_, finding)| matches!(finding, GatewayFinding::Faulty { .. }));
+                if is_faulty && site.has_system_alarms && !std::mem::replace(&mut is_prepared, true) {
+                    self.health.prepare_alarms().await;
+                }
+                cell.feature::<Automation>().follow_findings(&site.id, &findings).await?;
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn offline_for(&self, site: &SiteView, gateway: &GatewayName) -> Duration {
+        let (_, since) =
+            self.health.cell.gateway_connection(&GatewayId { site: site.id.clone(), name: gateway.clone() });
+        self.health.cell.clock().monotonic().saturating_sub(since.unwrap_or_default().max(self.begun))
+    }
+}
+
+/// A gateway that has never connected is not installed yet.
+fn offline_finding(gateways: &[GatewayView], offline_for: impl Fn(&GatewayName) -> Duration) -> GatewayFinding {
+    let offline = gateways
+        .iter()
+        .filter(|gateway| !gateway.connected && gateway.has_connected && gateway.name.as_str() != MQTT_GATEWAY);
+    let (due, recent): (Vec<_>, Vec<_>) = offline
+        .map(|gateway| gateway.name.clone())
+        .partition(|name| offline_for(name) >= Duration::from_millis(OFFLINE_ALARM_MS));
+    match (due.is_empty(), recent.is_empty()) {
+        (true, true) => GatewayFinding::Healthy,
+        (true, false) => GatewayFinding::Undecided,
+        (false, _) => GatewayFinding::Faulty { gateways: due, reason: "offline for more than five minutes".to_owned() },
+    }
+}
+
+/// The self-test of an offline box is out of date.
+fn box_finding(gateways: &[GatewayView], mut faults: Vec<(GatewayName, String)>) -> GatewayFinding {
+    if faults.is_empty() {
+        return GatewayFinding::Healthy;
+    }
+    faults.retain(|(name, _)| gateways.iter().any(|gateway| gateway.name == *name && gateway.connected));
+    match faults.first().map(|(_, reason)| reason.clone()) {
+        Some(reason) => GatewayFinding::Faulty { gateways: faults.into_iter().map(|(name, _)| name).collect(), reason },
+        None => GatewayFinding::Undecided,
+    }
+}

@@ -1,0 +1,171 @@
+//! The properties of one device that have no valid value, and its alarm `sensor-fault`. No I/O.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use twin_core::availability::is_declarable;
+use twin_core::limits::UNKNOWN_VALUES_MAX;
+use twin_gateway::{Path, UnknownValue};
+
+use crate::health::shortened;
+use crate::limits::{SENSOR_FAULT_AFTER, SHORT_FAULTS, SHORT_FAULTS_GAP, SHORT_FAULTS_HOLD};
+use crate::twins::Object;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Fault {
+    reason: String,
+    /// A property that was never valid, such as an unfitted probe, raises no alarm here.
+    was_valid: bool,
+    /// When the fault began, in this run of the agent.
+    #[serde(skip)]
+    since: Option<Instant>,
+    /// Set while the property is valid again, but fails too often to be trusted.
+    #[serde(skip)]
+    valid_since: Option<Instant>,
+}
+
+/// A device's faults.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Faults {
+    /// By JSON pointer.
+    by_pointer: BTreeMap<String, Fault>,
+    /// The alarm is open.
+    pub(crate) is_raised: bool,
+    /// Faults that began soon after each other, and when the latest did.
+    #[serde(skip)]
+    recent: Option<(u32, Instant)>,
+    /// [`Self::unknown`] is as it was last declared.
+    #[serde(skip)]
+    pub(crate) is_declared: bool,
+}
+
+impl Faults {
+    /// Is the property known to be faulty?
+    pub(crate) fn has(&self, path: &Path) -> bool {
+        self.by_pointer.contains_key(&path.to_string())
+    }
+
+    /// Is there nothing left to do or to remember?
+    pub(crate) fn is_idle(&self, now: Instant) -> bool {
+        self.by_pointer.is_empty() && !self.is_raised && self.is_declared && self.recent_faults(now) == 0
+    }
+
+    /// Notes that a property has no valid value. `had_value`: it had one until now.
+    pub(crate) fn invalid(&mut self, path: &Path, reason: &str, had_value: bool, now: Instant) {
+        let pointer = path.to_string();
+        let known = self.by_pointer.get(&pointer);
+        let was_valid = had_value || known.is_some_and(|fault| fault.was_valid);
+        if known.is_some_and(|fault| fault.valid_since.is_none()) {
+            return;
+        }
+        self.is_declared &= known.is_some();
+        self.recent = Some((self.recent_faults(now) + u32::from(was_valid), now));
+        self.by_pointer
+            .insert(pointer, Fault { reason: shortened(reason), was_valid, since: Some(now), valid_since: None });
+    }
+
+    /// Ends the faults of the properties that a device's report sets.
+    pub(crate) fn valid(&mut self, patch: &Object, now: Instant) {
+        for (pointer, fault) in &mut self.by_pointer {
+            if Path::from_pointer(pointer).is_ok_and(|path| lookup(patch, &path).is_some()) {
+                fault.was_valid = true;
+                fault.valid_since.get_or_insert(now);
+            }
+        }
+        self.expire(now);
+    }
+
+    /// Forgets the faults of properties that are not read any more.
+    pub(crate) fn retain(&mut self, is_read: impl Fn(&Path) -> bool) {
+        let before = self.by_pointer.len();
+        self.by_pointer.retain(|pointer, _| Path::from_pointer(pointer).is_ok_and(|path| is_read(&path)));
+        self.is_declared &= self.by_pointer.len() == before;
+    }
+
+    /// Lets time pass. Returns the payload of an alarm to raise, or null for an alarm to clear.
+    pub(crate) fn step(&mut self, now: Instant) -> Option<Value> {
+        self.expire(now);
+        let is_repeated = self.recent_faults(now) >= SHORT_FAULTS;
+        let mut faults = self.by_pointer.iter_mut().filter(|(_, fault)| fault.was_valid);
+        if self.is_raised {
+            return faults.next().is_none().then_some(Value::Null);
+        }
+        faults.find_map(|(pointer, fault)| {
+            let is_due = is_repeated || now >= *fault.since.get_or_insert(now) + SENSOR_FAULT_AFTER;
+            is_due.then(|| json!({"property": shortened(&pointer[1..].replace('/', ".")), "reason": fault.reason}))
+        })
+    }
+
+    /// The values to declare.
+    pub(crate) fn unknown(&self) -> Vec<UnknownValue> {
+        let unknown = self.by_pointer.iter().filter_map(|(pointer, fault)| {
+            let path = Path::from_pointer(pointer).ok().filter(is_declarable)?;
+            Some(UnknownValue::new(path, &fault.reason, fault.was_valid))
+        });
+        unknown.take(UNKNOWN_VALUES_MAX).collect()
+    }
+
+    fn recent_faults(&self, now: Instant) -> u32 {
+        self.recent.filter(|(_, at)| now < *at + SHORT_FAULTS_GAP).map_or(0, |(count, _)| count)
+    }
+
+    fn expire(&mut self, now: Instant) {
+        let is_repeated = self.recent_faults(now) >= SHORT_FAULTS;
+        let before = self.by_pointer.len();
+        self.by_pointer
+            .retain(|_, fault| fault.valid_since.is_none_or(|since| is_repeated && now < since + SHORT_FAULTS_HOLD));
+        self.is_declared &= self.by_pointer.len() == before;
+    }
+}
+
+/// The value at a path, unless it is missing or null.
+pub(crate) fn lookup<'a>(object: &'a Object, path: &Path) -> Option<&'a Value> {
+    let (first, below) = path.keys().split_first()?;
+    below.iter().try_fold(object.get(&**first)?, |value, key| value.get(&**key)).filter(|value| !value.is_null())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Plays one reading a second, `x` for an invalid one, and returns the seconds at which the alarm is raised or cleared.
+    fn alarms(readings: &str) -> Vec<(usize, bool)> {
+        let (mut faults, start) = (Faults::default(), Instant::now());
+        let (mut had_value, mut alarms) = (false, Vec::new());
+        for (second, reading) in readings.chars().enumerate() {
+            let now = start + Duration::from_secs(second as u64);
+            if reading == 'x' {
+                faults.invalid(&Path::from_keys(["temperature"]), "open circuit", had_value, now);
+            } else {
+                faults.valid(json!({"temperature": 4}).as_object().unwrap(), now);
+            }
+            had_value = reading != 'x';
+            if let Some(payload) = faults.step(now) {
+                faults.is_raised = !payload.is_null();
+                alarms.push((second, faults.is_raised));
+            }
+        }
+        alarms
+    }
+
+    #[test]
+    fn a_fault_raises_the_alarm_after_30_seconds_and_the_first_valid_value_clears_it() {
+        assert_eq!(alarms(&format!(".{}.", "x".repeat(30))), []);
+        assert_eq!(alarms(&format!(".{}.", "x".repeat(40))), [(31, true), (41, false)]);
+    }
+
+    #[test]
+    fn a_loose_probe_raises_one_alarm_that_lasts_until_it_is_stable() {
+        assert_eq!(alarms(&format!("{}{}", ".x".repeat(20), ".".repeat(70))), [(5, true), (100, false)]);
+    }
+
+    #[test]
+    fn a_probe_that_was_never_valid_raises_no_alarm() {
+        assert_eq!(alarms(&"x".repeat(100)), []);
+    }
+}

@@ -1,0 +1,111 @@
+//! Declaring whether devices are reachable, and which of their values are unknown.
+//!
+//! Declarations are state: `tracker` keeps them in memory, and `sender` repeats the current ones after each attach.
+
+mod sender;
+mod tracker;
+
+use std::time::Duration;
+
+use twin_core::availability::{AvailabilityState, DeviceAvailability, UnknownValue};
+use twin_core::ids::TwinId;
+
+pub(crate) use sender::run;
+pub(crate) use tracker::Tracker;
+
+use crate::core::attaching::TwinLink;
+use crate::error::ReportError;
+use crate::gateway::Gateway;
+
+/// Whether a device is reachable; see [`Gateway::declare`]. The default declares nothing, and so withdraws a declaration.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Availability {
+    declared: DeviceAvailability,
+    lease: Option<Duration>,
+}
+
+impl Availability {
+    /// The device has just answered a poll, which confirms its unchanged values. Declare this again after each answer: once `lease` has
+    /// passed without one, the device is offline, so that a hung program vouches for nothing.
+    pub fn polled(lease: Duration) -> Self {
+        Self { declared: DeviceAvailability::new(Some(AvailabilityState::Polled), "", ""), lease: Some(lease) }
+    }
+
+    /// The device is reachable, which says nothing about its values.
+    pub fn online() -> Self {
+        Self { declared: DeviceAvailability::new(Some(AvailabilityState::Online), "", ""), lease: None }
+    }
+
+    /// The device is unreachable because of a fault of its own. The reason is cut to 200 bytes.
+    pub fn offline(reason: &str) -> Self {
+        Self::offline_behind("", reason)
+    }
+
+    /// The device is unreachable because a part that it shares with others has failed. `cause` names the part, such as `Modbus bus cold`,
+    /// and is cut to 96 bytes. All devices with the same cause share one alarm.
+    pub fn offline_behind(cause: &str, reason: &str) -> Self {
+        Self { declared: DeviceAvailability::new(Some(AvailabilityState::Offline), cause, reason), lease: None }
+    }
+
+    /// The declared state.
+    pub fn state(&self) -> Option<AvailabilityState> {
+        self.declared.state
+    }
+
+    /// The failed part that an offline device shares with others; empty if there is none.
+    pub fn cause(&self) -> &str {
+        &self.declared.cause
+    }
+
+    /// Why the device is offline; empty if it is not.
+    pub fn reason(&self) -> &str {
+        &self.declared.reason
+    }
+}
+
+impl Gateway {
+    /// Declares whether a device is reachable, and starts serving it. Returns at once, and is cheap to repeat.
+    ///
+    /// An offline device shows as disconnected, and gets an alarm after five minutes. Changes during an outage are delivered afterwards with
+    /// their times. A device that keeps going offline stays so until it has been reachable for a minute.
+    ///
+    /// Declarations are kept in memory, so declare again after a restart. A node of an earlier release ignores them.
+    pub fn declare(&self, twin: &TwinId, availability: Availability) -> Result<(), ReportError> {
+        let Availability { declared, lease } = availability;
+        self.change_declaration(twin, !declared.is_empty(), |tracker, now| tracker.declare(twin, declared, lease, now))
+    }
+
+    /// Declares all reported properties for which the device gives no valid value, in place of those declared before. Remove each of them
+    /// from `reported` too, by reporting `null`.
+    ///
+    /// # Errors
+    /// [`ReportError::Invalid`] for more than 32 properties, or an invalid path.
+    pub fn declare_unknown(&self, twin: &TwinId, unknown: Vec<UnknownValue>) -> Result<(), ReportError> {
+        let mut declared = DeviceAvailability::default();
+        declared.unknown = unknown;
+        declared.check()?;
+        self.change_declaration(twin, !declared.is_empty(), |tracker, now| {
+            tracker.declare_unknown(twin, declared.unknown, now)
+        })
+    }
+
+    /// `change` returns whether there is something new to send.
+    fn change_declaration(
+        &self,
+        twin: &TwinId,
+        attaches: bool,
+        change: impl FnOnce(&mut Tracker, Duration) -> bool,
+    ) -> Result<(), ReportError> {
+        if self.link(twin) == TwinLink::NotServed {
+            if !attaches {
+                return Ok(());
+            }
+            self.attach(twin)?;
+        }
+        let shared = self.shared();
+        if change(&mut shared.availability.lock(), shared.clock.monotonic()) {
+            shared.availability_wake.notify_one();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,248 @@
+//! The declarations of all devices: leases, damping, and the changes that the node lacks. No I/O.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use twin_core::availability::{AvailabilityState, Declaration, DeviceAvailability, UnknownValue};
+use twin_core::ids::TwinId;
+use twin_core::numbers::AttachmentNo;
+
+use crate::core::attaching::TwinLink;
+use crate::limits::{AVAILABILITY_CHANGES_MAX, FLAPPING_HOLD, FLAPPING_OUTAGES, FLAPPING_QUIET};
+
+/// The cause that devices share whose leases have run out.
+const LAPSED_CAUSE: &str = "Polling";
+
+#[derive(Debug)]
+struct Change {
+    number: u64,
+    at: Duration,
+    availability: DeviceAvailability,
+}
+
+#[derive(Debug, Default)]
+struct Device {
+    /// The application's latest declaration, and when its state began.
+    wanted: DeviceAvailability,
+    wanted_since: Duration,
+    lease_until: Option<Duration>,
+    /// The changes that the node lacks, and always the current one, which is last.
+    changes: Vec<Change>,
+    /// The session and the attachment in which the node has confirmed the current change.
+    confirmed: Option<(u64, AttachmentNo)>,
+    /// Times that the device has gone offline, each soon after the one before, and the latest of them.
+    outages: u32,
+    outage_at: Duration,
+}
+
+impl Device {
+    fn want(&mut self, mut wanted: DeviceAvailability, now: Duration) {
+        wanted.unknown = std::mem::take(&mut self.wanted.unknown);
+        if wanted.is_offline() && !self.wanted.is_offline() {
+            self.outages = if now < self.outage_at + FLAPPING_QUIET { self.outages.saturating_add(1) } else { 1 };
+            self.outage_at = now;
+        }
+        if wanted.state != self.wanted.state {
+            self.wanted_since = now;
+        }
+        // A reason that varies from poll to poll is no transition.
+        if (wanted.state, &wanted.cause) == (self.wanted.state, &self.wanted.cause) {
+            wanted.reason = std::mem::take(&mut self.wanted.reason);
+        }
+        self.wanted = wanted;
+    }
+
+    /// Records a change if one is due, and returns whether it was.
+    fn step(&mut self, last_number: &mut u64, now: Duration) -> bool {
+        if self.lease_until.take_if(|until| *until <= now).is_some() {
+            let reason = "the driver or program has stopped polling the device";
+            self.want(DeviceAvailability::new(Some(AvailabilityState::Offline), LAPSED_CAUSE, reason), now);
+        }
+        let current = self.changes.last().map(|change| &change.availability);
+        let is_flapping = self.outages > FLAPPING_OUTAGES && self.wanted.state.is_some();
+        let is_held = is_flapping
+            && current.is_some_and(DeviceAvailability::is_offline)
+            && now < self.wanted_since + FLAPPING_HOLD;
+        if is_held || current == Some(&self.wanted) {
+            return false;
+        }
+        if self.confirmed.take().is_some() {
+            self.changes.clear();
+        }
+        *last_number += 1;
+        self.changes.push(Change { number: *last_number, at: now, availability: self.wanted.clone() });
+        if self.changes.len() > AVAILABILITY_CHANGES_MAX {
+            let lasted = |at: &usize| self.changes[at + 1].at.saturating_sub(self.changes[*at].at);
+            self.changes.remove((0..AVAILABILITY_CHANGES_MAX).min_by_key(lasted).unwrap_or(0));
+        }
+        true
+    }
+}
+
+/// The declarations of a gateway's devices.
+#[derive(Debug, Default)]
+pub(crate) struct Tracker {
+    devices: HashMap<TwinId, Device>,
+    last_number: u64,
+}
+
+impl Tracker {
+    pub(super) fn is_empty(&self) -> bool {
+        self.devices.is_empty()
+    }
+
+    /// Takes a device's state. Returns whether there is a change to send.
+    pub(super) fn declare(
+        &mut self,
+        twin: &TwinId,
+        state: DeviceAvailability,
+        lease: Option<Duration>,
+        now: Duration,
+    ) -> bool {
+        let device = self.devices.entry(twin.clone()).or_default();
+        device.lease_until = lease.map(|lease| now.saturating_add(lease));
+        device.want(state, now);
+        device.step(&mut self.last_number, now)
+    }
+
+    /// Takes a device's unknown values. Returns whether there is a change to send.
+    pub(super) fn declare_unknown(&mut self, twin: &TwinId, unknown: Vec<UnknownValue>, now: Duration) -> bool {
+        let device = self.devices.entry(twin.clone()).or_default();
+        device.wanted.unknown = unknown;
+        device.step(&mut self.last_number, now)
+    }
+
+    /// Ends leases and holds, forgets the devices that are not served, and returns the changes that the session lacks, oldest first.
+    pub(super) fn due(
+        &mut self,
+        session: u64,
+        link: impl Fn(&TwinId) -> TwinLink,
+        now: Duration,
+    ) -> Vec<(TwinId, Declaration)> {
+        let mut due = Vec::new();
+        self.devices.retain(|twin, device| {
+            device.step(&mut self.last_number, now);
+            match link(twin) {
+                TwinLink::NotServed => return false,
+                TwinLink::Attached(attachment) if device.confirmed != Some((session, attachment)) => {
+                    let ends = device.changes.iter().skip(1).map(|next| next.at).chain([now]);
+                    for (change, end) in device.changes.iter().zip(ends) {
+                        let ms_until = |time: Duration| time.saturating_sub(change.at).as_millis() as u64;
+                        let declaration = Declaration {
+                            attachment,
+                            number: change.number,
+                            age_ms: ms_until(now),
+                            lasted_ms: ms_until(end),
+                            availability: change.availability.clone(),
+                        };
+                        due.push((twin.clone(), declaration));
+                    }
+                }
+                // The past of a device that another gateway served is that gateway's to tell.
+                TwinLink::Conflict { .. } | TwinLink::NotRegistered => {
+                    device.changes.drain(..device.changes.len().saturating_sub(1));
+                }
+                TwinLink::Attached(_) | TwinLink::Pending => {}
+            }
+            true
+        });
+        due.sort_unstable_by_key(|(_, declaration)| declaration.number);
+        due
+    }
+
+    /// Notes that the twin has a declaration.
+    pub(super) fn confirm(&mut self, session: u64, twin: &TwinId, declaration: &Declaration) {
+        let Some(device) = self.devices.get_mut(twin) else { return };
+        let current = device.changes.last().map(|change| change.number);
+        device.changes.retain(|change| change.number > declaration.number || Some(change.number) == current);
+        if current == Some(declaration.number) {
+            device.confirmed = Some((session, declaration.attachment));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn s(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    fn twin() -> TwinId {
+        TwinId::new("fridge").unwrap()
+    }
+
+    fn declare(tracker: &mut Tracker, state: AvailabilityState, at_s: u64) {
+        let lease = (state == AvailabilityState::Polled).then_some(s(30));
+        tracker.declare(&twin(), DeviceAvailability::new(Some(state), "", &format!("at {at_s}")), lease, s(at_s));
+    }
+
+    /// Sends and confirms what is due, each as its state, age and duration in seconds.
+    fn send(tracker: &mut Tracker, session: u64, at_s: u64) -> Vec<(&'static str, u64, u64)> {
+        let due = tracker.due(session, |_| TwinLink::Attached(AttachmentNo::new(1)), s(at_s));
+        let sent = due.iter().map(|(twin, sent)| {
+            tracker.confirm(session, twin, sent);
+            (sent.availability.state.unwrap().name(), sent.age_ms / 1000, sent.lasted_ms / 1000)
+        });
+        sent.collect()
+    }
+
+    #[test]
+    fn only_transitions_are_sent_and_the_current_state_again_in_each_session() {
+        let mut tracker = Tracker::default();
+        declare(&mut tracker, AvailabilityState::Offline, 0);
+        assert_eq!(send(&mut tracker, 1, 0), [("offline", 0, 0)]);
+        declare(&mut tracker, AvailabilityState::Offline, 5);
+        assert_eq!(send(&mut tracker, 1, 5), []);
+        assert_eq!(send(&mut tracker, 2, 9), [("offline", 9, 9)]);
+    }
+
+    #[test]
+    fn a_lease_that_is_not_renewed_makes_the_device_offline() {
+        let mut tracker = Tracker::default();
+        declare(&mut tracker, AvailabilityState::Polled, 0);
+        declare(&mut tracker, AvailabilityState::Polled, 20);
+        assert_eq!(send(&mut tracker, 1, 49), [("polled", 49, 49)]);
+        assert_eq!(send(&mut tracker, 1, 50), [("offline", 0, 0)]);
+    }
+
+    #[test]
+    fn periods_during_an_outage_are_sent_afterwards_with_their_times() {
+        let mut tracker = Tracker::default();
+        declare(&mut tracker, AvailabilityState::Online, 0);
+        send(&mut tracker, 1, 0);
+        declare(&mut tracker, AvailabilityState::Offline, 100);
+        declare(&mut tracker, AvailabilityState::Online, 700);
+        assert!(tracker.due(1, |_| TwinLink::Pending, s(800)).is_empty());
+        assert_eq!(send(&mut tracker, 2, 1000), [("offline", 900, 600), ("online", 300, 300)]);
+    }
+
+    #[test]
+    fn the_longest_periods_are_kept_and_none_from_while_another_gateway_served() {
+        let mut tracker = Tracker::default();
+        declare(&mut tracker, AvailabilityState::Offline, 0);
+        for hour in 1..100 {
+            declare(&mut tracker, AvailabilityState::Online, hour * 3600);
+            declare(&mut tracker, AvailabilityState::Offline, hour * 3600 + 3590);
+        }
+        let due = tracker.due(1, |_| TwinLink::Attached(AttachmentNo::new(1)), s(360_000));
+        assert_eq!((due.len(), due[0].1.lasted_ms >= 3_600_000), (AVAILABILITY_CHANGES_MAX, true));
+        tracker.due(1, |_| TwinLink::Conflict { last: AttachmentNo::new(2) }, s(360_000));
+        assert_eq!(send(&mut tracker, 1, 360_000), [("offline", 10, 10)]);
+    }
+
+    #[test]
+    fn a_flapping_device_stays_offline_until_it_is_stable() {
+        let mut tracker = Tracker::default();
+        let mut sent = Vec::new();
+        for at_s in 0..200 {
+            let state = if at_s % 2 == 0 { AvailabilityState::Offline } else { AvailabilityState::Online };
+            declare(&mut tracker, state, at_s);
+            sent.extend(send(&mut tracker, 1, at_s));
+        }
+        assert_eq!((sent.len(), sent.last().unwrap().0), (2 * FLAPPING_OUTAGES as usize + 1, "offline"));
+        assert_eq!(send(&mut tracker, 1, 198 + FLAPPING_HOLD.as_secs()), []);
+        assert_eq!(send(&mut tracker, 1, 199 + FLAPPING_HOLD.as_secs()), [("online", 0, 0)]);
+    }
+}

@@ -1,0 +1,175 @@
+//! The alarms that follow from a device's availability without any rule.
+//!
+//! **Invariant:** one cause is one alarm. A device that is offline together with others joins its site's outage, and raises none of its own.
+
+use twin_core::alarm::Severity;
+use twin_core::availability::{AvailabilityState, UnknownValue};
+use twin_core::command::TwinCommand;
+use twin_core::numbers::WallTime;
+use twin_core::section::SectionKind;
+use twin_core::twin::Twin;
+use twin_core::value::Value;
+
+use super::effects::OutageChange;
+use super::turn::Turn;
+use crate::agenda::OfflinePeriod;
+use crate::alarm::AlarmSource;
+use crate::definitions::Rule;
+use crate::fields::{TwinFields, dotted};
+use crate::limits::{BACKLOG_AGE_MS, OFFLINE_ALARM_MS};
+
+const OFFLINE_ALARM: &str = "device-offline";
+const SENSOR_ALARM: &str = "sensor-fault";
+
+/// The times of a declaration: see [`Declaration`](twin_core::availability::Declaration).
+#[derive(Clone, Copy, Default)]
+pub(super) struct DeclaredTimes {
+    pub(super) age_ms: u64,
+    lasted_ms: u64,
+}
+
+impl DeclaredTimes {
+    /// A detach withdraws the declaration.
+    pub(super) fn of(command: &TwinCommand) -> Option<Self> {
+        match command {
+            TwinCommand::Declare { declaration, .. } => {
+                Some(Self { age_ms: declaration.age_ms, lasted_ms: declaration.lasted_ms })
+            }
+            TwinCommand::Detach { .. } => Some(Self::default()),
+            _ => None,
+        }
+    }
+}
+
+pub(super) fn is_polled(twin: &Twin) -> bool {
+    twin.availability().is_some_and(|stored| stored.declared.state == Some(AvailabilityState::Polled))
+}
+
+impl Turn<'_, '_> {
+    /// For a polled device, the time since its gateway last vouched for it.
+    pub(super) fn polled_age_ms(&self) -> Option<u64> {
+        let twin = self.hooked.twin();
+        let gateway = twin.last_gateway().filter(|_| is_polled(twin))?;
+        let connection = self.environment.gateway(gateway);
+        if connection.is_connected {
+            self.environment.serves(gateway, twin.id()).then_some(0)
+        } else {
+            Some(connection.for_ms)
+        }
+    }
+
+    /// Follows the twin's availability. `declared` is set if the turn has changed that.
+    pub(super) fn watch_availability(&mut self, declared: Option<DeclaredTimes>, evidence_age_ms: Option<u64>) {
+        let has_fault = self.hooked.twin().availability().is_some_and(|stored| stored.declared.has_fault());
+        if !has_fault && self.agenda.offline.is_none() && self.agenda.alarms.is_empty() {
+            return;
+        }
+        // A takeover resets the declaration, which is no evidence of a recovery.
+        let is_decided = declared.is_some() || evidence_age_ms.is_some_and(|age_ms| age_ms <= BACKLOG_AGE_MS);
+        self.watch_offline(declared.unwrap_or_default(), is_decided);
+        self.watch_unknown_values(is_decided);
+    }
+
+    fn watch_offline(&mut self, DeclaredTimes { age_ms, lasted_ms }: DeclaredTimes, is_decided: bool) {
+        let changed_at = self.hooked.now().minus_ms(age_ms);
+        let stored = self.hooked.twin().availability().filter(|stored| stored.declared.is_offline());
+        let Some(offline) = stored.map(|stored| stored.declared.clone()) else {
+            if is_decided && self.agenda.offline.is_some() {
+                self.leave_outage(changed_at);
+                self.edit().offline = None;
+                self.clear_alarm(AlarmSource::System, OFFLINE_ALARM, changed_at);
+            }
+            return;
+        };
+        let mut alarm_at = self.hooked.now();
+        if self.agenda.offline.as_ref().is_none_or(|period| period.cause != offline.cause) {
+            self.leave_outage(changed_at);
+            let due = self.now().minus(lasted_ms).plus(OFFLINE_ALARM_MS);
+            alarm_at = WallTime::new(changed_at.get().saturating_add_unsigned(OFFLINE_ALARM_MS));
+            self.edit().offline = Some(Box::new(OfflinePeriod { cause: offline.cause.clone(), due }));
+            if !offline.cause.is_empty() {
+                let joined = OutageChange::Joined { reason: offline.reason.clone(), due, alarm_at };
+                self.effects.outages.push((offline.cause.clone(), joined));
+            }
+        }
+        let Some(due) = self.agenda.offline.as_ref().map(|period| period.due) else { return };
+        if !offline.cause.is_empty() || self.open_alarm_at(AlarmSource::System, OFFLINE_ALARM).is_some() {
+            return;
+        }
+        if due > self.now() {
+            self.wake_at(due);
+        } else if self.has_system_alarms() {
+            let details = Value::Object([("reason".into(), offline.reason.as_str().into())].into());
+            self.open_alarm(
+                AlarmSource::System,
+                OFFLINE_ALARM,
+                Severity::Major,
+                details,
+                alarm_at.min(self.hooked.now()),
+            );
+        }
+    }
+
+    /// Takes the device out of its site's outage, if it is in one.
+    pub(super) fn leave_outage(&mut self, at: WallTime) {
+        if let Some(period) = self.agenda.offline.as_ref().filter(|period| !period.cause.is_empty()) {
+            self.effects.outages.push((period.cause.clone(), OutageChange::Left { at }));
+        }
+    }
+
+    /// Has the device's outage raise its alarm now, in place of a rule's. Returns whether the device is in an outage.
+    pub(super) fn escalate_outage(&mut self, severity: Severity) -> bool {
+        let Some(period) = self.agenda.offline.as_ref().filter(|period| !period.cause.is_empty()) else { return false };
+        self.effects.outages.push((period.cause.clone(), OutageChange::Escalated(severity)));
+        true
+    }
+
+    /// Postpones the alarm of an offline device after an operator has cleared it.
+    pub(super) fn rearm_offline_alarm(&mut self, name: &str) {
+        let due = self.now().plus(OFFLINE_ALARM_MS);
+        if name == OFFLINE_ALARM
+            && let Some(period) = &mut self.edit().offline
+        {
+            period.due = due;
+        }
+    }
+
+    /// Raises the alarm for a value that was never valid, if a rule or a series reads it. The gateway raises that of other values.
+    fn watch_unknown_values(&mut self, is_decided: bool) {
+        let stored = self.hooked.twin().availability();
+        let mut unknown = stored.iter().flat_map(|stored| &stored.declared.unknown);
+        match unknown.find(|value| !value.was_valid && self.is_read(value)).cloned() {
+            Some(_) if self.open_alarm_at(AlarmSource::System, SENSOR_ALARM).is_some() => {}
+            Some(UnknownValue { path, reason, .. }) => {
+                if self.has_system_alarms() {
+                    let details =
+                        [("property".into(), dotted(&path).as_str().into()), ("reason".into(), reason.as_str().into())];
+                    let details = Value::Object(details.into());
+                    self.open_alarm(AlarmSource::System, SENSOR_ALARM, Severity::Major, details, self.hooked.now());
+                }
+            }
+            None if is_decided || stored.is_some() => {
+                self.clear_alarm(AlarmSource::System, SENSOR_ALARM, self.hooked.now())
+            }
+            None => {}
+        }
+    }
+
+    fn is_read(&self, value: &UnknownValue) -> bool {
+        // Store rules count too.
+        let rules = self.definitions.rules.iter().filter(|rule| rule.selects(TwinFields::Live(self.hooked.twin())));
+        let of_rules = rules.flat_map(Rule::reads);
+        let of_rules = of_rules.filter(|(kind, _)| *kind == SectionKind::Reported).map(|(_, path)| path);
+        let of_series = self.selection.series.iter().map(|at| &self.definitions.series[*at].path);
+        of_rules.chain(of_series).any(|path| value.path.covers(path))
+    }
+
+    /// Has the site left its system alarms on? If not, the twin checks again later.
+    fn has_system_alarms(&mut self) -> bool {
+        let is_on = self.environment.has_system_alarms(&self.site);
+        if !is_on {
+            self.wake_at(self.now().plus(OFFLINE_ALARM_MS));
+        }
+        is_on
+    }
+}

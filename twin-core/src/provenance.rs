@@ -1,0 +1,26 @@
+//! When a message was measured, and whether it is evidence from the device itself.
+
+/// The source of a report's values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum ReportOrigin {
+    /// The device itself. Only such a report counts as activity, and ends a silence.
+    #[default]
+    Device,
+    /// A third party's notice about the device, such as a will or a bridge's `offline`.
+    Notice,
+    /// A cached value of unknown age, such as a retained MQTT message. Fills only properties that the twin lacks and that are not
+    /// known to be faulty, ends no rule, and reaches neither series nor sinks.
+    Retained,
+}
+
+/// The age and the origin of a message. The default is a fresh message from the device.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Provenance {
+    /// Time since the measurement, in milliseconds.
+    pub age_ms: u64,
+    /// The age is an estimate: the gateway had no trustworthy clock.
+    pub is_approximate: bool,
+    /// The source of the values.
+    pub origin: ReportOrigin,
+}

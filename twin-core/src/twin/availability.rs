@@ -1,0 +1,125 @@
+//! The twin's evidence about its device: the gateway's declarations, and the time at which the device was last heard.
+
+use super::life::ExistingTwin;
+use super::{CommandEffect, Twin};
+use crate::availability::{Declaration, StoredAvailability};
+use crate::command::{CommandAnswer, StateBody, TwinCommand};
+use crate::event::TwinEventKind;
+use crate::ids::{GatewayId, MQTT_GATEWAY};
+use crate::numbers::WallTime;
+use crate::op::Op;
+use crate::path::Path;
+use crate::provenance::ReportOrigin;
+use crate::refusal::Refusal;
+use crate::rows::{ChangedRows, RowKind};
+use crate::view::{Scalar, reported_scalar};
+
+impl Twin {
+    /// The availability that the device's gateway has declared.
+    pub fn availability(&self) -> Option<&StoredAvailability> {
+        self.life.as_deref()?.head.availability.as_deref()
+    }
+
+    /// The age in milliseconds of the command's evidence that the device is alive; `None`: the command is no evidence.
+    pub fn evidence_age_ms(&self, command: &TwinCommand) -> Option<u64> {
+        // A gateway also raises alarms and rejects values on behalf of a device that it cannot reach.
+        let is_reachable = || self.availability().is_none_or(|stored| !stored.declared.is_offline());
+        match command.bare() {
+            TwinCommand::Report { report, .. } => {
+                let provenance = report.provenance();
+                (provenance.origin == ReportOrigin::Device).then_some(provenance.age_ms)
+            }
+            TwinCommand::Event { provenance, .. } => Some(provenance.age_ms),
+            TwinCommand::Alarm { alarm: Some(_), provenance, .. } => is_reachable().then_some(provenance.age_ms),
+            TwinCommand::State { body: StateBody::Report(_), .. }
+            | TwinCommand::UnnumberedEvent { .. }
+            | TwinCommand::ChangeBoth { reported: Some(_), .. } => Some(0),
+            TwinCommand::State { body, .. } => (*body != StateBody::Lost && is_reachable()).then_some(0),
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::evidence_age_ms`], for `lastActivityTime`. That also counts an MQTT device's own connection, but no other attach: a
+    /// restarting gateway attaches its dead devices too.
+    pub(super) fn activity_age_ms(&self, command: &TwinCommand) -> Option<u64> {
+        match command {
+            TwinCommand::Attach { sender, .. } => (sender.gateway.name.as_str() == MQTT_GATEWAY).then_some(0),
+            command => self.evidence_age_ms(command),
+        }
+    }
+}
+
+impl ExistingTwin {
+    /// Takes a declaration of the gateway that serves the device. The row is written on transitions only.
+    pub(super) fn declare(
+        &mut self,
+        gateway: &GatewayId,
+        Declaration { attachment, number, age_ms, availability: declared, .. }: Declaration,
+        now: WallTime,
+    ) -> Result<CommandEffect, Refusal> {
+        if self.gateway() != Some(gateway) || self.hot.attachment != attachment {
+            return Err(Refusal::NotAttached);
+        }
+        declared.check()?;
+        let stored = self.head.availability.as_deref();
+        let is_known =
+            |stored: &StoredAvailability| stored.number > 0 && (stored.number >= number || stored.declared == declared);
+        if stored.map_or(declared.is_empty(), is_known) {
+            return Ok(CommandEffect::unchanged(CommandAnswer::Duplicate));
+        }
+        let continued = stored.filter(|stored| stored.declared.state == declared.state);
+        let since = continued.map_or(now.minus_ms(age_ms), |stored| stored.since);
+        let availability = Box::new(StoredAvailability { declared, since, number: number.max(1) });
+        self.head.availability = (!availability.declared.is_empty()).then(|| availability.clone());
+        Ok(CommandEffect::done(RowKind::Head).event(TwinEventKind::Availability { availability }))
+    }
+
+    /// Ends the declaration of an attachment. With `keeps_faults`, its faults hold until the next declaration or the next evidence.
+    pub(super) fn reset_availability(&mut self, keeps_faults: bool, changed: &mut ChangedRows) {
+        let Some(mut stored) = self.head.availability.take() else { return };
+        changed.insert(RowKind::Head);
+        if keeps_faults && stored.declared.has_fault() {
+            stored.number = 0;
+            stored.declared.state = stored.declared.state.filter(|_| stored.declared.is_offline());
+            self.head.availability = Some(stored);
+        }
+    }
+
+    /// The time at which the device was last heard; zero: never.
+    pub(super) fn heard_at(&self) -> WallTime {
+        let marked = self.hot.mark.as_ref().and_then(|mark| mark.heard_at);
+        marked.unwrap_or_else(|| self.reported_at()).max(self.head.heard_at)
+    }
+
+    /// Stores the time at which the device was last heard, after a step that has changed rows. `before` is that time before the step.
+    ///
+    /// **Invariant:** the time never goes back, and only evidence advances it.
+    pub(super) fn note_activity(&mut self, before: WallTime, evidence_at: Option<WallTime>, changed: &mut ChangedRows) {
+        let heard_at = evidence_at.map_or(before, |at| at.max(before));
+        if heard_at != self.heard_at() {
+            let reported_at = self.reported_at();
+            if let Some(mark) = &mut self.hot.mark {
+                mark.heard_at = (heard_at != reported_at).then_some(heard_at);
+                changed.insert(RowKind::Hot);
+            } else {
+                self.head.heard_at = heard_at;
+                changed.insert(RowKind::Head);
+            }
+        }
+        if evidence_at.is_some() && self.head.availability.as_ref().is_some_and(|stored| stored.number == 0) {
+            self.reset_availability(false, changed);
+        }
+    }
+
+    /// May a retained value be stored? Only where the twin has no value, and knows of no fault.
+    pub(super) fn is_filled_by(&self, op: &Op) -> bool {
+        let path = op.path();
+        let scalar =
+            |depth| reported_scalar(&self.hot.reported, &Path::from_keys(path.keys()[..depth].iter().cloned()));
+        let mut unknown = self.head.availability.iter().flat_map(|stored| &stored.declared.unknown);
+        !matches!(op, Op::Remove { .. })
+            && reported_scalar(&self.hot.reported, path).is_none()
+            && (1..path.keys().len()).all(|depth| matches!(scalar(depth), None | Some(Scalar::Other)))
+            && !unknown.any(|value| value.path.covers(path) || path.covers(&value.path))
+    }
+}
