@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use twin_automation::AlarmSource;
+use twin_automation::{Alarm, AlarmSource};
 use twin_automation_engine::{AlarmQuery, Automation, ListedAlarm};
-use twin_cluster::{SiteCounts, SiteView};
+use twin_cluster::{SiteAlarm, SiteCounts, SiteView};
 use twin_consensus::refusals::owner_changed;
 use twin_core::availability::clipped;
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
@@ -16,33 +16,57 @@ use twin_core::value::Value;
 use twin_core::view::StoredTwin;
 use twin_storage::families::Family;
 
+use crate::counts::CellCounts;
 use crate::feature::Health;
+use crate::limits::ALARMS_TIMEOUT;
+use crate::verdict::{Problem, problems};
 
 /// All that a cell knows about a site's health.
 #[derive(Clone, Copy, Debug)]
-pub struct SiteFacts<'a> {
+pub(crate) struct SiteFacts<'a> {
     /// The site and its gateways.
-    pub site: &'a SiteView,
+    pub(crate) site: &'a SiteView,
     /// The counts of its twins; `None`: they have not been counted yet.
-    pub counts: Option<&'a SiteCounts>,
+    pub(crate) counts: Option<&'a SiteCounts>,
     /// The boxes whose self-test fails by a fault of their own, each with the first failure.
-    pub box_faults: &'a [(GatewayName, String)],
+    pub(crate) box_faults: &'a [(GatewayName, String)],
     /// The open alarms, if there are any.
-    pub alarms: Option<&'a OpenAlarms>,
+    pub(crate) alarms: Option<&'a OpenAlarms>,
 }
 
 /// A site's open alarms.
 #[derive(Clone, Debug)]
 pub struct OpenAlarms {
     /// Number of alarms.
-    pub count: u64,
+    pub(crate) count: u64,
     /// The most severe alarm. Among equals, one that repeats no other problem is preferred, and then the latest.
-    pub worst: ListedAlarm,
+    pub(crate) worst: ListedAlarm,
 }
 
 impl Health {
-    /// Counts the open alarms of one site, or of all in this cell.
-    pub async fn open_alarms(&self, site: Option<SiteId>) -> Result<BTreeMap<SiteId, OpenAlarms>, Refusal> {
+    /// Finds the problems of each of some sites of this cell, in their order.
+    pub async fn assess(
+        &self,
+        sites: &[SiteView],
+        counts: Option<&CellCounts>,
+        alarms: Option<&BTreeMap<SiteId, OpenAlarms>>,
+    ) -> Result<Vec<Vec<Problem>>, Refusal> {
+        let now = self.cell.clock().wall();
+        let assess = |(site, box_faults): (&SiteView, Vec<_>)| {
+            let counts = counts.map(|counts| counts.of(site));
+            let counted = counts.filter(|_| alarms.is_none()).and_then(|counts| counted_alarms(&site.id, counts));
+            let alarms = alarms.and_then(|alarms| alarms.get(&site.id)).or(counted.as_ref());
+            problems(SiteFacts { site, counts, box_faults: &box_faults, alarms }, now)
+        };
+        Ok(sites.iter().zip(self.box_faults(sites).await?).map(assess).collect())
+    }
+
+    /// Counts the open alarms of one site, or of all in this cell. `None`: they cannot be read now.
+    pub async fn open_alarms(&self, site: Option<SiteId>) -> Option<BTreeMap<SiteId, OpenAlarms>> {
+        tokio::time::timeout(ALARMS_TIMEOUT, self.read_open_alarms(site)).await.ok()?.ok()
+    }
+
+    async fn read_open_alarms(&self, site: Option<SiteId>) -> Result<BTreeMap<SiteId, OpenAlarms>, Refusal> {
         let rank = |ListedAlarm { alarm, .. }: &ListedAlarm| {
             (alarm.severity, alarm.source != AlarmSource::System, alarm.opened_at)
         };
@@ -67,7 +91,7 @@ impl Health {
     }
 
     /// Reads the faults of each site's boxes from their twins, in the order of the sites.
-    pub async fn box_faults(&self, sites: &[SiteView]) -> Result<Vec<Vec<(GatewayName, String)>>, Refusal> {
+    pub(crate) async fn box_faults(&self, sites: &[SiteView]) -> Result<Vec<Vec<(GatewayName, String)>>, Refusal> {
         let gateways = |site: &SiteView| {
             site.gateways
                 .iter()
@@ -99,6 +123,13 @@ impl Health {
         let self_test = stored.value(SectionKind::Reported, &Path::from_keys(["selfTest"])).ok().flatten();
         Ok(self_test.as_ref().and_then(own_failure))
     }
+}
+
+/// The open alarms among the twins' latest, for when the list of all cannot be read.
+fn counted_alarms(site: &SiteId, counts: &SiteCounts) -> Option<OpenAlarms> {
+    let SiteAlarm { twin, name, severity, at } = counts.latest_alarm.clone()?;
+    let alarm = Alarm::new(0, AlarmSource::Device, name, severity, at);
+    Some(OpenAlarms { count: counts.alarms, worst: ListedAlarm { site: site.clone(), twin: Some(twin), alarm } })
 }
 
 /// The first failure of a self-test that is not a device's. Earlier agents do not tell the two apart.

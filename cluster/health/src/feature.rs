@@ -16,6 +16,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::ClusterFeature;
 use twin_transports::server::SubmittedMessage;
 
+use crate::counts::SharedCounts;
 use crate::limits::ACTIVATION_TIMEOUT;
 use crate::watch;
 
@@ -23,6 +24,7 @@ use crate::watch;
 #[derive(Clone)]
 pub struct Health {
     pub(crate) cell: FeatureContext,
+    pub(crate) latest: Arc<SharedCounts>,
 }
 
 impl Health {
@@ -43,12 +45,12 @@ impl Feature for Health {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::AUTOMATION;
     const REQUEST_NAME: &'static str = FEATURE_NAME;
 
-    type State = ();
+    type State = SharedCounts;
     type Request = ();
     type Response = ();
 
-    fn new(cell: FeatureContext, _: Arc<()>) -> Self {
-        Self { cell }
+    fn new(cell: FeatureContext, latest: Arc<SharedCounts>) -> Self {
+        Self { cell, latest }
     }
 
     async fn lead(self, _: LeaderHandle) {

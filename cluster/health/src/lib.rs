@@ -2,16 +2,18 @@
 //!
 //! - `feature` passes gateways' declarations of availability to the twins, whose turns raise the alarms of devices;
 //! - `watch` raises the alarms of offline gateways and faulty boxes;
-//! - `facts` gathers what a cell knows about a site, and `verdict` turns that into the site's problems.
+//! - `counts` and `facts` gather what a cell knows about a site, and `verdict` turns that into the site's problems.
 //!
 //! **Invariant:** healthy needs evidence. Missing or stale information clears no alarm.
 
+mod counts;
 mod facts;
 mod feature;
 mod limits;
 mod verdict;
 mod watch;
 
-pub use facts::{OpenAlarms, SiteFacts};
+pub use counts::{CellCounts, ProblemTotals};
+pub use facts::OpenAlarms;
 pub use feature::Health;
-pub use verdict::{Problem, ProblemKind, problems};
+pub use verdict::{Problem, ProblemKind};

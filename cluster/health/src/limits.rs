@@ -12,3 +12,13 @@ pub(crate) const SITES_PAGE: usize = 100;
 pub(crate) const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Age of a gateway's oldest message above which its site has a backlog.
 pub(crate) const BACKLOG_AGE_MS: u64 = 60_000;
+/// Pause between two counts of a cell's twins while there are readers.
+pub(crate) const COUNT_INTERVAL: Duration = Duration::from_secs(10);
+/// For metrics alone, the pause is at least so many times the length of a count, since scraping never ends.
+pub(crate) const SCRAPE_PAUSE_TIMES: u32 = 10;
+/// Longest wait for a running count. Most cells are counted sooner, and then readers get no outdated counts.
+pub(crate) const COUNT_WAIT: Duration = Duration::from_millis(500);
+/// Time without readers after which counts are not shown any more.
+pub(crate) const COUNTS_KEPT_FOR: Duration = Duration::from_secs(60);
+/// Longest wait for the open alarms. A cluster without automation finds them by a scan, which may wait behind queries.
+pub(crate) const ALARMS_TIMEOUT: Duration = Duration::from_secs(3);

@@ -93,7 +93,7 @@ impl Problem {
 const CHECK_LINE: &str = "Call the store: its router, internet connection or power is probably down.";
 
 /// Finds a site's problems, the worst first. A site without any is healthy only if its twins have been counted.
-pub fn problems(facts: SiteFacts<'_>, now: WallTime) -> Vec<Problem> {
+pub(crate) fn problems(facts: SiteFacts<'_>, now: WallTime) -> Vec<Problem> {
     let gateways = &facts.site.gateways[..];
     let mut found: Vec<Problem> = connections(gateways, facts.counts);
     found.extend(facts.alarms.map(alarms));

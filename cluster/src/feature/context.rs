@@ -304,6 +304,11 @@ impl FeatureContext {
         self.cell.sessions.connection(gateway)
     }
 
+    /// See [`CellHandle::count_twins`].
+    pub async fn count_twins(&self) -> Result<std::collections::BTreeMap<SiteId, crate::SiteCounts>, Refusal> {
+        self.cell.count_twins().await
+    }
+
     /// The cell's sites, with their gateways.
     pub fn sites(&self) -> crate::Sites {
         self.cell.sites()

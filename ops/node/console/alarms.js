@@ -83,7 +83,7 @@ export function alarmTable(list, reload, titles) {
   return stacking(table('Alarms', [['Alarm'], ...titles ? [/** @type {[string]} */ (['Device'])] : [], ['Opened'], ['Details'], ['State']], list.toSorted(byUrgency).map(alarm => [
     h('span', { class: 'state' }, mark(alarm.cleared ? 'safe' : 'alarm'), h('span', alarm.name, h('small', alarm.severity))),
     ...titles ? [owner(alarm)] : [],
-    when(alarm.openedAt),
+    `${alarm.approximate ? 'about ' : ''}${when(alarm.openedAt)}`,
     alarmDetails(alarm.details),
     alarm.cleared ? `Cleared ${when(alarm.cleared.at)}${alarm.cleared.by ? ` by ${alarm.cleared.by}` : ''}` : [
       alarm.acknowledged ? h('div', `Acknowledged by ${alarm.acknowledged.by}`) : !may('steer') && 'Open',

@@ -1,4 +1,5 @@
 // A list of devices, with columns that the user chooses, sorting, fields for desired values, and a CSV download.
+import { ageOfValues, offlineReason, unknownValue } from './availability.js';
 import { columnChooser, shownColumns, titleOf, valueOf } from './columns.js';
 import { downloadCsv } from './csv.js';
 import { loadRows, sortOf } from './device-pages.js';
@@ -64,10 +65,11 @@ function cell(twin, column, reload) {
   const value = valueOf(twin, column), [section, ...keys] = column.split('.');
   if (column === 'deviceId') return link(to('device', twin.deviceId), twin.deviceId);
   if (column === 'site') return storeLink(twin.site);
-  if (column === 'connectionState') return twin.connectionState === 'Connected' ? 'online' : 'offline';
+  if (column === 'connectionState') return twin.connectionState === 'Connected' ? 'online' : ['offline', offlineReason(twin) && h('small', offlineReason(twin))];
   if (column === 'lastActivityTime') return twin.lastActivityTime ? when(twin.lastActivityTime) : 'never';
   if (section === 'desired' && may('steer') && isEditable(value)) return valueField(twin.deviceId, keys, value, reload);
-  return value === undefined ? h('span', { class: 'soft' }, '–') : typeof value === 'string' ? value : JSON.stringify(value);
+  if (value === undefined) return section === 'reported' && unknownValue(twin, `/${keys.join('/')}`) || h('span', { class: 'soft' }, '–');
+  return [typeof value === 'string' ? value : JSON.stringify(value), section === 'reported' && ageOfValues(twin)];
 }
 
 /** The first property that is not applied, a rejected one before others. @param {Twin} twin */

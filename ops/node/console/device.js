@@ -1,5 +1,6 @@
 // A device: its desired and reported properties, charts, alarms, reminders and history, and method calls.
 import { alarmDetails, alarmTable } from './alarms.js';
+import { ageOfValues, offlineNotice, unknownValue } from './availability.js';
 import { chart } from './timeline.js';
 import { isLive } from './live.js';
 import { Refusal, ask, get, may, ownStore, path } from './node.js';
@@ -55,7 +56,7 @@ export const device = {
     const { twin, alarms } = data, progress = new Map(convergence(twin).map(one => [one.pointer, one]));
     const desired = properties(plain(twin.properties.desired)), reported = properties(plain(twin.properties.reported));
     const open = [...progress.values()].filter(one => one.state !== 'applied');
-    const pointers = [...new Set([...desired.keys(), ...reported.keys()])];
+    const pointers = [...new Set([...desired.keys(), ...reported.keys(), ...Object.keys(twin.availability?.unknown ?? {})])];
     const { tags } = twin;
     return [
       h('h1', typeof tags.title === 'string' && tags.title ? [tags.title, ' ', h('small', id)] : id, criticalHeadline(data.openAlarms, false)),
@@ -63,12 +64,14 @@ export const device = {
         : desired.size ? 'In sync. ' : 'No desired properties. ',
         'Store: ', storeLink(twin.site), twin.connectionState === 'Connected' ? '. Online' : '. Offline',
         twin.lastActivityTime ? `, last active ${when(twin.lastActivityTime)}.` : ', no activity yet.'),
+      offlineNotice(twin),
       data.openAlarms.length > 0 && section('Open alarms', alarmTable(data.openAlarms, visit.again)),
       data.series.length > 0 && h('div', { class: 'even' }, data.series.map(chart)),
       section('Properties', pointers.length ? stacking(table('Properties', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
         const one = progress.get(pointer), value = desired.get(pointer);
+        const differs = reported.has(pointer) && JSON.stringify(value) !== JSON.stringify(reported.get(pointer));
         return [h('code', pointer.slice(1)), may('steer') && isEditable(value) ? valueField(id, keys(pointer), value, visit.again) : shown(value),
-          one && one.state !== 'applied' ? h('mark', shown(reported.get(pointer))) : shown(reported.get(pointer)),
+          unknownValue(twin, pointer) ?? [one && (one.state !== 'applied' || differs) ? h('mark', shown(reported.get(pointer))) : shown(reported.get(pointer)), reported.has(pointer) && ageOfValues(twin)],
           one ? state(one.state, one.reason && `: ${one.reason}`) : h('span', { class: 'soft' }, 'reported only')];
       }))) : h('p', { class: 'soft' }, 'No properties yet.')),
       h('div', { class: 'even' },

@@ -1,4 +1,4 @@
-// Open alarms, for the status of stores and devices. The summary of stores knows only alarms that devices raise, and none of rules.
+// Open alarms, for the status of stores and devices.
 import { ask, path } from './node.js';
 import { h } from './parts.js';
 
@@ -12,7 +12,7 @@ const TIMEOUT_MS = 3_000;
 export const bySeverity = (a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity) || b.openedAt.localeCompare(a.openedAt);
 
 /**
- * Loads the open alarms of one store, or for '' of all. Never fails.
+ * Loads the open alarms of one store. Never fails.
  * @param {string} site @returns {Promise<import('./types.d.ts').OpenAlarms>}
  */
 export async function loadOpenAlarms(site) {

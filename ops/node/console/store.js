@@ -18,18 +18,20 @@ const KEPT_MS = 3_000;
 const LATE_AFTER_MS = 15 * 60_000;
 
 /** @typedef {import('./types.d.ts').Twin} Twin @typedef {import('./types.d.ts').TwinPage} TwinPage */
-/** @typedef {{ says: string, fits: (property: ReturnType<typeof convergence>[0], twin: Twin, now: number) => boolean }} Filter */
+/** @typedef {{ says: string, fits: (twin: Twin, now: number) => boolean }} Filter */
 
-/** The lists behind the store's numbers: the devices that have such a property. @type {Map<string | null, Filter>} */
+/** The lists behind the store's numbers: the devices that fit. @type {Map<string | null, Filter>} */
 const filters = new Map([
-  ['unapplied', { says: 'are out of sync', fits: ({ state }) => waits(state) }],
-  ['late', { says: 'have been out of sync for more than 15 minutes', fits: ({ state, pointer }, twin, now) => waits(state) && now - setAt(twin, pointer) > LATE_AFTER_MS }],
-  ['rejected', { says: 'rejected a value', fits: ({ state }) => state === 'rejected' }],
+  ['unapplied', { says: 'are out of sync', fits: twin => convergence(twin).some(({ state }) => waits(state)) }],
+  ['late', { says: 'have been out of sync for more than 15 minutes', fits: (twin, now) => convergence(twin).some(({ state, pointer }) => waits(state) && now - setAt(twin, pointer) > LATE_AFTER_MS) }],
+  ['rejected', { says: 'rejected a value', fits: twin => convergence(twin).some(({ state }) => state === 'rejected') }],
+  ['offline', { says: 'are offline', fits: ({ availability }) => availability?.state === 'offline' }],
+  ['faulty', { says: 'have a sensor fault', fits: ({ availability }) => availability?.state !== 'offline' && !!availability?.unknown }],
 ]);
 const waits = (/** @type {string} */ state) => state === 'pending' || state === 'delivered';
 
 /** @param {string} site @param {Filter | undefined} filter @param {number} now @returns {import('./types.d.ts').Selection} */
-const selection = (site, filter, now) => ({ site, condition: `site = '${site}'`, keep: filter && (twin => convergence(twin).some(one => filter.fits(one, twin, now))) });
+const selection = (site, filter, now) => ({ site, condition: `site = '${site}'`, keep: filter && (twin => filter.fits(twin, now)) });
 
 /** Why a gateway holds the uplink, as the REST names it. @type {Record<string, string>} */
 const reasons = {
@@ -88,13 +90,12 @@ export const store = {
       return [h('h1', 'Devices in ', name(summary), ` that ${filter.says}`),
         h('p', { class: 'lead' }, `Updated ${when(twins.readAt || Date.now())}. `, link(to('store', id), 'Back to the store')), devices];
     }
-    // The gateways' state is current; the counts of devices are some seconds old.
-    const found = troubles({ ...summary, gateways: site.gateways.length, connected: site.gateways.filter(gateway => gateway.connected).length }, alarms);
+    const found = troubles(summary);
     return [
       h('h1', name(summary), summary.title && [' ', h('small', id)], criticalHeadline(alarms.items, true)),
       found.length ? h('div', found.map(one => h('div', { class: 'reason' }, mark(one.kind), h('div', h('p', h('strong', told(one))),
         h('p', one.todo, one.device && [' ', link(to('device', one.device), `Open ${one.device}`)]), one.kind === 'silent' && offlineGateways(site)))))
-        : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateways yet.' : counts ? 'No problems: all gateways are online, and no device has been out of sync for more than 15 minutes.' : 'Checking devices…'),
+        : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateways yet.' : counts ? 'No problems: all gateways are online, and no device is offline, faulty, or out of sync for more than 15 minutes.' : 'Checking devices…'),
       devices,
       site.gateways.length > 0 ? section('Gateways', picture(site, counts))
         : may('operate') && notice('Add a gateway', h('code', `twinctl gateway add --site ${id} --name gw-01 --out gw-01.json`), 'Then start the gateway with that credentials file.'),
@@ -102,6 +103,8 @@ export const store = {
       h('div', { class: 'even' },
         section('Summary', !counts ? h('p', { class: 'soft' }, 'Counting devices…') : facts([
           ['Devices', counted(counts.total, asked(`site = '${id}'`))],
+          ['Offline', counted(counts.offline ?? 0, devicesOf(id, 'offline'))],
+          ['With a sensor fault', counted(counts.sensorFaults ?? 0, devicesOf(id, 'faulty'))],
           ['Out of sync', counted(counts.unapplied, devicesOf(id, 'unapplied'))],
           ['Out of sync for more than 15 minutes', counted(counts.late, devicesOf(id, 'late'))],
           ['Rejected a value', counted(counts.rejected, devicesOf(id, 'rejected'))],

@@ -1,26 +1,24 @@
 // Stores: which ones need attention, and why?
 import { count, h, link, many, mark, missingNotice, notice, percent, section, table, to, when } from './parts.js';
-import { loadOpenAlarms } from './open-alarms.js';
 import { kinds, loadSummary, name, told, troubles, weight } from './trouble.js';
 
 const LISTED_MAX = 50;
 /** The row of a store without trouble. @type {import('./types.d.ts').Trouble} */
 const FINE = { kind: 'fine', size: 0, says: 'No problems.', todo: '' };
+/** The troubles whose message names a cause, which is always shown. */
+const WITH_CAUSE = new Set(['dead', 'probe', 'box']);
 /** With store-2 before store-10. */
 const byName = new Intl.Collator('en', { numeric: true });
 
 /** Of equal troubles the older is worse, and one whose beginning is not known comes last. @param {string | number | null | undefined} since */
 const began = since => since ? new Date(since).getTime() : Number.MAX_SAFE_INTEGER;
 
-/** @type {import('./types.d.ts').Screen<import('./types.d.ts').Summary & { alarms: import('./types.d.ts').OpenAlarms }>} */
+/** @type {import('./types.d.ts').Screen<import('./types.d.ts').Summary>} */
 export const stores = {
   // The node computes it anew every ten seconds, and shows the devices once they are counted.
   every: data => (data?.countedAt === null ? 1_000 : 10_000),
-  async load() {
-    const summary = await loadSummary();
-    return { ...summary, alarms: await loadOpenAlarms('') };
-  },
-  draw({ data: { sites: all, at, countedAt, alarms, missingCells = [] }, query }) {
+  load: loadSummary,
+  draw({ data: { sites: all, at, countedAt, missingCells = [] }, query }) {
     // Every cluster has `default` from the beginning.
     const sites = all.filter(site => site.id !== 'default' || site.gateways || site.twins?.total).sort((a, b) => byName.compare(name(a), name(b)));
     const unknown = missingCells.reduce((sum, cell) => sum + cell.sites, 0);
@@ -29,7 +27,7 @@ export const stores = {
       return [h('h1', 'No stores yet'), notice('Create the first store', h('code', 'twinctl site set store-1 --enrolment open'),
         'Then add its gateways with twinctl gateway add. To explore with sample data, run twind demo.')];
     }
-    const found = new Map(sites.map(site => [site, troubles(site, alarms)])), troubled = sites.filter(site => found.get(site)?.length);
+    const found = new Map(sites.map(site => [site, troubles(site)])), troubled = sites.filter(site => found.get(site)?.length);
     // A store is listed under each of its troubles: one with an alarm may be late as well.
     const having = (/** @type {string | null} */ kind) => troubled.flatMap(site => {
       const all = found.get(site) ?? [], first = all.find(one => !kind || one.kind === kind);
@@ -44,11 +42,11 @@ export const stores = {
     const devices = sum(one => one.total), complete = sum(one => Math.max(0, one.total - one.unapplied - one.rejected));
     const rows = listed.map(({ site, first, others }) => [
       h('div', { class: 'hurt' }, mark(first.kind), h('div', link(to('store', site.id), name(site)), site.title && h('small', site.id)),
-        h('p', told(first), others.length > 0 && h('small', `Also: ${others.map(one => kinds[one.kind].name).join(', ')}`))),
+        h('p', told(first), further(others))),
       first.since ? when(first.since) : '–',
     ]);
     return [
-      h('h1', missing ? `Status unknown for ${many(unknown, 'store')}` : sites.length === 1 ? `The store ${troubled.length ? 'needs attention' : 'is healthy'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} attention` : `All ${count(sites.length)} stores are healthy`),
+      h('h1', missing ? `Status unknown for ${many(unknown, 'store')}` : countedAt === null && !troubled.length ? 'Checking stores…' : sites.length === 1 ? `The store ${troubled.length ? 'needs attention' : 'is healthy'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} attention` : `All ${count(sites.length)} stores are healthy`),
       h('p', { class: 'lead' }, countedAt === null ? 'Counting devices… ' : devices ? `${percent(complete, devices)} of ${many(devices, 'device')} in sync. ` : 'No devices yet. ', `Updated ${when(at)}.`),
       missing,
       h('ul', { class: 'legend' }, Object.entries(kinds).map(([kind, { name }]) => {
@@ -59,12 +57,18 @@ export const stores = {
         section(why ? kinds[why] ? `Stores ${kinds[why].name}` : 'Healthy stores' : 'Needs attention',
           why && h('p', link(to('stores'), 'Show all stores that need attention')),
           rows.length ? table(why === 'fine' ? 'Healthy stores' : 'Stores that need attention, most severe first', [['Store and status'], ['Since', 'n']], rows)
-            : h('p', why ? 'None.' : 'No problems. A store is listed here if it is offline, has an alarm or a backlog, or has a device that rejects a value or is out of sync for 15 minutes.'),
+            : h('p', why ? 'None.' : 'No problems. A store is listed here if it is offline, has an alarm, a backlog or a faulty box, or has a device that is offline, has a sensor fault, rejects a value or is out of sync for 15 minutes.'),
           shown.length > listed.length && h('p', link(`#/stores?all${why ? `&why=${why}` : ''}`, `Show ${count(shown.length - listed.length)} more`))),
         section('All stores', squares(sites, found))),
     ];
   },
 };
+
+/** The troubles of a store after the first. @param {import('./types.d.ts').Trouble[]} others */
+function further(others) {
+  const brief = [...new Set(others.filter(one => !WITH_CAUSE.has(one.kind)).map(one => kinds[one.kind].name))];
+  return [others.filter(one => WITH_CAUSE.has(one.kind)).map(one => h('small', told(one))), brief.length > 0 && h('small', `Also: ${brief.join(', ')}`)];
+}
 
 /**
  * One square a store. One stop for Tab; arrows go from store to store.

@@ -52,7 +52,7 @@ function milliseconds(text) {
 }
 
 /** A series as a band from each step's minimum to its maximum. Steps without a report stay empty. @param {import('./types.d.ts').Series} series */
-export function chart({ name, step, points }) {
+export function chart({ name, step, points, approximate }) {
   if (!points.length) return section(name, h('p', { class: 'soft' }, 'No value has been reported yet.'));
   const stepMs = milliseconds(step), steps = points.map(([start, min, max]) => ({ start: Date.parse(start), min, max }));
   const until = steps[steps.length - 1].start + stepMs, from = Math.min(steps[0].start, until - STEPS_MIN * stepMs);
@@ -70,5 +70,6 @@ export function chart({ name, step, points }) {
   return section(name, h('div', { class: 'timeline' },
     h('div', { class: 'shares', 'aria-hidden': 'true' }, h('span', number.format(high)), h('span', number.format(low))),
     s('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': label }, s('path', { class: 'band', d: outline.join('') })),
-    h('div', { class: 'times', 'aria-hidden': 'true' }, h('span', when(from)), h('span', when(until)))));
+    h('div', { class: 'times', 'aria-hidden': 'true' }, h('span', when(from)), h('span', when(until)))),
+  approximate && h('p', { class: 'soft' }, `Times from ${when(approximate[0])} to ${when(Date.parse(approximate[approximate.length - 1]) + stepMs)} are approximate: the gateway had no reliable clock.`));
 }

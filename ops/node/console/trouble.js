@@ -1,19 +1,25 @@
 // A store in words: what people call it, what is wrong with it, and what to do about that.
 import { get } from './node.js';
-import { link, many, to, when } from './parts.js';
+import { link, to } from './parts.js';
 
-/** Kinds of trouble, the worst first. @type {Record<string, { name: string }>} */
+/**
+ * The kinds of the node's problems, the worst first. `only` is the filter that lists the affected devices.
+ * @type {Record<string, { problem: string, name: string, only?: string }>}
+ */
 export const kinds = {
-  cut: { name: 'offline' },
-  alarm: { name: 'with alarms' },
-  refused: { name: 'with rejected values' },
-  late: { name: 'with late devices' },
-  silent: { name: 'partly offline' },
-  backlog: { name: 'with a backlog' },
+  cut: { problem: 'offline', name: 'offline' },
+  alarm: { problem: 'alarms', name: 'with alarms' },
+  dead: { problem: 'devices-offline', name: 'with offline devices', only: 'offline' },
+  probe: { problem: 'sensor-faults', name: 'with sensor faults', only: 'faulty' },
+  box: { problem: 'box-faults', name: 'with a faulty box' },
+  refused: { problem: 'rejected', name: 'with rejected values', only: 'rejected' },
+  late: { problem: 'late', name: 'with late devices', only: 'late' },
+  silent: { problem: 'partly-offline', name: 'partly offline' },
+  unregistered: { problem: 'refused-devices', name: 'with unregistered devices' },
+  backlog: { problem: 'backlog', name: 'with a backlog' },
+  unknown: { problem: '', name: 'with other problems' },
 };
 const order = Object.keys(kinds);
-/** Reports that wait longer than this in a gateway are told. */
-const BACKLOG_AGE_MS = 60_000;
 /** Puts a store with a critical alarm before those with many minor ones. */
 const CRITICAL_WEIGHT = 1e6;
 /** Titles seldom change, and the summary that has them is large. */
@@ -51,7 +57,7 @@ export function forgetTitles() {
 /** A link to a store, by its title where that is known. @param {string} id */
 export const storeLink = id => link(to('store', id), titles.get(id) ?? id);
 
-/** The address of a list of a store's devices. @param {string} id @param {'unapplied' | 'late' | 'rejected'} only */
+/** The address of a list of a store's devices. @param {string} id @param {string} only */
 export const devicesOf = (id, only) => `${to('store', id)}?only=${only}`;
 
 /** What a trouble says, its number of devices as a link to them. @param {Trouble} trouble */
@@ -63,54 +69,13 @@ export const told = ({ says, href }) => {
 /** Orders troubles: the heavier one is worse. @param {Trouble} trouble */
 export const weight = ({ kind, size }) => (order.length - order.indexOf(kind)) * 1e9 + size;
 
-/** @param {SiteSummary} site @param {import('./types.d.ts').OpenAlarms} open @returns {Trouble | undefined} */
-function alarmTrouble({ id, twins }, { items, isComplete }) {
-  const own = items.filter(alarm => alarm.site === id), latest = isComplete ? null : twins?.latestAlarm;
-  const worst = own[0] ?? (latest && { ...latest, openedAt: latest.at }), size = own.length || (twins?.alarms ?? 0);
-  if (!worst) return undefined;
-  const { name, deviceId, severity, openedAt } = worst;
-  return { kind: 'alarm', since: openedAt, size: size + (severity === 'critical' ? CRITICAL_WEIGHT : 0), device: deviceId,
-    says: `${size > 1 ? `${many(size, 'open alarm')}. ` : ''}${severity[0].toUpperCase()}${severity.slice(1)} alarm${deviceId ? ` on ${deviceId}` : ''}: ${name}`,
-    todo: 'An alarm stays open until its device or rule clears it, or you do.' };
-}
-
-/** All troubles of a store, the worst first; none: it is healthy. @param {SiteSummary} site @param {import('./types.d.ts').OpenAlarms} alarms */
-export function troubles(site, alarms) {
-  const { late = 0, lateSince, lateDeviceId, rejected = 0, rejectedDeviceId, mqtt = 0, mqttConnected } = site.twins ?? {};
-  const offline = site.gateways - site.connected, isCut = offline > 0 && !site.connected, alarm = alarmTrouble(site, alarms);
-  const checkLine = 'Call the store: its router, internet connection or power is probably down.';
-  // The node itself is the gateway of MQTT devices, and stays connected without them.
-  const mqttOutage = mqtt > 0 && !mqttConnected && { size: mqtt, says: mqtt === 1 ? 'The only MQTT device is offline.' : `All ${many(mqtt, 'MQTT device')} are offline.`, todo: checkLine };
-  /** @type {Trouble[]} */
-  const found = [];
-  if (mqttOutage && site.gateways <= 1) found.push({ kind: 'cut', ...mqttOutage });
-  else if (isCut) {
-    const says = `${offline === 1 ? 'The only gateway is' : offline === 2 ? 'Both gateways are' : `All ${offline} gateways are`} offline.`;
-    found.push(site.awaySince
-      ? { kind: 'cut', since: site.awaySince, size: site.gateways, says, todo: `${checkLine} No data is lost: reports are queued in the gateways, and changes in the cluster.` }
-      : { kind: 'cut', size: 0, says, todo: `No gateway has connected since the last failover or restart. ${checkLine} If the store is new, start its gateways.` });
-  }
-  if (alarm) found.push(alarm);
-  if (rejected) {
-    found.push({ kind: 'refused', size: rejected, says: `${many(rejected, 'device')} rejected a value${rejected === 1 ? '' : `, including ${rejectedDeviceId}`}.`,
-      device: rejectedDeviceId, href: devicesOf(site.id, 'rejected'), todo: 'The device’s page shows the reason. Set a value that the device accepts.' });
-  }
-  if (late) {
-    found.push({ kind: 'late', since: lateSince, size: late, says: `${many(late, 'device has', 'devices have')} been out of sync for more than 15 minutes.`,
-      device: lateDeviceId, href: devicesOf(site.id, 'late'),
-      todo: !site.gateways ? 'The store has no gateway to deliver the values.' : offline ? 'Reconnect the offline gateways. Pending values are then delivered automatically.'
-        : 'All gateways are online. Check the devices’ batteries and radio range.' });
-  }
-  if (mqttOutage && site.gateways > 1 && !isCut) found.push({ kind: 'silent', ...mqttOutage, todo: 'Check their power and network connection.' });
-  if (offline && !isCut) {
-    found.push({ kind: 'silent', since: site.awaySince, size: offline, says: `${offline} of ${site.gateways} gateways ${offline === 1 ? 'is' : 'are'} offline.`,
-      todo: 'Check power and cables. Devices in range of another gateway keep working.' });
-  }
-  // The backlog of offline gateways is out of date.
-  if (!isCut && site.oldestMessageMs > BACKLOG_AGE_MS) {
-    const since = Date.now() - site.oldestMessageMs;
-    found.push({ kind: 'backlog', since, size: site.backlogMessages, says: `${many(site.backlogMessages, 'report is', 'reports are')} queued in the gateways, the oldest since ${when(since)}.`,
-      todo: 'The store’s connection is slow or congested. Alarms are sent before reports.' });
-  }
-  return found;
+/** The node's verdict on a store, the worst trouble first. @param {SiteSummary} site @returns {Trouble[]} */
+export function troubles({ id, problems }) {
+  if (!problems) return [{ kind: 'unknown', size: 0, says: 'The status is unknown.', todo: 'The node that serves the store runs an earlier release. Finish the upgrade.' }];
+  return problems.map(({ kind: problem, count, since, deviceId, severity, message, remedy }) => {
+    const kind = order.find(kind => kinds[kind].problem === problem) ?? 'unknown', { only } = kinds[kind];
+    // A store that has not connected since a failover comes after those that are known to be offline.
+    const size = kind === 'cut' && !since ? 0 : count + (severity === 'critical' ? CRITICAL_WEIGHT : 0);
+    return { kind, since, size, says: message, todo: remedy, device: deviceId, href: only && devicesOf(id, only) };
+  });
 }

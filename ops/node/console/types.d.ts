@@ -7,10 +7,12 @@ export type Alarm = { deviceId: string; name: string; severity: string; at: stri
 export type TwinCounts = {
   total: number; unapplied: number; late: number; lateSince: string | null; lateDeviceId: string | null;
   rejected: number; rejectedDeviceId: string | null; alarms: number; latestAlarm: Alarm | null; mqtt?: number; mqttConnected?: number;
+  offline?: number; sensorFaults?: number;
 };
+export type SiteProblem = { kind: string; count: number; since: string | null; deviceId: string | null; severity: string | null; message: string; remedy: string };
 export type SiteSummary = {
   id: string; title?: string | null; gateways: number; connected: number; awaySince: string | null;
-  backlogMessages: number; oldestMessageMs: number; twins: TwinCounts | null; gatewaysFound?: { name: string; title: string }[];
+  backlogMessages: number; oldestMessageMs: number; twins: TwinCounts | null; problems?: SiteProblem[]; gatewaysFound?: { name: string; title: string }[];
 };
 export type Summary = { at: string; countedAt: string | null; sites: SiteSummary[]; missingCells?: MissingCell[] };
 export type MissingCell = { name: string; sites: number };
@@ -30,8 +32,9 @@ export type Site = { id: string; uplink: Uplink; gateways: Gateway[]; place?: Pl
 
 export type Progress = { state: string; version: number; reason?: string };
 export type Section = Record<string, any>;
+export type Availability = { state: string | null; since: string; reason?: string; cause?: string; unknown?: Record<string, string> };
 export type Twin = {
-  deviceId: string; site: string; version: number; connectionState: string; lastActivityTime: string | null; tags: Section;
+  deviceId: string; site: string; version: number; connectionState: string; lastActivityTime: string | null; availability?: Availability; tags: Section;
   properties: { desired: Section; reported: Section }; convergence: Record<string, Progress>;
 };
 
@@ -49,11 +52,11 @@ export type HistoryEntry = {
 export type Stamp = { at: string; by: string | null };
 export type AlarmOccurrence = {
   site: string; deviceId: string | null; name: string; source: string; number: number; severity: string; openedAt: string; details: unknown;
-  acknowledged: Stamp | null; cleared: Stamp | null;
+  approximate?: boolean; acknowledged: Stamp | null; cleared: Stamp | null;
 };
 /** The most severe first. */
 export type OpenAlarms = { items: AlarmOccurrence[]; isComplete: boolean };
-export type Series = { name: string; step: string; points: [string, number, number][] };
+export type Series = { name: string; step: string; points: [string, number, number][]; approximate?: string[] };
 export type TwinBehaviour = { behaviour: string | null; state: unknown; turns: number; lastError: string | null; lastErrorAt: string | null };
 export type Reminder = { name: string; dueAt: string; every: string | null };
 export type Device = {

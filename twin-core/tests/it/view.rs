@@ -187,6 +187,7 @@ fn asking_for_a_view_is_a_read() {
 fn read_all(view: &TwinView) {
     let _ = (view.version(), view.convergence(), view.office(), view.reported(), view.desired());
     let _ = (view.reported_section(), view.desired_section(), view.reported_value(&path("/a/b")));
+    let _ = view.open().and_then(|view| view.availability());
     let out = &mut Vec::new();
     let _ = (view.write_tags_json(out), view.write_desired_json(out));
     let _ = (view.write_reported_json(out), view.write_convergence_json(out));
@@ -203,7 +204,11 @@ fn a_damaged_view_is_an_error_and_never_a_panic() {
     let whole = stored.twin.view(&ViewAudience::BackOffice).unwrap().packed().to_vec();
     for length in 0..whole.len() {
         let cut = TwinView::new(Bytes::copy_from_slice(&whole[..length]));
-        assert!(cut.reported().is_err() || cut.write_tags_json(&mut Vec::new()).is_err(), "{length}");
+        let has_availability = cut.open().and_then(|view| view.availability()).is_ok();
+        assert!(
+            cut.reported().is_err() || cut.write_tags_json(&mut Vec::new()).is_err() || !has_availability,
+            "{length}"
+        );
         read_all(&cut);
     }
     for at in 0..whole.len() {

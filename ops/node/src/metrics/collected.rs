@@ -36,7 +36,7 @@ pub(crate) struct MetricSources {
 }
 
 /// Reads [`MetricSources`] when asked.
-pub(crate) struct NodeCollector(MetricSources);
+pub(crate) struct NodeCollector(pub(super) MetricSources);
 
 impl NodeCollector {
     pub(crate) fn new(sources: MetricSources) -> Self {
@@ -79,6 +79,7 @@ impl Collector for NodeCollector {
         cells::write(&mut out, &self.0.cluster, self.0.admitted_bytes_max)?;
         super::automation::write(&mut out, &self.0.cluster)?;
         super::content::write(&mut out, &self.0.cluster)?;
+        super::health::write(&mut out, &self.0.cluster)?;
         self.transport(&mut out)?;
         self.mqtt(&mut out)?;
         self.storage(&mut out)

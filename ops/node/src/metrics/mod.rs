@@ -6,6 +6,7 @@ mod batches;
 mod cells;
 mod collected;
 mod content;
+mod health;
 mod plain_text;
 mod process;
 mod requests;
@@ -25,6 +26,7 @@ pub(crate) use requests::{ForwardingMetrics, RequestMetrics, RouteMetrics};
 #[derive(Debug)]
 pub(crate) struct Metrics {
     registry: Registry,
+    collector: Arc<NodeCollector>,
     pub(crate) requests: RequestMetrics,
     pub(crate) forwarding: ForwardingMetrics,
     pub(crate) batches: BatchMetrics,
@@ -39,12 +41,14 @@ impl Metrics {
         let batches = BatchMetrics::register(&mut registry);
         let strangers = AnonymousConnections::register(&mut registry);
         audit::register(&mut registry, audit, watch);
-        registry.register_collector(Box::new(Arc::new(NodeCollector::new(sources))));
-        Self { registry, requests, forwarding, batches, strangers }
+        let collector = Arc::new(NodeCollector::new(sources));
+        registry.register_collector(Box::new(Arc::clone(&collector)));
+        Self { registry, collector, requests, forwarding, batches, strangers }
     }
 
     /// Renders the current values of all metrics.
-    pub(crate) fn text(&self, format: MetricsFormat) -> Result<String, std::fmt::Error> {
+    pub(crate) async fn text(&self, format: MetricsFormat) -> Result<String, std::fmt::Error> {
+        health::renew(&self.collector.0.cluster).await;
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
         Ok(match format {

@@ -31,6 +31,7 @@ mod console;
 mod credentials;
 mod credit;
 mod deployment;
+mod device_health;
 mod device_lists;
 mod device_takeover;
 mod events;

@@ -2,10 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tempfile::TempDir;
 use twin_core::clock::{Clock, SystemClock};
+use twin_core::numbers::WallTime;
 use twin_node::{Node, NodeOptions};
 
 use crate::http::Client;
@@ -19,6 +21,34 @@ pub struct World {
 pub const NO_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// An unread timeout for tests that wait for it.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The system's clock, whose monotonic time a test can advance.
+pub struct AheadClock {
+    system: SystemClock,
+    ahead_ms: AtomicU64,
+}
+
+impl Default for AheadClock {
+    fn default() -> Self {
+        Self { system: SystemClock::new(), ahead_ms: AtomicU64::new(0) }
+    }
+}
+
+impl AheadClock {
+    pub fn advance(&self, by: Duration) {
+        self.ahead_ms.fetch_add(by.as_millis() as u64, Ordering::SeqCst);
+    }
+}
+
+impl Clock for AheadClock {
+    fn wall(&self) -> WallTime {
+        self.system.wall()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.system.monotonic() + Duration::from_millis(self.ahead_ms.load(Ordering::SeqCst))
+    }
+}
 
 impl World {
     pub async fn start() -> Self {

@@ -31,6 +31,10 @@ pub(crate) enum SiteCommand {
         /// The policy for two gateways that use the same credentials. Unchanged if omitted; `replace` for a new site.
         #[arg(long)]
         on_conflict: Option<GatewayConflictPolicy>,
+        /// Whether offline gateways and devices, and faults of boxes, open alarms without any rule. Unchanged if omitted; `on` for a
+        /// new site.
+        #[arg(long, value_name = "SETTING", value_parser = ["on", "off"])]
+        system_alarms: Option<String>,
         /// How the site's gateways connect to the cluster. Unchanged if omitted; `each` for a new site.
         #[arg(long)]
         uplink: Option<UplinkMode>,

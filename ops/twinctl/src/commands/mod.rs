@@ -31,6 +31,7 @@ mod site;
 mod site_content;
 mod site_edits;
 mod site_explain;
+mod site_health;
 mod site_list;
 mod site_move;
 mod swap;

@@ -1,5 +1,7 @@
 //! `twinctl site`: sites, and the state of their gateways.
 
+use std::collections::HashMap;
+
 use serde::Deserialize;
 use serde_json::json;
 use twin_client::{ApiPath, Method, Request};
@@ -117,7 +119,7 @@ impl SiteView {
     }
 
     /// The site's row in the table of all sites.
-    pub(super) fn row(&self) -> [String; 6] {
+    pub(super) fn row(&self, health: &HashMap<String, String>) -> [String; 7] {
         let connected = self.gateways.iter().filter(|gateway| gateway.connected).count();
         [
             self.id.clone(),
@@ -126,6 +128,7 @@ impl SiteView {
             self.epoch.to_string(),
             self.gateways.len().to_string(),
             connected.to_string(),
+            health.get(&self.id).map_or("unknown", String::as_str).to_owned(),
         ]
     }
 
@@ -150,14 +153,28 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
             let title = site.title.as_deref().map_or_else(String::new, |title| format!(" ({})", printable(title)));
             let cell = site.place.as_ref().map_or_else(|| site.cell.to_string(), SitePlacement::in_words);
             output::line(&format!("site {id}{title}  enrolment {state}{uplink}  cell {cell}  epoch {}\n", site.epoch))?;
-            output::text(&gateway_table(&site))
+            output::text(&gateway_table(&site))?;
+            let health = super::site_health::read(client, Some(&site.id));
+            health.iter().flatten().try_for_each(|health| output::text(&format!("\n{}", health.in_lines())))
         }
         SiteCommand::Rm { id, cascade } => {
             let what = format!("site {}", printable(&id));
             removal::remove(client, ApiPath::new("sites").segment(&id)?, cascade, &what)?;
             if output.json { Ok(()) } else { output::line(&format!("{what}: deleted")) }
         }
-        SiteCommand::Set { id, title, enrolment, on_conflict, uplink, proxy, any_proxy, cell, content_rate, edits } => {
+        SiteCommand::Set {
+            id,
+            title,
+            enrolment,
+            on_conflict,
+            system_alarms,
+            uplink,
+            proxy,
+            any_proxy,
+            cell,
+            content_rate,
+            edits,
+        } => {
             let ask = Request::new(Method::PUT, ApiPath::new("sites").segment(&id)?);
             let mut body = json!({});
             if let Some(title) = title {
@@ -188,6 +205,9 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
                 };
                 body["credentialConflict"] = word.into();
             }
+            if let Some(setting) = &system_alarms {
+                body["systemAlarms"] = setting.as_str().into();
+            }
             if let Some(cell) = cell {
                 body["place"]["cell"] = cell.into();
             }
@@ -197,11 +217,12 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
             if output.json {
                 return output.document(&answer.body);
             }
+            let alarms = system_alarms.map_or_else(String::new, |setting| format!("  system alarms {setting}"));
             let created = if answer.status == 201 { ", created" } else { "" };
             let site: SiteView = answer.read()?;
             let (enrolment, uplink) = (printable(&site.enrolment), site.uplink_as_set());
             let title = site.title.as_deref().map_or_else(String::new, |title| format!(" ({})", printable(title)));
-            output::line(&format!("site {id}{title}: enrolment {enrolment}{uplink}{edits}{rate}{created}"))
+            output::line(&format!("site {id}{title}: enrolment {enrolment}{uplink}{alarms}{edits}{rate}{created}"))
         }
         SiteCommand::Content { id } => super::site_content::show(client, output, &id),
         SiteCommand::Edits { id, overruled } => super::site_edits::list(client, output, &id, overruled),

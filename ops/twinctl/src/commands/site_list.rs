@@ -6,6 +6,7 @@ use twin_client::ApiPath;
 
 use super::partial::PartialList;
 use super::site::SiteView;
+use super::site_health;
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::limits::PAGE_SITES;
@@ -33,7 +34,9 @@ pub(super) fn sends_no_pages(status: u16, code: Option<&str>) -> bool {
 /// Shows all sites.
 pub(super) fn list(client: &Client, output: ResultPrinter, partial: bool) -> Result<(), CommandError> {
     let mut partial = PartialList::new(partial);
-    let mut table = TextTable::new(&["SITE", "ENROLMENT", "CELL", "EPOCH", "GATEWAYS", "CONNECTED"]);
+    let mut table = TextTable::new(&["SITE", "ENROLMENT", "CELL", "EPOCH", "GATEWAYS", "CONNECTED", "HEALTH"]);
+    let health = (!output.json).then(|| site_health::read(client, None)).flatten().unwrap_or_default();
+    let health = health.iter().map(|site| (site.id.clone(), site.in_brief())).collect();
     let mut cursor: Option<String> = None;
     loop {
         let answer = match client.get(partial.path(page_path(cursor.as_deref()))) {
@@ -51,7 +54,7 @@ pub(super) fn list(client: &Client, output: ResultPrinter, partial: bool) -> Res
             }
             let site: SiteView =
                 serde_json::from_str(site.get()).map_err(|error| answer.not_understood(error.to_string()))?;
-            table.row(site.row());
+            table.row(site.row(&health));
         }
         // The same cursor twice would never end.
         if page.next.is_none() || page.next == cursor {

@@ -9,10 +9,12 @@ use tokio_util::sync::CancellationToken;
 use twin_core::ids::TwinId;
 use twin_core::path::Path;
 use twin_core::value::{Number, Value};
-use twin_gateway::{Gateway, ReportError, Severity};
+use twin_gateway::{Availability, Gateway, ReportError, Severity, UnknownValue};
 
 /// The step of the series `temperature`. All branches together send about ten reports a second.
 const MEASURE_EVERY: Duration = Duration::from_secs(10);
+/// Outlasts a pause of the demo's machine.
+const POLL_LEASE: Duration = Duration::from_secs(300);
 /// How long the offline store is connected first, so that its labels have prices.
 const ONLINE_FOR: Duration = Duration::from_secs(2);
 
@@ -24,6 +26,10 @@ pub(crate) enum Scene {
     Offline,
     /// The first fridge is warm, and raises a critical alarm.
     DoorOpen,
+    /// The first fridge's controller answers no poll after the first.
+    DeadController,
+    /// The first fridge's probe breaks after its first reading.
+    BrokenProbe,
 }
 
 /// A branch whose gateway has its devices attached.
@@ -75,12 +81,41 @@ impl Branch {
         }
         let (mut rng, mut every) = (SmallRng::seed_from_u64(self.seed), tokio::time::interval(MEASURE_EVERY));
         every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut broken = None;
         loop {
             every.tick().await;
             for fridge in &self.fridges {
+                if broken == Some(fridge) {
+                    continue;
+                }
                 let tenths: i32 = rng.random_range(if warm == Some(fridge) { 110..120 } else { 35..45 });
                 self.gateway.report(fridge, &json!({"temperature": f64::from(tenths) / 10.0})).await?;
+                self.gateway.declare(fridge, Availability::polled(POLL_LEASE))?;
+            }
+            if broken.is_none() {
+                broken = self.break_fridge().await?;
             }
         }
+    }
+
+    /// Plays the fault of the first fridge, if the scene has one, and returns that fridge.
+    async fn break_fridge(&self) -> Result<Option<&TwinId>, ReportError> {
+        let Some(fridge) = self.fridges.first() else { return Ok(None) };
+        match self.scene {
+            Scene::DeadController => {
+                self.gateway.declare(fridge, Availability::offline("no response to three polls"))?
+            }
+            Scene::BrokenProbe => {
+                let reason = "the probe reads -3276.8";
+                self.gateway.report(fridge, &json!({"temperature": null})).await?;
+                self.gateway.declare(fridge, Availability::online())?;
+                self.gateway
+                    .declare_unknown(fridge, vec![UnknownValue::new(Path::from_keys(["temperature"]), reason, true)])?;
+                let payload = json!({"property": "temperature", "reason": reason});
+                self.gateway.alarm(fridge, "sensor-fault", Severity::Major, &payload).await?;
+            }
+            Scene::Healthy | Scene::Offline | Scene::DoorOpen => return Ok(None),
+        }
+        Ok(Some(fridge))
     }
 }

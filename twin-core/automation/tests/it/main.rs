@@ -6,6 +6,7 @@ mod edit_model;
 mod edits;
 mod filters;
 mod fridge;
+mod health;
 mod readings;
 mod reminders;
 mod rules;

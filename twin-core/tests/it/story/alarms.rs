@@ -86,7 +86,8 @@ fn an_alarm_of_the_gateway_that_the_device_left_is_still_an_alarm() {
     twin.attach(&bs2, 1).unwrap();
     let step = twin.raise(&bs1, 1, warm(1.into()));
     assert_eq!(step.answer, Ok(CommandAnswer::Done));
-    assert_eq!(step.changed.iter().collect::<Vec<_>>(), [RowKind::Marks, RowKind::Alarms]);
+    assert_eq!(step.changed.iter().collect::<Vec<_>>(), [RowKind::Hot, RowKind::Marks, RowKind::Alarms]);
+    assert_eq!(twin.document().last_activity.get(), twin.now);
     assert_eq!(twin.raise(&bs1, 1, warm(1.into())).answer, Ok(CommandAnswer::Duplicate));
     assert_eq!(twin.report(&bs1, 1, vec![]), Err(Refusal::Superseded), "state is another matter");
     assert_eq!(twin.raise(&bs2, 1, warm(2.into())).answer, Ok(CommandAnswer::Done));

@@ -1,6 +1,7 @@
 //! Stories of one twin, command by command.
 
 mod alarms;
+mod availability;
 mod both;
 mod gateways;
 mod lives;

@@ -33,6 +33,7 @@ const FILES: &[ConsoleAsset] = &files! {
     "style.css": "text/css; charset=utf-8";
     "alarms.js": SCRIPT;
     "ask.js": SCRIPT;
+    "availability.js": SCRIPT;
     "boxes.js": SCRIPT;
     "change.js": SCRIPT;
     "changes.js": SCRIPT;

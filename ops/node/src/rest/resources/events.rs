@@ -145,8 +145,9 @@ struct What<'a> {
     get, path = "/api/v1/events", tag = "events", operation_id = "observe",
     summary = "Streams committed events of all twins as server-sent events",
     description = "Twin events are `created`, `deleted`, `reported`, `desired`, `tags`, `delivered`, `applied`, `rejected`, `attached`, \
-                   `detached`, `event` and `alarm`. `gateway` is sent when a gateway connects, disconnects or changes its route (not \
-                   with `prefix`, `path` or `where`). `lagged`, with `missed`, means that the client was too slow and should reread the \
+                   `detached`, `availability`, `event` and `alarm`. `gateway` is sent when a gateway connects, disconnects or changes \
+                   its route (not with `prefix`, `path` or `where`). `lagged`, with `missed`, \
+                   means that the client was too slow and should reread the \
                    twins it follows. `reset`, with `reason` (`restarted`, `too-old`, `unknown`), means that the stream cannot resume \
                    from Last-Event-ID and the client must reread them. Each event has an id. A client that reconnects with its last id \
                    in Last-Event-ID misses nothing, if it does so within 30 s and the same node is active. Otherwise it gets a `reset`, \

@@ -23,7 +23,7 @@ pub(crate) async fn metrics(request: HttpRequest, rest: Data<RestState>) -> Resu
     QueryParameters::read(&request, &[])?;
     let accepts = request.headers().get_all(ACCEPT).filter_map(|value| value.to_str().ok());
     let format = preferred(&accepts.collect::<Vec<_>>().join(","));
-    let text = rest.metrics.text(format).map_err(|_| HttpProblem::internal("failed to encode the metrics"))?;
+    let text = rest.metrics.text(format).await.map_err(|_| HttpProblem::internal("failed to encode the metrics"))?;
     let content_type = match format {
         MetricsFormat::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
         MetricsFormat::Plain => "text/plain; version=0.0.4; charset=utf-8",

@@ -1,13 +1,13 @@
 //! `/api/v1/sites:summary`: each site in a few numbers.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_cluster::{GatewayView, SiteAlarm, SiteCounts, SiteView};
-use twin_core::ids::SiteId;
+use twin_core::alarm::Severity;
+use twin_health::{CellCounts, Problem};
 use utoipa::ToSchema;
 
 use crate::limits::TITLE_CHARS_MAX;
@@ -27,7 +27,7 @@ pub(crate) struct SummaryBody<'a> {
     /// When the gateway statistics were collected.
     #[schema(format = DateTime)]
     pub(crate) at: Option<String>,
-    /// When the twins were last counted; null while the first count is in progress, in which case each site's `twins` is null too.
+    /// When the twins were last counted; null while there is no recent count, in which case each site's `twins` is null too.
     #[schema(format = DateTime)]
     pub(crate) counted_at: Option<&'a str>,
     /// The sites, ordered by id.
@@ -44,9 +44,6 @@ pub(crate) struct SummaryBody<'a> {
 #[schema(as = SiteSummary)]
 pub(crate) struct SiteSummaryBody {
     pub(crate) id: String,
-    /// Distinguishes the site from a later site with the same id.
-    #[serde(skip)]
-    pub(crate) incarnation: u64,
     /// Display name; if null, the site's id is shown.
     title: Option<String>,
     /// Number of registered gateways.
@@ -64,6 +61,8 @@ pub(crate) struct SiteSummaryBody {
     /// The site's twin counts; null while they are being computed.
     #[schema(required)]
     twins: Option<TwinCountsBody>,
+    /// The site's problems, the worst first. A site is healthy if it has none and `twins` is not null.
+    problems: Vec<ProblemBody>,
     /// With `gatewayTitle`: the matching gateways.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
@@ -71,6 +70,44 @@ pub(crate) struct SiteSummaryBody {
     /// The gateways that have a title. Kept for searches: those of a whole chain are too many to send to each viewer.
     #[serde(skip)]
     titled: Arc<[GatewayTitleBody]>,
+}
+
+/// A problem of a site.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = SiteProblem)]
+pub(crate) struct ProblemBody {
+    /// `offline`, `alarms`, `devices-offline`, `sensor-faults`, `box-faults`, `rejected`, `late`, `partly-offline`, `refused-devices` or
+    /// `backlog`. Later releases may add kinds.
+    kind: &'static str,
+    /// Number of affected gateways, devices, alarms or messages.
+    count: u64,
+    /// When the problem began; null if that is unknown.
+    #[schema(format = DateTime)]
+    since: Option<String>,
+    /// An affected device.
+    device_id: Option<String>,
+    /// For `alarms`: the highest severity.
+    severity: Option<&'static str>,
+    /// The problem and its cause, for people.
+    message: String,
+    /// What to do about it.
+    remedy: String,
+}
+
+impl From<Problem> for ProblemBody {
+    fn from(Problem { kind, count, since, twin, severity, message, remedy }: Problem) -> Self {
+        let device_id = twin.map(|twin| twin.to_string());
+        Self {
+            kind: kind.name(),
+            count,
+            since: since.and_then(time),
+            device_id,
+            severity: severity.map(Severity::name),
+            message,
+            remedy,
+        }
+    }
 }
 
 /// A gateway that has a title.
@@ -108,6 +145,10 @@ pub(crate) struct TwinCountsBody {
     alarms: u64,
     /// The newest of these alarms.
     latest_alarm: Option<SiteAlarmBody>,
+    /// Twins whose gateway has declared the device offline.
+    offline: u64,
+    /// The other twins that have a reported property without a valid value.
+    sensor_faults: u64,
     /// Twins whose device last connected over MQTT.
     mqtt: u64,
     /// Twins whose device is connected over MQTT now.
@@ -147,6 +188,8 @@ impl From<&SiteCounts> for TwinCountsBody {
             rejected_device_id: counts.rejected_by.as_ref().map(ToString::to_string),
             alarms: counts.alarms,
             latest_alarm: counts.latest_alarm.as_ref().map(alarm),
+            offline: counts.offline.values().map(|offline| offline.devices).sum(),
+            sensor_faults: counts.sensor_faults.as_ref().map_or(0, |faults| faults.devices),
             mqtt: counts.mqtt,
             mqtt_connected: counts.mqtt_connected,
         }
@@ -154,7 +197,7 @@ impl From<&SiteCounts> for TwinCountsBody {
 }
 
 impl SiteSummaryBody {
-    pub(crate) fn new(site: &SiteView, counts: Option<&BTreeMap<SiteId, SiteCounts>>) -> Self {
+    pub(crate) fn new(site: &SiteView, counts: Option<&CellCounts>, problems: Vec<Problem>) -> Self {
         let away = || site.gateways.iter().filter(|gateway| !gateway.connected);
         let heard = away().filter_map(|gateway: &GatewayView| gateway.last_seen);
         let is_cut_off = away().count() == site.gateways.len();
@@ -163,11 +206,9 @@ impl SiteSummaryBody {
             title: gateway.title.clone(),
             folded: gateway.title.to_lowercase(),
         };
-        let is_current = |counts: &&SiteCounts| counts.site_incarnation == site.incarnation;
         let statuses = || site.gateways.iter().filter_map(|gateway| gateway.status);
         Self {
             id: site.id.to_string(),
-            incarnation: site.incarnation,
             title: Some(site.title.clone()).filter(|title| !title.is_empty()),
             gateways: site.gateways.len(),
             connected: site.gateways.len() - away().count(),
@@ -175,7 +216,8 @@ impl SiteSummaryBody {
             // What a gateway claims is up to it.
             backlog_messages: statuses().fold(0, |sum, status| sum.saturating_add(status.backlog_messages)),
             oldest_message_ms: statuses().filter_map(|status| status.health.oldest_message_ms).max().unwrap_or(0),
-            twins: counts.map(|counts| counts.get(&site.id).filter(is_current).map(Into::into).unwrap_or_default()),
+            twins: counts.map(|counts| counts.of(site).into()),
+            problems: problems.into_iter().map(Into::into).collect(),
             gateways_found: Vec::new(),
             titled: site.gateways.iter().filter(|gateway| !gateway.title.is_empty()).map(titled).collect(),
         }

@@ -12,6 +12,7 @@ mod link;
 mod load;
 mod moment;
 mod sinks;
+mod sites;
 mod survey;
 
 use serde::Deserialize;
@@ -80,6 +81,7 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
     load::look(&mut findings, &metrics)?;
     if let Some((speaker, known)) = token(&mut findings, client, given.bases())? {
         gateways::look(&mut findings, &speaker, &metrics)?;
+        sites::look(&mut findings, &speaker)?;
         keys::look(&mut findings, &speaker)?;
         cells::look(&mut findings, &speaker, &known)?;
         sinks::look(&mut findings, &speaker, &known)?;

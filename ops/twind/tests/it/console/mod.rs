@@ -29,6 +29,7 @@ const LYON_IS_LATE: &str = "
         if (!answer.ok || !address.endsWith('/sites:summary?partial=true')) return answer;
         const summary = await answer.json(), lyon = summary.sites.find(site => site.id === 'lyon');
         lyon.twins = { ...lyon.twins, total: 3, unapplied: 3, late: 3 };
+        lyon.problems = [{ kind: 'late', count: 3, message: '3 devices have been out of sync for more than 15 minutes.' }];
         return Response.json(summary);
     }";
 /// WebDriver's character for the key with the arrow to the right.

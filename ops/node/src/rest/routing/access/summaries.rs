@@ -5,35 +5,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::HttpResponse;
-use actix_web::http::StatusCode;
 use actix_web::web::{Bytes, Data};
 use tokio::sync::Mutex;
-use twin_cluster::{FIRST_CELL, SiteCounts};
+use twin_cluster::FIRST_CELL;
 use twin_core::ids::SiteId;
 use twin_core::numbers::{CellId, WallTime};
+use twin_health::{CellCounts, Health};
 
 use crate::limits::{SITES_FOUND_MAX, SITES_PART, SUMMARY_INTERVAL};
 use crate::rest::RestState;
 use crate::rest::request::body::JSON;
-use crate::rest::request::document::{json, render, time};
+use crate::rest::request::document::{render, time};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::site_summary::{SiteSummaryBody, SummaryBody};
-
-/// The twins of all sites, counted.
-struct TwinCounts {
-    of_sites: BTreeMap<SiteId, SiteCounts>,
-    counted_at: Option<String>,
-}
 
 /// The summary that was computed last.
 #[derive(Default)]
 struct CachedSummary {
-    counts: Option<Arc<TwinCounts>>,
-    is_counting: bool,
-    /// When counting ended, by the monotonic clock.
-    counted: Option<Duration>,
-    /// The counts are newer than the sites below.
-    is_outdated: bool,
+    /// The time of the counts of twins in `sites`.
+    counted_at: Option<WallTime>,
     /// When the sites were looked at, by the monotonic clock.
     made: Option<Duration>,
     at: WallTime,
@@ -56,64 +46,34 @@ impl SiteSummaries {
     }
 }
 
-impl SiteSummary {
-    /// Counts the twins, unless that is under way or was done lately.
-    fn count(&self, latest: &mut CachedSummary, rest: &Data<RestState>) {
-        let now = rest.clock.monotonic();
-        if latest.is_counting || latest.counted.is_some_and(|at| now.saturating_sub(at) < SUMMARY_INTERVAL) {
-            return;
-        }
-        latest.is_counting = true;
-        let (summary, rest) = (self.clone(), rest.clone());
-        let runtime = rest.runtime.clone();
-        runtime.spawn(async move {
-            let counted = tokio::select! {
-                counted = rest.cluster.cell.count_twins() => counted,
-                () = rest.closing.cancelled() => return,
-            };
-            let mut latest = summary.0.lock().await;
-            latest.is_counting = false;
-            latest.counted = Some(rest.clock.monotonic());
-            match counted {
-                Ok(of_sites) => {
-                    latest.counts = Some(Arc::new(TwinCounts { of_sites, counted_at: time(rest.clock.wall()) }));
-                    latest.is_outdated = true;
-                }
-                Err(refusal) => tracing::warn!(%refusal, "failed to count twins for the site summary"),
-            }
-        });
-    }
-}
-
 impl CachedSummary {
-    /// Looks at the sites anew, unless that was done lately.
-    async fn look(&mut self, rest: &RestState) -> Result<(), HttpProblem> {
-        let now = rest.clock.monotonic();
-        if !self.is_outdated && self.made.is_some_and(|made| now.saturating_sub(made) < SUMMARY_INTERVAL) {
+    /// Summarizes the sites anew, unless that was done lately with these counts.
+    async fn renew(&mut self, rest: &RestState, counts: Option<&CellCounts>) -> Result<(), HttpProblem> {
+        let (now, counted_at) = (rest.clock.monotonic(), counts.map(|counts| counts.at));
+        if self.counted_at == counted_at && self.made.is_some_and(|made| now.saturating_sub(made) < SUMMARY_INTERVAL) {
             return Ok(());
         }
-        let at = rest.clock.wall();
+        let (health, at) = (rest.cluster.cell.feature::<Health>(), rest.clock.wall());
         let mut sites = Vec::new();
         let mut page = rest.cluster.cell.sites().sites(None, SITES_PART).await?;
+        let alarms = health.open_alarms(None).await;
         loop {
+            let problems = health.assess(&page.sites, counts, alarms.as_ref()).await?;
             sites.extend(
-                page.sites
-                    .iter()
-                    .map(|site| SiteSummaryBody::new(site, self.counts.as_ref().map(|counts| &counts.of_sites))),
+                page.sites.iter().zip(problems).map(|(site, problems)| SiteSummaryBody::new(site, counts, problems)),
             );
             let Some(last) = page.next else { break };
             page = rest.cluster.cell.sites().sites_of_copy(Some(last), SITES_PART).await?;
         }
-        self.sites = sites;
-        (self.made, self.at, self.is_outdated) = (Some(now), at, false);
-        self.body = render(&self.body_of(&self.sites))?.into();
+        self.body = render_summary(at, counts, &sites)?;
+        (self.made, self.at, self.counted_at, self.sites) = (Some(now), at, counted_at, sites);
         Ok(())
     }
+}
 
-    fn body_of<'a>(&'a self, sites: &'a [SiteSummaryBody]) -> SummaryBody<'a> {
-        let counted_at = self.counts.as_ref().and_then(|counts| counts.counted_at.as_deref());
-        SummaryBody { at: time(self.at), counted_at, sites, missing: Vec::new() }
-    }
+fn render_summary(at: WallTime, counts: Option<&CellCounts>, sites: &[SiteSummaryBody]) -> Result<Bytes, HttpProblem> {
+    let counted_at = counts.and_then(|counts| time(counts.at));
+    Ok(render(&SummaryBody { at: time(at), counted_at: counted_at.as_deref(), sites, missing: Vec::new() })?.into())
 }
 
 /// Answers with the summary of `only` one site or of all, within the site limit. `sought`: only sites with a gateway whose title has this text.
@@ -123,29 +83,27 @@ pub(crate) async fn summarize(
     sought: Option<&str>,
 ) -> Result<HttpResponse, HttpProblem> {
     let only = rest.cluster.limit(only)?;
-    let summary = rest.summaries.of(rest.cell.unwrap_or(FIRST_CELL));
-    let mut latest = summary.0.lock().await;
-    summary.count(&mut latest, rest);
-    latest.look(rest).await?;
-    let one;
-    let sites = match only {
-        None if sought.is_none() => return Ok(HttpResponse::Ok().content_type(JSON).body(latest.body.clone())),
-        None => &latest.sites[..],
-        Some(only) => {
-            let incarnation = rest.cluster.cell.site_incarnation(&only)?;
-            one = match latest.sites.binary_search_by(|site| site.id.as_str().cmp(only.as_str())) {
-                Ok(at) if latest.sites[at].incarnation == incarnation => [latest.sites[at].clone()],
-                // One that was made since, or there is none.
-                _ => [SiteSummaryBody::new(
-                    &rest.cluster.site(&only).await?,
-                    latest.counts.as_ref().map(|counts| &counts.of_sites),
-                )],
-            };
-            &one[..]
+    let health = rest.cluster.cell.feature::<Health>();
+    let counts = health.counts().await;
+    let counts = counts.as_deref();
+    let matching = |sites: &[SiteSummaryBody], sought: &str| -> Vec<_> {
+        let folded = sought.to_lowercase();
+        sites.iter().filter_map(|site| site.with_gateways_found(&folded)).take(SITES_FOUND_MAX).collect()
+    };
+    let body = if let Some(only) = only {
+        // Only the counts of twins are shared: a store's page shows its gateways and alarms as they are now.
+        let site = [rest.cluster.site(&only).await?];
+        let problems = health.assess(&site, counts, health.open_alarms(Some(only)).await.as_ref()).await?;
+        let one = vec![SiteSummaryBody::new(&site[0], counts, problems.concat())];
+        render_summary(rest.clock.wall(), counts, &sought.map(|sought| matching(&one, sought)).unwrap_or(one))?
+    } else {
+        let summary = rest.summaries.of(rest.cell.unwrap_or(FIRST_CELL));
+        let mut latest = summary.0.lock().await;
+        latest.renew(rest, counts).await?;
+        match sought {
+            None => latest.body.clone(),
+            Some(sought) => render_summary(latest.at, counts, &matching(&latest.sites, sought))?,
         }
     };
-    let Some(folded) = sought.map(str::to_lowercase) else { return json(StatusCode::OK, &latest.body_of(sites)) };
-    let found: Vec<_> =
-        sites.iter().filter_map(|site| site.with_gateways_found(&folded)).take(SITES_FOUND_MAX).collect();
-    json(StatusCode::OK, &latest.body_of(&found))
+    Ok(HttpResponse::Ok().content_type(JSON).body(body))
 }

@@ -1,0 +1,125 @@
+//! The counts of a cell's twins and problems. They are shared by all readers, and renewed only while there are any.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use twin_cluster::{SiteCounts, SiteView};
+use twin_core::ids::SiteId;
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+
+use crate::feature::Health;
+use crate::limits::{COUNT_INTERVAL, COUNT_WAIT, COUNTS_KEPT_FOR, SCRAPE_PAUSE_TIMES, SITES_PAGE};
+use crate::verdict::ProblemKind;
+
+/// The twins of a cell's sites, counted.
+#[derive(Debug)]
+pub struct CellCounts {
+    /// When counting ended.
+    pub at: WallTime,
+    by_site: BTreeMap<SiteId, SiteCounts>,
+    none: SiteCounts,
+}
+
+impl CellCounts {
+    /// The counts of a site; zero for a site that is newer than they are.
+    pub fn of(&self, site: &SiteView) -> &SiteCounts {
+        self.by_site.get(&site.id).filter(|counts| counts.site_incarnation == site.incarnation).unwrap_or(&self.none)
+    }
+}
+
+/// For each kind of problem that a cell has, the number of sites with it, and the sum of their counts.
+pub type ProblemTotals = BTreeMap<ProblemKind, (u64, u64)>;
+
+/// The latest counts of a cell on this node.
+#[derive(Debug, Default)]
+pub struct LatestCounts {
+    counts: Option<Arc<CellCounts>>,
+    totals: Option<ProblemTotals>,
+    is_counting: bool,
+    /// When counting ended by the monotonic clock, and how long it took.
+    ended: Option<(Duration, Duration)>,
+}
+
+impl Health {
+    /// The counts of the cell's twins, which begins a new count if they are due. `None`: there are no recent ones, and counting takes long.
+    pub async fn counts(&self) -> Option<Arc<CellCounts>> {
+        self.count_after(|_| COUNT_INTERVAL).await;
+        self.latest.borrow().counts.clone()
+    }
+
+    /// Renews [`Self::problem_totals`] if they are due, and waits briefly for that.
+    pub async fn renew_totals(&self) {
+        if self.cell.is_leader() {
+            self.count_after(|took| COUNT_INTERVAL.max(took * SCRAPE_PAUSE_TIMES)).await;
+        }
+    }
+
+    /// The totals of the latest count, for metrics. `None`: there are none, or another node leads.
+    pub fn problem_totals(&self) -> Option<ProblemTotals> {
+        self.latest.borrow().totals.clone().filter(|_| self.cell.is_leader())
+    }
+
+    /// Begins a count, unless one is running, or the pause after the last one is not over. Waits briefly for its end.
+    async fn count_after(&self, pause: impl FnOnce(Duration) -> Duration) {
+        let begun = self.cell.clock().monotonic();
+        let is_due = self.latest.send_if_modified(|latest| {
+            let age = latest.ended.map(|(at, took)| (begun.saturating_sub(at), took));
+            if latest.is_counting || age.is_some_and(|(age, took)| age < pause(took)) {
+                return false;
+            }
+            latest.counts.take_if(|_| age.is_some_and(|(age, took)| age > COUNTS_KEPT_FOR + took * SCRAPE_PAUSE_TIMES));
+            latest.is_counting = true;
+            true
+        });
+        if is_due {
+            drop(self.cell.spawn(self.clone().count(begun)));
+        }
+        let mut latest = self.latest.subscribe();
+        let counted = async { latest.wait_for(|latest| !latest.is_counting).await.is_ok() };
+        drop(tokio::time::timeout(COUNT_WAIT, counted).await);
+    }
+
+    async fn count(self, begun: Duration) {
+        let counts = match self.cell.count_twins().await {
+            Ok(by_site) => {
+                Some(Arc::new(CellCounts { at: self.cell.clock().wall(), by_site, none: SiteCounts::default() }))
+            }
+            Err(refusal) => {
+                tracing::warn!(%refusal, "failed to count twins for the site summary");
+                None
+            }
+        };
+        let totals = match &counts {
+            Some(counts) => self.total_problems(counts).await.ok(),
+            None => None,
+        };
+        let now = self.cell.clock().monotonic();
+        let ended = Some((now, now.saturating_sub(begun)));
+        self.latest.send_replace(LatestCounts { counts, totals, is_counting: false, ended });
+    }
+
+    async fn total_problems(&self, counts: &CellCounts) -> Result<ProblemTotals, Refusal> {
+        let alarms = self.open_alarms(None).await;
+        let (mut totals, mut after) = (ProblemTotals::new(), None);
+        loop {
+            let page = self.cell.sites().sites_of_copy(after, SITES_PAGE).await?;
+            for problems in self.assess(&page.sites, Some(counts), alarms.as_ref()).await? {
+                for of_kind in problems.chunk_by(|one, other| one.kind == other.kind) {
+                    let (sites, count) = totals.entry(of_kind[0].kind).or_default();
+                    *sites += 1;
+                    *count = of_kind.iter().fold(*count, |sum, problem| sum.saturating_add(problem.count));
+                }
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(totals);
+            }
+        }
+    }
+}
+
+/// The state of the feature in one cell.
+pub(crate) type SharedCounts = watch::Sender<LatestCounts>;

@@ -1,0 +1,24 @@
+// A device's availability: why it is offline, which values are unknown, and how old the others are.
+import { h, mark, when } from './parts.js';
+
+/** @typedef {import('./types.d.ts').Twin} Twin */
+
+/** Why the gateway has declared the device offline. @param {Twin} twin */
+export function offlineReason({ availability }) {
+  if (availability?.state !== 'offline') return '';
+  return [availability.cause && `${availability.cause} is down`, availability.reason].filter(Boolean).join(': ');
+}
+
+/** @param {Twin} twin */
+export const offlineNotice = twin => twin.availability?.state === 'offline' && h('div', { class: 'reason' }, mark('dead'),
+  h('div', h('p', h('strong', `Offline since ${when(twin.availability.since)}`)), h('p', offlineReason(twin))));
+
+/** Replaces a reported value that the device cannot measure. @param {Twin} twin @param {string} pointer */
+export function unknownValue({ availability }, pointer) {
+  const reason = availability?.unknown?.[pointer];
+  return reason === undefined ? undefined : h('span', { class: 'state' }, mark('probe'), h('span', 'unknown', h('small', reason)));
+}
+
+/** Follows a reported value of a device that is offline. @param {Twin} twin */
+export const ageOfValues = ({ connectionState, lastActivityTime }) => connectionState !== 'Connected'
+  && [' ', h('small', { class: 'soft' }, lastActivityTime ? `as of ${when(lastActivityTime)}` : 'age unknown')];

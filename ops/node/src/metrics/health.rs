@@ -1,0 +1,37 @@
+//! Metrics of the sites' health.
+
+use std::fmt;
+
+use prometheus_client::encoding::EncodeMetric as _;
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+use twin_cluster::CellHandle;
+use twin_health::{Health, ProblemKind};
+
+use super::collected::MetricWriter;
+
+/// Writes the problems in the cells that this node leads. Without a count there are no samples, since zero would mean healthy.
+pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Result {
+    let cells = cluster.node().replicas();
+    let totals: Vec<_> = cells.iter().filter_map(|(_, cell)| cell.feature::<Health>().problem_totals()).collect();
+    let mut gauge = |name, help, value: fn(&(u64, u64)) -> u64| {
+        let mut family = out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        ProblemKind::ALL.into_iter().filter(|_| !totals.is_empty()).try_for_each(|kind| {
+            let sum =
+                totals.iter().filter_map(|totals| totals.get(&kind)).map(value).fold(0, i64::saturating_add_unsigned);
+            ConstGauge::new(sum).encode(family.encode_family(&[("kind", kind.name())])?)
+        })
+    };
+    gauge("twinmesh_sites_with_problem", "Sites that have a problem of this kind", |(sites, _)| *sites)?;
+    gauge(
+        "twinmesh_site_problems",
+        "Gateways, devices, alarms or messages that a problem of this kind affects",
+        |(_, count)| *count,
+    )
+}
+
+/// Counts the problems anew where that is due.
+pub(super) async fn renew(cluster: &CellHandle) {
+    let cells: Vec<Health> = cluster.node().replicas().iter().map(|(_, cell)| cell.feature()).collect();
+    futures_util::future::join_all(cells.iter().map(Health::renew_totals)).await;
+}

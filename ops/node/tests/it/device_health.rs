@@ -1,0 +1,149 @@
+//! From a gateway's declarations to twins, queries, events, the summary, metrics and system alarms.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use twin_core::ids::TwinId;
+use twin_gateway::{Availability, Path, UnknownValue};
+use twin_testkit::blocking::wait_for;
+
+use crate::gateway::Store;
+use crate::world::{AheadClock, World};
+
+const LEASE: Duration = Duration::from_secs(3600);
+
+async fn store_with_clock() -> (Store, Arc<AheadClock>) {
+    let clock = Arc::new(AheadClock::default());
+    (Store::open_in(World::start_by(clock.clone()).await), clock)
+}
+
+fn id(name: &str) -> TwinId {
+    TwinId::new(name).unwrap()
+}
+
+fn members(list: &Value, member: &str) -> Vec<String> {
+    list.as_array().unwrap().iter().map(|item| item[member].as_str().unwrap().to_owned()).collect()
+}
+
+/// Waits until exactly these alarms are open, and returns them.
+#[track_caller]
+fn open_alarms(store: &Store, names: &[&str]) -> Value {
+    store.until("alarms", |page| members(&page["items"], "name") == names)["items"].take()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_unit_and_a_broken_probe_show_wherever_the_twins_do() {
+    let (store, clock) = store_with_clock().await;
+    let mut events = store.client.observe("events?site=store&prefix=dead");
+    store.gateway.declare(&id("dead"), Availability::offline("no response")).unwrap();
+    store.gateway.declare(&id("probe"), Availability::polled(LEASE)).unwrap();
+    let unknown = UnknownValue::new(Path::from_keys(["temperature"]), "reads 0x8000", true);
+    store.gateway.declare_unknown(&id("probe"), vec![unknown]).unwrap();
+
+    let dead = store.until("twins/dead", |twin| twin["availability"]["state"] == "offline");
+    assert_eq!(
+        json!([dead["connectionState"], dead["availability"]["reason"], dead["lastActivityTime"]]),
+        json!(["Disconnected", "no response", null])
+    );
+    let probe = store.until("twins/probe", |twin| twin["availability"]["unknown"]["/temperature"] == "reads 0x8000");
+    assert_eq!(json!([probe["connectionState"], probe["availability"]["state"]]), json!(["Connected", "polled"]));
+    let (_, event) = std::iter::repeat_with(|| events.next()).find(|(kind, _)| kind == "availability").unwrap();
+    assert_eq!(event["availability"], dead["availability"]);
+    let query = |query: &str| store.client.post("query", json!({ "query": query })).expect(200).json()["items"].take();
+    assert_eq!(
+        query(
+            "SELECT deviceId, availability.reason FROM devices WHERE connectionState = 'Disconnected' AND availability.state = 'offline'"
+        ),
+        json!([{"deviceId": "dead", "reason": "no response"}])
+    );
+    assert_eq!(
+        query("SELECT availability.unknown AS faults FROM devices WHERE IS_DEFINED(availability.unknown)"),
+        json!([{"faults": {"/temperature": "reads 0x8000"}}])
+    );
+
+    let summary = store.until("sites:summary?site=store", |summary| summary["countedAt"].is_string());
+    assert_eq!(
+        members(&summary["sites"][0]["problems"], "message"),
+        [
+            "1 device is offline, dead: no response",
+            "1 device has a sensor fault, probe: temperature is unknown (reads 0x8000)"
+        ]
+    );
+    let metrics = String::from_utf8(store.client.get("/metrics").expect(200).body).unwrap();
+    assert!(metrics.contains("twinmesh_sites_with_problem{kind=\"devices-offline\"} 1\n"), "{metrics}");
+
+    store.gateway.declare(&id("dead"), Availability::polled(LEASE)).unwrap();
+    store.gateway.declare_unknown(&id("probe"), Vec::new()).unwrap();
+    store.until("twins/dead", |twin| twin["connectionState"] == "Connected");
+    store.until("twins/probe", |twin| twin["availability"]["unknown"].is_null());
+    clock.advance(Duration::from_secs(10));
+    store.until("sites:summary", |summary| {
+        summary["countedAt"].is_string() && summary["sites"][1]["problems"] == json!([])
+    });
+    store.world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_bus_is_one_alarm_that_names_its_devices_unless_the_site_has_switched_that_off() {
+    let (store, clock) = store_with_clock().await;
+    let fridges: Vec<_> = (10..40).map(|number| id(&format!("fridge-{number}"))).collect();
+    store.client.put("sites/store", json!({"systemAlarms": "off"})).expect(200);
+    for fridge in &fridges {
+        store.gateway.declare(fridge, Availability::offline_behind("Modbus bus cold", "connection refused")).unwrap();
+    }
+    for fridge in &fridges {
+        store.until(&format!("twins/{fridge}"), |twin| twin["availability"]["cause"] == "Modbus bus cold");
+    }
+    clock.advance(Duration::from_secs(300));
+    // A device that leaves an outage opens its alarm, if that is due.
+    store.gateway.declare(&fridges[0], Availability::online()).unwrap();
+    store.until("twins/fridge-10", |twin| twin["connectionState"] == "Connected");
+    open_alarms(&store, &[]);
+
+    assert_eq!(store.client.put("sites/store", json!({"systemAlarms": "on"})).expect(200).json()["systemAlarms"], "on");
+    let alarm = open_alarms(&store, &["modbus-bus-cold-offline"])[0].take();
+    assert_eq!(
+        json!([alarm["deviceId"], alarm["details"]["offline"], alarm["details"]["reason"]]),
+        json!([null, 29, "connection refused"])
+    );
+    assert!(alarm["details"]["devices"][5].as_str().unwrap().starts_with("fridge-"), "{alarm}");
+    let problems =
+        store.until("sites:summary?site=store", |summary| summary["countedAt"].is_string())["sites"][0]["problems"]
+            .take();
+    assert_eq!(
+        members(&problems, "message")[1],
+        "29 devices are offline because Modbus bus cold is down: connection refused"
+    );
+
+    for fridge in &fridges {
+        store.gateway.declare(fridge, Availability::polled(LEASE)).unwrap();
+    }
+    open_alarms(&store, &[]);
+    assert_eq!(members(&store.client.get("alarms?state=cleared").json()["items"], "name"), ["modbus-bus-cold-offline"]);
+    store.world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_faulty_box_and_an_offline_gateway_have_alarms_without_a_rule() {
+    let (store, clock) = store_with_clock().await;
+    store.client.post("sites/store/gateways", json!({"name": "not-installed"})).expect(201);
+    let self_test = json!({"selfTest": {"ok": false, "boxFailures": ["disk: full"]}});
+    store.gateway.report(&id("g1@store"), &self_test).await.unwrap().acked().await.unwrap();
+    assert_eq!(open_alarms(&store, &["box-fault"])[0]["details"], json!({"gateways": ["g1"], "reason": "disk: full"}));
+    let problems = store.client.get("sites:summary?site=store").json()["sites"][0]["problems"].take();
+    assert_eq!(members(&problems, "kind"), ["alarms", "box-faults", "partly-offline"]);
+
+    store.gateway.shutdown().await;
+    store.until("sites/store", |site| site["gateways"][0]["connected"] == false);
+    clock.advance(Duration::from_secs(300));
+    let alarms = open_alarms(&store, &["box-fault", "gateway-offline"]);
+    assert_eq!(alarms[1]["details"]["gateways"], json!(["g1"]));
+    store.client.delete("sites/store/gateways/g1").expect(204);
+    wait_for(
+        "the alarms of a removed gateway clear",
+        || store.client.get("alarms").json(),
+        |page| page["items"] == json!([]),
+    );
+    store.world.node.shutdown().await;
+}

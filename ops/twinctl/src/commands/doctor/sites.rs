@@ -1,0 +1,36 @@
+//! The problems of sites, by the node's verdict.
+
+use std::collections::BTreeMap;
+
+use super::finding::{DoctorFindings, FindingSeverity};
+use crate::client::Client;
+use crate::commands::site_health::{self, SiteHealth};
+use crate::failure::CommandError;
+
+/// Adds a warning for each kind of problem, with the first site that has it. Says nothing if the node gives no verdict.
+pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
+    let Some(sites) = site_health::read(client, None) else { return Ok(()) };
+    let mut by_kind = BTreeMap::new();
+    for site in &sites {
+        for of_kind in site.problems.chunk_by(|one, other| one.kind == other.kind) {
+            by_kind.entry(&of_kind[0].kind).or_insert((&site.id, &of_kind[0], 0)).2 += 1;
+        }
+    }
+    for (kind, (site, problem, count)) in &by_kind {
+        let found = format!("{kind} in {count} site(s), such as {site}: {}", problem.message);
+        let remedy = format!("{} `twinctl site ls` lists all sites", problem.remedy);
+        findings.add(FindingSeverity::Warning, "sites", &found, &remedy)?;
+    }
+    if !sites.iter().all(SiteHealth::is_counted) {
+        findings.add(
+            FindingSeverity::Warning,
+            "sites",
+            "the devices are still being counted",
+            "run `twinctl doctor` again shortly",
+        )
+    } else if by_kind.is_empty() {
+        findings.fine("sites", &format!("no problems in {} site(s)", sites.len()))
+    } else {
+        Ok(())
+    }
+}
