@@ -98,10 +98,13 @@ fn affected_twins(
         let id = twin.as_str().as_bytes();
         let read = |family, key: &[u8]| cell.reader().get(family, key).map_err(broken);
         let head = read(Family::TwinHead, id)?;
-        if definitions.has_rule_for(TwinFields::Stored(
-            twin.as_str(),
-            StoredTwin { head: head.as_deref(), ..StoredTwin::default() },
-        )) || read(FAMILY, &RowType::AGENDA.twin_key(&twin))?.is_some()
+        let stored = StoredTwin { head: head.as_deref(), ..StoredTwin::default() };
+        // A fault may have been declared before automation began, or before a series read the value.
+        let has_fault =
+            || stored.availability().is_ok_and(|stored| stored.is_some_and(|stored| stored.declared.has_fault()));
+        if definitions.has_rule_for(TwinFields::Stored(twin.as_str(), stored))
+            || has_fault()
+            || read(FAMILY, &RowType::AGENDA.twin_key(&twin))?.is_some()
             || with_alarms && read(Family::TwinAlarms, id)?.is_some()
         {
             twins.push(twin);

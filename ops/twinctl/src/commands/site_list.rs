@@ -34,9 +34,7 @@ pub(super) fn sends_no_pages(status: u16, code: Option<&str>) -> bool {
 /// Shows all sites.
 pub(super) fn list(client: &Client, output: ResultPrinter, partial: bool) -> Result<(), CommandError> {
     let mut partial = PartialList::new(partial);
-    let mut table = TextTable::new(&["SITE", "ENROLMENT", "CELL", "EPOCH", "GATEWAYS", "CONNECTED", "HEALTH"]);
-    let health = (!output.json).then(|| site_health::read(client, None)).flatten().unwrap_or_default();
-    let health = health.iter().map(|site| (site.id.clone(), site.in_brief())).collect();
+    let mut sites = Vec::new();
     let mut cursor: Option<String> = None;
     loop {
         let answer = match client.get(partial.path(page_path(cursor.as_deref()))) {
@@ -54,7 +52,7 @@ pub(super) fn list(client: &Client, output: ResultPrinter, partial: bool) -> Res
             }
             let site: SiteView =
                 serde_json::from_str(site.get()).map_err(|error| answer.not_understood(error.to_string()))?;
-            table.row(site.row(&health));
+            sites.push(site);
         }
         // The same cursor twice would never end.
         if page.next.is_none() || page.next == cursor {
@@ -62,5 +60,14 @@ pub(super) fn list(client: &Client, output: ResultPrinter, partial: bool) -> Res
         }
         cursor = page.next;
     }
-    if output.json { Ok(()) } else { output::text(&table.render()) }
+    if output.json {
+        return Ok(());
+    }
+    let health = site_health::read(client, None).unwrap_or_default();
+    let health = health.iter().map(|site| (site.id.clone(), site.in_brief())).collect();
+    let mut table = TextTable::new(&["SITE", "ENROLMENT", "CELL", "EPOCH", "GATEWAYS", "CONNECTED", "HEALTH"]);
+    for site in &sites {
+        table.row(site.row(&health));
+    }
+    output::text(&table.render())
 }

@@ -315,9 +315,13 @@ fn sites_and_gateways_are_shown_with_link_and_backlog() {
            "oldestMessageMs":61500,"loadAverage":0.5,"cpus":4,"roundTripMs":12.34,"packetsSent":9,"packetsLost":0,"rssiDbm":-71,
            "batteryPercent":80,"onBattery":true},"certificateSha256":"ab"},
         {"name":"g2","createdAt":"t","connected":false,"peer":null,"agent":null,"connectedAt":null,"lastSeen":null,"status":null}]}"#;
+    let problem = r#"{"kind":"partly-offline","message":"1 of 2 gateways is offline.","remedy":"Check power."}"#;
+    let summary = json("200 OK", &format!(r#"{{"sites":[{{"id":"s","twins":{{}},"problems":[{problem}]}}]}}"#));
     let server = Server::start([
         json("200 OK", site),
+        summary.clone(),
         json("200 OK", &format!(r#"{{"sites":[{site}]}}"#)),
+        summary,
         json("201 Created", site),
         json("200 OK", site),
     ]);
@@ -327,11 +331,15 @@ fn sites_and_gateways_are_shown_with_link_and_backlog() {
     assert!(show.contains("g1       tcp   120      7        25%     0             61 s    0.50  12.3 ms  -71 dBm  80% on battery  2026-01-01T00:00:00Z  10.0.0.7:4433  certificate  x"), "{show}");
     assert!(show.contains("g2       down  -        -        -       -"), "{show}");
     let ls = operator.run(&server.url(), &["site", "ls"]).stdout;
-    assert!(ls.ends_with("s     open       1     2      2         1\n"), "{ls}");
+    assert!(ls.ends_with("s     open       1     2      2         1          partly-offline\n"), "{ls}");
+    assert!(show.ends_with("\nproblem: 1 of 2 gateways is offline.\n"), "{show}");
     let set = operator.run(&server.url(), &["site", "set", "s", "--enrolment", "open"]).stdout;
     assert_eq!(set, "site s: enrolment open, created\n");
     let gateways = operator.run(&server.url(), &["gateway", "ls", "--site", "s", "--json"]).stdout;
     assert_eq!(gateways.matches(r#"{"name":"g"#).count(), 2);
+    server.asked();
+    assert_eq!(server.asked().line, "GET /api/v1/sites:summary?site=s");
+    server.asked();
     server.asked();
     server.asked();
     let asked = server.asked();

@@ -81,11 +81,11 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
     load::look(&mut findings, &metrics)?;
     if let Some((speaker, known)) = token(&mut findings, client, given.bases())? {
         gateways::look(&mut findings, &speaker, &metrics)?;
-        sites::look(&mut findings, &speaker)?;
         keys::look(&mut findings, &speaker)?;
         cells::look(&mut findings, &speaker, &known)?;
         sinks::look(&mut findings, &speaker, &known)?;
         survey::look_at_others(&mut findings, &speaker, given.bases(), known, &mut elections)?;
+        sites::look(&mut findings, &speaker)?;
     } else {
         // One of the others may lead and commit nothing, which only that node can tell.
         survey::look_at_others(&mut findings, client, given.bases(), survey::known_by_copy(client), &mut elections)?;
