@@ -222,6 +222,10 @@ pub(crate) struct ReplayArgs {
     /// The decimal separator of ambiguous files, in which 1.250 could also mean 1250
     #[arg(long, value_name = "MARK")]
     decimal: Option<DecimalMark>,
+    /// Date each row by its timestamp (RFC 3339, UTC if it has no offset, or Unix seconds) for rules, series and sinks. Other rows, and
+    /// those before 2020 or more than five minutes ahead, are dated now and counted
+    #[arg(long)]
+    use_timestamps: bool,
     /// LAN address on which this gateway relays the connections of the site's other gateways
     #[arg(long, value_name = "HOST:PORT")]
     lan: Option<String>,
@@ -263,6 +267,7 @@ impl ReplayArgs {
             outbox_bytes_max: self.outbox_bytes,
             lan: self.lan.map(Lan::new),
             decimal: self.decimal.map(DecimalMark::decimal),
+            use_timestamps: self.use_timestamps,
             files: self.files,
             trace_batch: None,
             clock: Arc::new(SystemClock::new()),

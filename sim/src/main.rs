@@ -81,6 +81,12 @@ fn replay(args: ReplayArgs) -> ExitCode {
             } else if summary.reported_now == 0 {
                 eprintln!("twin-sim: nothing left to report: an earlier run reported all {} rows", summary.rows);
             }
+            if summary.ignored_times > 0 {
+                eprintln!(
+                    "twin-sim: {} rows were dated now: their timestamps are unreadable, before 2020, or more than five minutes ahead",
+                    summary.ignored_times
+                );
+            }
             (Some((summary.rows, summary.rows)), ExitCode::SUCCESS)
         }
         Err(error) => {

@@ -12,6 +12,21 @@ pub trait Clock: Send + Sync {
     fn wall(&self) -> WallTime;
     /// Returns the time since a fixed point in this process. It never decreases.
     fn monotonic(&self) -> Duration;
+
+    /// Returns an id of the machine's current boot. With `None`, the default, each run of the program counts as a boot.
+    fn boot_id(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns the time since the machine's boot, including time in suspension. Implement it together with [`Clock::boot_id`].
+    fn uptime(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Returns whether a time server is known to have set the wall clock in this boot.
+    fn is_synchronised(&self) -> bool {
+        false
+    }
 }
 
 /// The operating system's clocks.
@@ -46,6 +61,22 @@ impl Clock for SystemClock {
 
     fn monotonic(&self) -> Duration {
         self.origin.elapsed()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn boot_id(&self) -> Option<String> {
+        std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok().map(|id| id.trim().to_owned())
+    }
+
+    #[cfg(target_os = "linux")]
+    fn uptime(&self) -> Option<Duration> {
+        rustix::time::clock_gettime(rustix::time::ClockId::Boottime).try_into().ok()
+    }
+
+    /// Only `systemd-timesyncd` leaves a mark that can be read without unsafe code.
+    #[cfg(target_os = "linux")]
+    fn is_synchronised(&self) -> bool {
+        std::path::Path::new("/run/systemd/timesync/synchronized").exists()
     }
 }
 

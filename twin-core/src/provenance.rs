@@ -14,6 +14,26 @@ pub enum ReportOrigin {
     Retained,
 }
 
+impl ReportOrigin {
+    /// The origin's number in files and frames.
+    pub const fn code(self) -> u8 {
+        match self {
+            Self::Device => 0,
+            Self::Notice => 1,
+            Self::Retained => 2,
+        }
+    }
+
+    /// The origin with this number. An origin of a later release is no evidence from the device.
+    pub const fn from_code(code: u8) -> Self {
+        match code {
+            0 => Self::Device,
+            2 => Self::Retained,
+            _ => Self::Notice,
+        }
+    }
+}
+
 /// The age and the origin of a message. The default is a fresh message from the device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Provenance {

@@ -62,8 +62,6 @@ pub struct PackedOps {
     ops: Bytes,
     /// The highest index of a path.
     highest: Option<u64>,
-    /// The report's age and origin.
-    pub provenance: Provenance,
 }
 
 impl PackedOps {
@@ -80,7 +78,7 @@ impl PackedOps {
                 RawOp::Remove => {}
             }
         }
-        Ok(Self { ops: bytes.slice(from..reader.at()), highest, provenance: Provenance::default() })
+        Ok(Self { ops: bytes.slice(from..reader.at()), highest })
     }
 }
 
@@ -131,10 +129,10 @@ impl PackedReport {
     }
 
     /// Builds a report from operations and the table that their paths are in.
-    pub fn over(paths: Arc<[Path]>, PackedOps { ops, highest, provenance }: PackedOps) -> Result<Self, ReportError> {
+    pub fn over(paths: Arc<[Path]>, PackedOps { ops, highest }: PackedOps) -> Result<Self, ReportError> {
         match highest {
             Some(index) if index >= paths.len() as u64 => Err(ReportError::UnknownPath { index, known: paths.len() }),
-            _ => Ok(Self { paths, ops, provenance }),
+            _ => Ok(Self { paths, ops, provenance: Provenance::default() }),
         }
     }
 

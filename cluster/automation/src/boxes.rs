@@ -75,6 +75,12 @@ impl Automation {
                 let found = join_all(twins.into_iter().map(|twin| self.presence(gateway, twin))).await;
                 Ok(BoxResponse::Presence(found.into_iter().flatten().collect()))
             }
+            (BoxRequest::Monitored(twins), _) if !definitions.has_monitoring() => {
+                Ok(BoxResponse::Monitored(vec![Some(false); twins.len()]))
+            }
+            (BoxRequest::Monitored(twins), _) => {
+                Ok(BoxResponse::Monitored(join_all(twins.iter().map(|twin| self.is_monitored(gateway, twin))).await))
+            }
             (BoxRequest::Edits(edits), mut policy) => {
                 // A restore can lose the policy. The default one overrules edits in their twin's turn, which records them.
                 // A box must not be the first to use automation: that closes the way back to an earlier release.
@@ -92,6 +98,13 @@ impl Automation {
                 let judged = edits.iter().map(|(twin, edit)| self.judge(gateway, policy.as_ref(), twin, edit));
                 Ok(BoxResponse::Edits(join_all(judged).await.into_iter().map(Result::ok).collect()))
             }
+        }
+    }
+
+    async fn is_monitored(&self, gateway: &GatewayId, twin: &TwinId) -> Option<bool> {
+        match self.ask_twin(twin, Some(&gateway.site), TwinRequest::IsMonitored).await {
+            Ok(TwinResponse::IsMonitored(is_monitored)) => Some(is_monitored),
+            _ => None,
         }
     }
 

@@ -9,7 +9,7 @@ use twin_consensus::refusals::owner_changed;
 use twin_core::command::TwinCommand;
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
-use twin_core::numbers::OwnerOrder;
+use twin_core::numbers::{OwnerOrder, WallTime};
 use twin_core::refusal::Refusal;
 use twin_transports::credit::NodeLoad;
 use twin_transports::frames::device::CallResult;
@@ -319,6 +319,10 @@ impl SessionBackend for GatewayBackend {
             owner,
             enrolment_open: self.enrolment(&gateway.site) == EnrolmentPolicy::Open,
         })
+    }
+
+    fn wall_time(&self) -> Option<WallTime> {
+        Some(self.cell.node.clock.wall())
     }
 
     fn gateway_addresses(&self) -> Vec<String> {

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use twin_automation::store::DeviceAnswer;
 use twin_gateway::{
-    Gateway, Path, Refusal, Report, ReportError, ReportOrigin, SiteId, SourcePosition, TwinId, TwinLink,
+    Gateway, Observation, Path, Refusal, Report, ReportError, ReportOrigin, SiteId, SourcePosition, TwinId, TwinLink,
 };
 
 use crate::behaviour_code::CodeCache;
@@ -64,6 +64,7 @@ impl Agent {
             if !twin.is_deleted() {
                 gateway.attach(id)?;
             }
+            gateway.set_monitored(id, twin.is_monitored)?;
             edits::refresh(&gateway, id, twin);
             if !twin.is_withheld {
                 contents.cache.follow(id, &twin_value(&twin.desired));
@@ -106,6 +107,7 @@ impl Agent {
             return false;
         }
         self.gateway.detach(id);
+        drop(self.gateway.set_monitored(id, false));
         self.contents.cache.forget(id);
         twins.by_id.remove(id);
         twins.unsaved.insert(id.clone());
@@ -122,18 +124,21 @@ impl Agent {
         self.report_patches(patches, source).await
     }
 
-    async fn report_patches(
+    /// Like [`Self::report`], with the origin and the time of each patch.
+    pub(crate) async fn report_patches(
         &self,
         reports: Vec<(TwinId, ReportPatch)>,
         source: Option<SourcePosition>,
     ) -> Result<(), ReportError> {
         let report = |(id, patch): &(TwinId, ReportPatch)| {
-            let patch = twin_gateway::Value::deserialize(&patch.values)
+            let values = twin_gateway::Value::deserialize(&patch.values)
                 .map_err(|error| Refusal::Invalid { message: error.to_string() })?;
-            Ok(Report { source: source.clone(), ..Report::new(id.clone(), patch) })
+            let report = Report { source: source.clone(), ..Report::new(id.clone(), values) };
+            Ok(Observation::new(report).with_origin(patch.origin).with_time(patch.measured_at))
         };
         let _writing = self.watchdog.begin("writing to the outbox");
-        let taken = self.gateway.report_all(reports.iter().map(report).collect::<Result<_, ReportError>>()?).await;
+        let taken =
+            self.gateway.report_observations(reports.iter().map(report).collect::<Result<_, ReportError>>()?).await;
         let mut twins = self.twins.lock();
         // A full outbox stops no rule.
         if taken.as_ref().err().is_none_or(ReportError::is_full) {
@@ -225,6 +230,7 @@ impl Agent {
         let pending_edits = self.twins.lock().pending_edits();
         json!({
             "pendingEdits": pending_edits,
+            "ignoredTimes": self.gateway.ignored_times(), "mergedReports": status.counters.coalesced,
             "gateway": self.own_id.as_str(), "connected": status.connected, "twins": self.twins.lock().by_id.len() - 1,
             "backlog": status.backlog_messages, "deadLetters": status.dead_letters, "waiting": status.why_waiting(),
             "selfTest": self.health.self_test(), "unreadable": self.health.unreadable_values(),

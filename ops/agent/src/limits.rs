@@ -28,6 +28,8 @@ pub(crate) const HUNG_AFTER: Duration = Duration::from_secs(30);
 
 /// Interval at which the rules' timers and the session are looked at. A rule fires up to this much after its `for`.
 pub(crate) const RULES_TICK: Duration = Duration::from_millis(250);
+/// Interval between the pages in which a box that has just started asks which twins are monitored. Later pages follow at [`SYNC_EVERY`].
+pub(crate) const MONITORED_FIRST_EVERY: Duration = Duration::from_secs(2);
 /// Interval at which the box asks for new terms, tokens and rules, and for the assignments of a page of its twins.
 pub(crate) const SYNC_EVERY: Duration = Duration::from_secs(60);
 /// Interval at which the box asks for deleted twins. 500 boxes cost a node 250 requests a second, which it answers from memory.

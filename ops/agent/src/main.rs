@@ -3,7 +3,7 @@
 //! - `agent` joins the SDK with the local copies of the served twins (`twins`, stored by `twin_file`, read by `twin_reader`);
 //! - `api` serves local programs, and `modbus` and `mqtt` are the drivers. All three learn of desired changes through `subscriptions`;
 //! - `availability` declares which devices are offline or have `faults`, and `settled` says which desired values need no write;
-//! - `edits` shows edits and runs store rules, and `cell_link` has the cell judge them;
+//! - `edits` shows edits and runs store rules, and `cell_link` has the cell judge them; `monitored` asks it whose readings matter;
 //! - `behaviours` runs the code that `behaviour_code` fetches, in a child process of this program;
 //! - `contents` caches the files that twins name, and serves them in the LAN;
 //! - `own_twin` runs the drivers by the `maps` in the box's own twin, and reports `health` there;
@@ -27,6 +27,7 @@ mod limits;
 mod log_tail;
 mod maps;
 mod modbus;
+mod monitored;
 mod mqtt;
 mod own_twin;
 mod remote;

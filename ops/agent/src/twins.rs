@@ -82,6 +82,9 @@ pub(crate) struct LocalTwin {
     /// For each MQTT rule with commands, the placeholders under which the device was heard.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) topics: BTreeMap<String, Placeholders>,
+    /// A rule or a series in the cluster reads the device's values, so a full outbox merges its reports last.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_monitored: bool,
     /// The twin's edits and store rules.
     pub(crate) store: StoreTwin,
     /// The desired values that drivers need not write.

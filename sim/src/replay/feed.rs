@@ -2,7 +2,7 @@
 
 use twin_core::clock::Clock;
 use twin_core::json::compact_len;
-use twin_gateway::{Gateway, Report};
+use twin_gateway::{Gateway, Observation, Report, WallTime};
 
 use super::error::ReplayError;
 use super::rate::RowPacer;
@@ -15,20 +15,21 @@ use crate::limits::{PACE_TICK, ROW_OVERHEAD_BYTES, ROWS_AT_ONCE_BYTES, ROWS_AT_O
 pub(super) struct RecordingFeeder<'a> {
     sources: Vec<(&'a ReplaySource, Rows)>,
     turn: usize,
+    use_timestamps: bool,
 }
 
 impl<'a> RecordingFeeder<'a> {
     /// Goes on where the outbox says that each recording was left.
-    pub(super) fn open(sources: &'a [ReplaySource]) -> Result<Self, RecordingError> {
+    pub(super) fn open(sources: &'a [ReplaySource], use_timestamps: bool) -> Result<Self, RecordingError> {
         let mut opened = Vec::with_capacity(sources.len());
         for source in sources {
             opened.push((source, source.recording().rows_after(source.rows_before().unwrap_or(0))?));
         }
-        Ok(Self { sources: opened, turn: 0 })
+        Ok(Self { sources: opened, turn: 0, use_timestamps })
     }
 
     /// The next rows, in order within each recording; empty once all are read.
-    fn next_reports(&mut self, rows_max: usize) -> Result<Vec<Report>, RecordingError> {
+    fn next_reports(&mut self, rows_max: usize) -> Result<Vec<Observation>, RecordingError> {
         let mut reports = Vec::new();
         let mut bytes = 0;
         while reports.len() < rows_max && bytes < ROWS_AT_ONCE_BYTES && !self.sources.is_empty() {
@@ -40,7 +41,10 @@ impl<'a> RecordingFeeder<'a> {
             };
             bytes += compact_len(&row.reported) + ROW_OVERHEAD_BYTES;
             let position = source.position_of(&row);
-            reports.push(Report::new(source.device().clone(), row.reported).at(source.name(), position));
+            // The gateway ignores and counts the year 1970, which stands for an unreadable timestamp.
+            let time = self.use_timestamps.then(|| row.time().unwrap_or(WallTime::new(0)));
+            let report = Report::new(source.device().clone(), row.reported).at(source.name(), position);
+            reports.push(Observation::new(report).with_time(time));
             self.turn += 1;
         }
         Ok(reports)
@@ -68,7 +72,7 @@ impl<'a> RecordingFeeder<'a> {
             }
             pace.took(reports.len());
             // At the cap this waits for room.
-            gateway.report_many(reports).await?;
+            gateway.report_observations(reports).await?;
         }
     }
 }

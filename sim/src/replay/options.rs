@@ -29,6 +29,8 @@ pub struct ReplayOptions {
     pub lan: Option<Lan>,
     /// The mark before the fractions of their numbers, where a file leaves that open.
     pub decimal: Option<DecimalSeparator>,
+    /// Whether rows are dated by their timestamps, instead of the time of the replay.
+    pub use_timestamps: bool,
     /// The recordings.
     pub files: Vec<PathBuf>,
     /// Traces batches; see [`crate::traces`].

@@ -1,7 +1,11 @@
 //! A row of a recording.
 
 use csv::StringRecord;
+use twin_core::numbers::WallTime;
+use twin_core::time_text::parse_time;
 use twin_core::value::Value;
+
+use super::columns::TIMESTAMP;
 
 /// The report made from one row.
 #[derive(Clone, Debug, PartialEq)]
@@ -16,6 +20,15 @@ pub struct Row {
     pub(super) mark: u64,
     /// The row is the last one and has no line end: the recorder may still be writing it.
     pub(super) is_torn: bool,
+}
+
+impl Row {
+    /// The time of the row's timestamp, if that is in RFC 3339 or in Unix seconds.
+    pub(super) fn time(&self) -> Option<WallTime> {
+        let text = self.reported.as_object()?.get(TIMESTAMP)?.as_str()?.trim();
+        let seconds = || text.parse::<f64>().ok().map(|seconds| WallTime::new((seconds * 1000.0).round() as i64));
+        parse_time(text).or_else(seconds)
+    }
 }
 
 /// FNV-1a: the same in every release, as it is kept. Begun with 0.
@@ -40,4 +53,21 @@ pub(super) fn marks_of_text(before: u64, record: &StringRecord) -> impl Iterator
         *hash = step(*hash, byte);
         Some(*hash)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timestamp_is_a_date_or_unix_seconds() {
+        let time = |text: &str| {
+            let reported = Value::Object([(TIMESTAMP.into(), text.into())].into());
+            Row { number: 1, line: 2, reported, mark: 0, is_torn: false }.time().map(WallTime::get)
+        };
+        for text in ["2026-01-01T01:00:00.5+01:00", " 2026-01-01 00:00:00.500", "1767225600.5"] {
+            assert_eq!(time(text), Some(1_767_225_600_500), "{text}");
+        }
+        assert_eq!([time("1/5/2026"), time("")], [None, None]);
+    }
 }

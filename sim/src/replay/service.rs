@@ -32,6 +32,8 @@ pub struct Summary {
     pub rows: u64,
     /// How many of them were reported by this run.
     pub reported_now: u64,
+    /// How many rows this run dated by the time of the replay, although their timestamps were to be used.
+    pub ignored_times: u64,
 }
 
 impl Replay {
@@ -102,7 +104,7 @@ impl Replay {
         let before = Standing::of(&gateway, &sources);
         let work = async {
             open_spans(&mut spans, &gateway, &sources, &state_dir).await?;
-            let feed = RecordingFeeder::open(&sources)?;
+            let feed = RecordingFeeder::open(&sources, options.use_timestamps)?;
             feed.run(&gateway, RowPacer::new(options.rate, options.clock.monotonic()), &*options.clock).await?;
             gateway.drained().await?;
             Ok(())
@@ -122,7 +124,11 @@ impl Replay {
         if let Some(refused) = Refused::of(&gateway, &sources, &spans, &handled) {
             return Err(refused.into());
         }
-        Ok(Summary { rows: standing.rows, reported_now: standing.reported - before.reported })
+        Ok(Summary {
+            rows: standing.rows,
+            reported_now: standing.reported - before.reported,
+            ignored_times: gateway.ignored_times(),
+        })
     }
 }
 

@@ -12,6 +12,7 @@ use twin_core::limits::{REASON_BYTES_MAX, REPORTED_BYTES_MAX};
 use twin_core::merge::ops_of_patch;
 use twin_core::numbers::{Version, WallTime};
 use twin_core::path::Path;
+use twin_core::provenance::ReportOrigin;
 use twin_core::refusal::{Refusal, RuleViolation};
 use twin_core::rules::{check_name, check_ops, check_path, check_payload};
 use twin_core::section::SectionKind;
@@ -22,7 +23,7 @@ use crate::error::ReportError;
 use crate::limits::SOURCE_BYTES_MAX;
 use crate::outbox::body::{Body, encode_body};
 use crate::outbox::dictionary::{DictionaryLengthNeeded, PathDictionary};
-use crate::outbox::format::Class;
+use crate::outbox::format::{Class, Measurement, MeasurementDetail};
 use crate::patch::encode_patch;
 
 /// A report, for [`crate::Gateway::report_many`].
@@ -72,6 +73,52 @@ impl Report {
             None => encode_checked(Arc::unwrap_or_clone(self.patch), dictionary, drafts)?,
         };
         drafts.push(self.twin, Class::State, paths, source);
+        Ok(())
+    }
+}
+
+/// A report with its origin and its time, for [`crate::Gateway::report_observations`].
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Observation {
+    /// The report.
+    pub report: Report,
+    /// The source of the values.
+    pub origin: ReportOrigin,
+    /// When the values were measured; `None`: just now.
+    ///
+    /// A time before 2020, or more than five minutes ahead of the cluster's clock, is ignored and counted in
+    /// [`crate::Gateway::ignored_times`]. The report is then dated as if it had no time.
+    pub measured_at: Option<WallTime>,
+}
+
+impl Observation {
+    /// Creates an observation that the device itself has just made.
+    pub fn new(report: Report) -> Self {
+        Self { report, origin: ReportOrigin::Device, measured_at: None }
+    }
+
+    /// Sets the source of the values.
+    #[must_use]
+    pub fn with_origin(self, origin: ReportOrigin) -> Self {
+        Self { origin, ..self }
+    }
+
+    /// Sets the time of measurement.
+    #[must_use]
+    pub fn with_time(self, measured_at: impl Into<Option<WallTime>>) -> Self {
+        Self { measured_at: measured_at.into(), ..self }
+    }
+
+    pub(crate) fn draft(
+        self,
+        dictionary: &RwLock<PathDictionary>,
+        drafts: &mut MessageDrafts,
+    ) -> Result<(), ReportError> {
+        self.report.draft(dictionary, drafts)?;
+        let detail =
+            MeasurementDetail { origin: self.origin.code(), given: self.measured_at, ..MeasurementDetail::default() };
+        drafts.set_measurement(Measurement { detail, ..Measurement::default() });
         Ok(())
     }
 }

@@ -147,8 +147,8 @@ impl Gateway {
         // From here on a write that finds no room waits for it.
         opened.space.be_patient();
         let seed = u64::from_be_bytes(twin_transports::entropy::random_array(&*entropy)?);
-        let shared =
-            Arc::new(GatewayShared::new(GatewayCore::new(opened, rules, seed), clock, entropy, trace_batch, lan));
+        let core = GatewayCore::new(opened, rules, seed, &*clock);
+        let shared = Arc::new(GatewayShared::new(core, clock, entropy, trace_batch, lan));
         let writer = {
             let shared = Arc::clone(&shared);
             std::thread::Builder::new()

@@ -18,6 +18,10 @@ pub const OUTBOX_BYTES_MIN: u64 = 256 * 1024;
 pub const MESSAGE_OVERHEAD_BYTES: u64 = 64;
 /// Outbox usage, in percent, above which a twin's unsent reports are merged.
 pub const COALESCE_FROM_PERCENT: u64 = 80;
+/// Outbox usage, in percent, above which the reports of monitored devices are merged too. Below the 93.75 % at which reports are refused.
+pub const COALESCE_MONITORED_FROM_PERCENT: u64 = 90;
+/// Scarcity of the flash budget, from 0 to 1, above which the reports of monitored devices are merged too.
+pub const COALESCE_MONITORED_FROM_SCARCITY: f64 = 0.5;
 /// Maximum number of adjacent reports that one report is merged with, which bounds the work per call.
 pub const COALESCE_NEIGHBOURS_MAX: usize = 64;
 /// Maximum number of messages per outbox row: enough for a `report_many` of one full batch.
@@ -321,12 +325,23 @@ pub const CARRIED_READ_BYTES: usize = 8 * 1024;
 /// datagram.
 pub const GOODBYE_PAUSE: Duration = Duration::from_millis(5);
 
-/// Minimum interval between recorded append times, which is the precision of a queued report's age.
+/// Minimum interval between readings of the wall clock, which dates the messages of a boot that never connects.
+pub const WALL_CLOCK_READ_EVERY: Duration = Duration::from_secs(1);
+/// Largest difference between two clocks that counts as agreement, in milliseconds. Covers the latency of a slow line.
+pub const CLOCK_TOLERANCE_MS: u64 = 2000;
+/// Maximum number of the machine's boots that the outbox remembers: a row of 20 KiB. Messages of earlier boots count as approximate.
+pub const MACHINE_BOOTS_MAX: usize = 256;
+/// The earliest plausible time, the start of 2020, in milliseconds since 1970. A clock before it was never set.
+pub const PLAUSIBLE_TIME_MS_MIN: i64 = 1_577_836_800_000;
+/// How far a program's own time of measurement may be ahead, in milliseconds. Covers a device's drifting clock, but no wrong time zone.
+pub const GIVEN_TIME_AHEAD_MS_MAX: i64 = 5 * 60 * 1000;
+/// Formerly the precision of a queued report's age. Unused: every message has its own time.
+#[doc(hidden)]
 pub const AGE_NOTE_EVERY: Duration = Duration::from_secs(1);
-/// Maximum number of recorded append times: 48 KiB, which dates the reports of a three-day outage to about five
-/// minutes.
+/// Formerly the maximum number of recorded append times. Unused.
+#[doc(hidden)]
 pub const AGE_NOTES_MAX: usize = 2048;
-/// Age from which a report is sent with its age. Above [`AGE_NOTE_EVERY`], so that a fresh report costs no extra byte.
+/// Age from which a message is sent with its age, so that a fresh message costs no extra byte.
 pub const AGE_SENT_MIN: Duration = Duration::from_secs(2);
 
 /// Number of round trips timed to each node in a survey. The shortest counts, since the others include queueing.

@@ -277,7 +277,7 @@ mod tests {
         let call = CallNo::new(1);
         let (method, name) = ("m".to_owned(), "e".to_owned());
         let owner = OwnerOrder { site_epoch: 1, lineage: 1, term: 1 };
-        let message = EventMessage { twin: 0, boot: Boot::new(1), seq: Seq::new(1), name, payload: payload.clone() };
+        let message = EventMessage::new(0, Boot::new(1), Seq::new(1), name, payload.clone());
         let answered = CallOutcome::Answered { status: 200, payload: payload.clone().into() };
         [
             Call { twin: twin.clone(), owner, call, method, payload: payload.clone().into(), timeout_ms: 1 }.into(),

@@ -9,6 +9,7 @@ use twin_core::alarm::Alarm;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Boot, Seq, Stay, Version};
 use twin_core::path::Path;
+use twin_core::provenance::Provenance;
 use twin_core::record;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
@@ -35,7 +36,7 @@ record! {
 record! {
     /// A state message, which covers the numbers `first..=last` of (stay, state class).
     ///
-    /// A message that has waited in its gateway has a sixth element: its age in milliseconds. Earlier nodes skip it.
+    /// A message that has waited, or does not come from the device itself, ends with its [`Provenance`], as an [`EventMessage`] does.
     #[derive(Clone, Debug, PartialEq)]
     pub struct StateMessage {
         /// Index into the table of twin ids.
@@ -116,6 +117,24 @@ record! {
         pub name: String,
         /// Payload.
         pub payload: Value,
+        /// The age in milliseconds, up to 2^32 - 1.
+        pub age_ms: u64 = 0,
+        /// Bit 0: the age is approximate; bits 1 to 7: the origin's code.
+        pub flags: u64 = 0,
+        /// The rest of the age.
+        pub excess_ms: u64 = 0,
+    }
+}
+
+impl EventMessage {
+    /// Creates a fresh event.
+    pub fn new(twin: u32, boot: Boot, seq: Seq, name: String, payload: Value) -> Self {
+        Self { twin, boot, seq, name, payload, age_ms: 0, flags: 0, excess_ms: 0 }
+    }
+
+    /// The event's age and origin.
+    pub fn provenance(&self) -> Provenance {
+        super::provenance::from_elements([self.age_ms, self.flags, self.excess_ms])
     }
 }
 

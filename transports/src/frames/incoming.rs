@@ -7,9 +7,11 @@ use twin_core::ids::TwinId;
 use twin_core::msgpack::{MalformedMsgpack, MsgpackReader};
 use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::path::Path;
+use twin_core::provenance::Provenance;
 use twin_core::report::{PackedOps, ReportError};
 
 use super::batch::WireBody;
+use super::provenance::from_elements;
 use super::record::{BadRecord, fields, skip};
 use crate::codec::FrameError;
 use crate::limits::BATCH_MESSAGES_MAX;
@@ -47,6 +49,8 @@ pub struct IncomingMessage {
     pub more: u64,
     /// The message's content.
     pub body: IncomingBody,
+    /// The message's age and origin.
+    pub provenance: Provenance,
 }
 
 /// Body of a message.
@@ -112,15 +116,13 @@ impl<'a> FrameBodyDecoder<'a> {
         }
         let stay = Stay { boot: Boot::new(reader.unsigned()?), counter: small(reader)? };
         let (first, more) = (Seq::new(reader.unsigned()?), reader.unsigned()?);
-        let mut body = self.body(reader)?;
-        if fields > 5 {
-            let age_ms = small(&mut MsgpackReader::new(reader.raw()?)).unwrap_or(0);
-            if let IncomingBody::Report(ops) = &mut body {
-                ops.provenance.age_ms = age_ms.into();
-            }
-            skip(reader, fields - 6)?;
+        let body = self.body(reader)?;
+        let mut elements = [0; 3];
+        for element in elements.iter_mut().take(fields - 5) {
+            *element = MsgpackReader::new(reader.raw()?).unsigned().unwrap_or(0);
         }
-        Ok(IncomingMessage { twin, stay, first, more, body })
+        skip(reader, fields.saturating_sub(5 + elements.len()))?;
+        Ok(IncomingMessage { twin, stay, first, more, body, provenance: from_elements(elements) })
     }
 
     fn body(&self, reader: &mut MsgpackReader<'a>) -> Result<IncomingBody, BatchDecodeError> {

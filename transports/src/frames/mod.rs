@@ -26,6 +26,7 @@ pub mod fleet;
 pub mod health;
 pub mod incoming;
 pub mod link;
+pub(crate) mod provenance;
 pub mod readings;
 mod record;
 pub mod session;

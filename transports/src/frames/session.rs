@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use twin_core::ids::{GatewayName, SiteId};
-use twin_core::numbers::{Boot, OutboxId, OwnerOrder};
+use twin_core::numbers::{Boot, OutboxId, OwnerOrder, WallTime};
 use twin_core::record;
 
 use super::health::Health;
@@ -110,6 +110,8 @@ record! {
         pub nodes: Vec<String> = Vec::new(),
         /// The node answers a [`FeatureRequest`](super::feature::FeatureRequest).
         pub feature_requests: bool = false,
+        /// The time on the node's wall clock, by which the gateway dates messages of its earlier boots.
+        pub time: Option<WallTime> = None,
     }
 }
 

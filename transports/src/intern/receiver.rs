@@ -8,6 +8,7 @@ use twin_core::ids::TwinId;
 use twin_core::msgpack::MalformedMsgpack;
 use twin_core::numbers::{Seq, Stay};
 use twin_core::path::Path;
+use twin_core::provenance::Provenance;
 use twin_core::report::{PackedReport, ReportError};
 
 use super::size::{path_weight_bytes, twin_weight_bytes};
@@ -75,7 +76,7 @@ pub enum ReceivedBody {
     /// Any other body of the twin-state class, or the note that alarms are lost.
     Other(StateBody),
     /// An alarm.
-    Alarm(Box<Alarm>),
+    Alarm(Box<Alarm>, Provenance),
 }
 
 impl From<StateBody> for ReceivedBody {
@@ -161,17 +162,19 @@ impl InternReceiver {
     }
 
     fn state(&self, message: IncomingMessage) -> Result<ReceivedState, InternError> {
-        let IncomingMessage { twin, stay, first, more, body } = message;
+        let IncomingMessage { twin, stay, first, more, body, provenance } = message;
         let last = first.get().checked_add(more).filter(|_| first.get() > 0);
         let last = last.map(Seq::new).ok_or(InternError::BadRange { first, more })?;
         let body = match body {
-            IncomingBody::Report(ops) => ReceivedBody::Report(PackedReport::over(self.paths.clone(), ops)?),
+            IncomingBody::Report(ops) => {
+                ReceivedBody::Report(PackedReport::over(self.paths.clone(), ops)?.with_provenance(provenance))
+            }
             IncomingBody::Other(WireBody::DesiredApplied(version)) => StateBody::DesiredApplied(version).into(),
             IncomingBody::Other(WireBody::DesiredRejected(path, version, reason)) => {
                 StateBody::DesiredRejected { path: self.path(path)?.clone(), version, reason }.into()
             }
             IncomingBody::Other(WireBody::Lost) => StateBody::Lost.into(),
-            IncomingBody::Other(WireBody::Alarm(alarm)) => ReceivedBody::Alarm(alarm),
+            IncomingBody::Other(WireBody::Alarm(alarm)) => ReceivedBody::Alarm(alarm, provenance),
             // A report whose map or key is not in its shortest form.
             IncomingBody::Other(WireBody::Report(_)) => {
                 return Err(ReportError::from(MalformedMsgpack::Expected("a report in its shortest encoding")).into());

@@ -5,7 +5,7 @@ use twin_core::path::Path;
 
 /// MessagePack's longest length prefix.
 const PREFIX_BYTES: usize = 5;
-/// A state or event message without its body: index, stay, numbers, array and map prefixes.
+/// A state or event message without its body: index, stay, numbers, provenance, array and map prefixes.
 pub(super) const MESSAGE_BYTES: usize = 64;
 /// A batch without its lists' elements: frame, number, list prefixes, trace context.
 pub(super) const BATCH_BYTES: usize = 256;

@@ -12,10 +12,12 @@ use twin_core::command::StateBody;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Seq, Stay};
 use twin_core::path::Path;
+use twin_core::provenance::Provenance;
 
 use super::size::{BATCH_BYTES, MESSAGE_BYTES, path_weight_bytes, twin_weight_bytes};
 use crate::codec::pack;
 use crate::frames::batch::{WireBody, WireOp};
+use crate::frames::provenance::elements;
 use crate::frames::session::StreamClass;
 use crate::limits::{BATCH_MESSAGES_MAX, FRAME_BYTES_MAX, INTERNED_BYTES_MAX, INTERNED_PATHS_MAX, INTERNED_TWINS_MAX};
 
@@ -69,8 +71,8 @@ pub struct BatchEncoder {
     added_twins: Vec<TwinId>,
     added_paths: Vec<Path>,
     added_bytes: usize,
-    /// See [`Self::set_age`].
-    age_ms: u32,
+    /// See [`Self::set_provenance`].
+    provenance: Provenance,
 }
 
 /// The table entries that must be added for a message.
@@ -97,13 +99,13 @@ impl BatchEncoder {
             added_twins: Vec::new(),
             added_paths: Vec::new(),
             added_bytes: 0,
-            age_ms: 0,
+            provenance: Provenance::default(),
         }
     }
 
-    /// Sets the age of the state messages that are pushed from now on. Zero is not sent.
-    pub fn set_age(&mut self, age_ms: u32) {
-        self.age_ms = if self.class == StreamClass::State { age_ms } else { 0 };
+    /// Sets the age and the origin of the messages that are pushed from now on. The default takes no bytes.
+    pub fn set_provenance(&mut self, provenance: Provenance) {
+        self.provenance = provenance;
     }
 
     /// Messages in the batch so far.
@@ -230,7 +232,9 @@ impl BatchEncoder {
 
     fn write(&mut self, stamp: &BatchMessageStamp<'_>, body: &[u8]) {
         let out = &mut self.messages;
-        pack::array(out, if self.age_ms > 0 { 6 } else { 5 });
+        let elements = elements(self.provenance);
+        let used = elements.iter().rposition(|element| *element != 0).map_or(0, |last| last + 1);
+        pack::array(out, 5 + used);
         pack::uint(out, u64::from(self.slots[stamp.slot as usize] - 1));
         if self.class == StreamClass::Telemetry {
             pack::uint(out, stamp.stay.boot.get());
@@ -243,8 +247,8 @@ impl BatchEncoder {
             pack::uint(out, stamp.last.get() - stamp.first.get());
         }
         out.extend_from_slice(body);
-        if self.age_ms > 0 {
-            pack::uint(out, u64::from(self.age_ms));
+        for element in &elements[..used] {
+            pack::uint(out, *element);
         }
         self.count += 1;
     }

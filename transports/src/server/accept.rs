@@ -335,6 +335,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             credit: session.first_credit,
             nodes: self.backend.gateway_addresses(),
             feature_requests: true,
+            time: self.backend.wall_time(),
         };
         let welcomed = async {
             writer.send(welcome).await.map_err(|error| LinkError::Lost(error.to_string()))?;

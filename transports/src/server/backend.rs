@@ -190,6 +190,11 @@ pub trait SessionBackend: Send + Sync + 'static {
         NodeLoad { budget_bytes: ADMITTED_BYTES_MAX as u64, fill_permille: 0 }
     }
 
+    /// The time on the node's wall clock. Gateways get it when a session begins.
+    fn wall_time(&self) -> Option<WallTime> {
+        None
+    }
+
     /// The `host:port` addresses at which gateways reach the cluster's nodes, this one included. Gateways get them when a session begins,
     /// and keep them. If empty, they know only the nodes in their options.
     fn gateway_addresses(&self) -> Vec<String> {

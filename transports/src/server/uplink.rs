@@ -168,8 +168,8 @@ impl UplinkStream {
             let bytes = weight::message_bytes(&body);
             let sender = session.sender(stay);
             let command = match body {
-                ReceivedBody::Alarm(alarm) => {
-                    TwinCommand::Alarm { sender, first, last, alarm: Some(alarm), provenance: <_>::default() }
+                ReceivedBody::Alarm(alarm, provenance) => {
+                    TwinCommand::Alarm { sender, first, last, alarm: Some(alarm), provenance }
                 }
                 ReceivedBody::Other(_) if alarms => {
                     TwinCommand::Alarm { sender, first, last, alarm: None, provenance: <_>::default() }
@@ -204,7 +204,7 @@ impl UplinkStream {
                 twin: self.tables.twin(message.twin).map_err(bad_index)?.clone(),
                 bytes: weight::event_bytes(&message.name, &message.payload),
                 command: TwinCommand::Event {
-                    provenance: <_>::default(),
+                    provenance: message.provenance(),
                     sender: session.sender(twin_core::numbers::Stay::default()),
                     boot: message.boot,
                     seq: message.seq,
@@ -256,7 +256,7 @@ impl UplinkStream {
 /// May a stream of this class carry it? A class is what its messages are numbered in.
 fn belongs(class: StreamClass, body: &ReceivedBody) -> bool {
     match body {
-        ReceivedBody::Alarm(_) => class == StreamClass::Alarms,
+        ReceivedBody::Alarm(..) => class == StreamClass::Alarms,
         ReceivedBody::Other(StateBody::Lost) => true,
         ReceivedBody::Report(_) | ReceivedBody::Other(_) => class == StreamClass::State,
     }

@@ -21,7 +21,7 @@ pub(super) fn message_bytes(body: &ReceivedBody) -> usize {
         // Stays as it came until it is applied.
         ReceivedBody::Report(report) => COMMAND_BYTES + report.size_bytes(),
         ReceivedBody::Other(body) => state_bytes(body),
-        ReceivedBody::Alarm(alarm) => event_bytes(&alarm.name, &alarm.payload),
+        ReceivedBody::Alarm(alarm, _) => event_bytes(&alarm.name, &alarm.payload),
     }
 }
 

@@ -42,7 +42,7 @@ fn twin() -> impl Strategy<Value = TwinId> {
 fn frame() -> impl Strategy<Value = Frame> {
     let event =
         (any::<u32>(), any::<u64>(), any::<u64>(), ".{0,10}", value()).prop_map(|(twin, boot, seq, name, payload)| {
-            EventMessage { twin, boot: Boot::new(boot), seq: Seq::new(seq), name, payload }
+            EventMessage::new(twin, Boot::new(boot), Seq::new(seq), name, payload)
         });
     let refusal = prop_oneof![
         Just(Refusal::Superseded),

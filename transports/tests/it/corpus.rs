@@ -58,7 +58,7 @@ fn frames() -> Vec<Frame> {
     let stay = Stay { boot: Boot::new(1), counter: 2 };
     let item = AttachItem { twin: twin.clone(), stay, saw: AttachmentNo::new(0), knows: Version::new(0) };
     let (boot, seq) = (Boot::new(1), Seq::new(1));
-    let event = EventMessage { twin: 0, boot, seq, name: "button".into(), payload: payload.clone() };
+    let event = EventMessage::new(0, boot, seq, "button".into(), payload.clone());
     let answered = CallOutcome::Answered { status: 200, payload: payload.clone().into() };
     vec![
         Open { class: StreamClass::State }.into(),

@@ -21,6 +21,7 @@ mod hostile;
 mod interning;
 mod node_cost;
 mod packets;
+mod provenance;
 mod readings;
 mod restart;
 mod server;

@@ -70,6 +70,16 @@ impl RulePhase {
         }
     }
 
+    /// Moves a running `for` back, if a report was measured before it began.
+    ///
+    /// The site's clock pauses during an outage of the cell, and the age of a report does not. The time that has been counted until `now` is
+    /// kept. A timer that ends a rule is not moved, which only delays the end.
+    pub(crate) fn rewind(&mut self, measured_at: SiteTime, now: SiteTime) {
+        if let Some(since) = self.since.filter(|since| !self.is_active && measured_at < *since) {
+            self.since = Some(measured_at.minus(now.since(since)));
+        }
+    }
+
     /// Makes the transition if it is due at `now`, and returns the time when it became due. `counts`: towards the flapping limit.
     pub(crate) fn advance(&mut self, conditions: Conditions, now: SiteTime, counts: bool) -> Option<SiteTime> {
         if let Some(quiet_since) = self.quiet_since {

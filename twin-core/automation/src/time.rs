@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 pub struct SiteTime(pub u64);
 
 impl SiteTime {
-    /// The time at which a site's clock starts. The age of any report can be subtracted from it.
-    pub const START: Self = Self(1 << 32);
+    /// The time at which a site's clock starts. The age of any report can be subtracted from it: 69 years.
+    pub const START: Self = Self(1 << 41);
 
     /// The time so many milliseconds later.
     pub const fn plus(self, ms: u64) -> Self {

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Semaphore, SetOnce};
 use tokio::time::timeout;
 use twin_automation::store::{DeviceAnswer, EditAuthor};
+use twin_core::time_text::parse_time;
 use twin_gateway::{MethodAnswer, Path, Severity, SourcePosition, TwinId, TwinLink};
 
 use super::edits;
@@ -22,7 +23,7 @@ use crate::edits::{send_answer, take_answer};
 use crate::limits::{BODY_BYTES_MAX, PATTERNS_MAX, REQUEST_TIMEOUT, STREAMS_MAX};
 use crate::subscriptions::TwinPatterns;
 use crate::twin_reader::TwinReader;
-use crate::twins::Object;
+use crate::twins::{Object, ReportPatch};
 
 pub(super) struct Api {
     pub(super) reader: TwinReader,
@@ -36,6 +37,7 @@ pub(super) struct Api {
 struct ReportBody {
     twin: String,
     reported: Object,
+    at: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -93,8 +95,10 @@ impl Api {
                 .await;
             }
             ("PATCH", ["v1", "twins", id, "reported"]) => {
-                let source = source_position(&query(&["source", "position"])?)?;
-                self.agent.wait().await.report(vec![(self.device(id)?, read(body).await?)], source).await?;
+                let query = query(&["source", "position", "at"])?;
+                let source = source_position(&query)?;
+                let report = (self.device(id)?, dated(read(body).await?, query.get("at").map(String::as_str))?);
+                self.agent.wait().await.report_patches(vec![report], source).await?;
                 return Ok(empty(StatusCode::ACCEPTED));
             }
             _ => query(&[])?,
@@ -152,8 +156,8 @@ impl Api {
                 let reports = read::<Vec<ReportBody>>(body)
                     .await?
                     .into_iter()
-                    .map(|report| Ok((self.device(&report.twin)?, report.reported)));
-                agent.report(reports.collect::<Result<_, Problem>>()?, None).await?;
+                    .map(|report| Ok((self.device(&report.twin)?, dated(report.reported, report.at.as_deref())?)));
+                agent.report_patches(reports.collect::<Result<_, Problem>>()?, None).await?;
             }
             ("POST", ["v1", "twins", id, "events", name]) => {
                 agent.event(&self.device(id)?, name, &read(body).await?).await?;
@@ -304,6 +308,19 @@ fn flag(query: &Query, name: &str) -> Result<bool, Problem> {
         Some("" | "true") => Ok(true),
         Some(_) => Err(Problem::bad_request(format!("query parameter {name:?} must be true or false"))),
     }
+}
+
+/// Dates a report by the time that its program gave. A time without an offset is refused: it may be the store's local time.
+fn dated(values: Object, at: Option<&str>) -> Result<ReportPatch, Problem> {
+    let parse = |text: &str| {
+        let has_offset = text.get("2026-12-24T".len()..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']));
+        parse_time(text).filter(|_| has_offset).ok_or_else(|| {
+            Problem::bad_request(
+                "\"at\" must be a time in RFC 3339, such as 2026-12-24T18:00:00Z; in a query, write + as %2B",
+            )
+        })
+    };
+    Ok(ReportPatch { measured_at: at.map(parse).transpose()?, ..ReportPatch::live(values) })
 }
 
 fn source_position(query: &Query) -> Result<Option<SourcePosition>, Problem> {

@@ -8,3 +8,4 @@ mod modbus;
 mod mqtt;
 mod offline;
 mod store;
+mod times;

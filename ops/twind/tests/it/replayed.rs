@@ -45,8 +45,7 @@ impl Recorded {
         };
         let (severity, raised_at) = (Severity::Major, WallTime::new(1));
         let alarm = Alarm { name: "door".into(), severity, raised_at, payload: "open".into() };
-        let event =
-            EventMessage { twin: 0, boot: Boot::new(1), seq: Seq::new(1), name: "button".into(), payload: true.into() };
+        let event = EventMessage::new(0, Boot::new(1), Seq::new(1), "button".into(), true.into());
         let events = EventBatch { batch: 1, reset: false, twins: vec![label()], messages: vec![event], trace: None };
         let on = |class, frames: Vec<Vec<u8>>| [bytes_of(Open { class }), frames.concat()].concat();
         let alarm = batch(1, vec![label()], vec![], message(1, WireBody::Alarm(Box::new(alarm))));

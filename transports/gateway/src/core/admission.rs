@@ -178,6 +178,15 @@ impl GatewayCore {
         self.used_bytes * 100 >= self.rules.cap_bytes * COALESCE_FROM_PERCENT
     }
 
+    /// Is the outbox fuller than this, even after rows were rewritten to make room?
+    pub(super) fn stays_above(&mut self, percent: u64) -> bool {
+        let is_above = |core: &Self| core.held_bytes() * 100 >= core.rules.cap_bytes * percent;
+        if is_above(self) {
+            self.rewrite(true);
+        }
+        is_above(self)
+    }
+
     /// Bytes counted against the cap: pending messages, plus settled ones that still occupy rows.
     fn held_bytes(&self) -> u64 {
         self.used_bytes + self.chunks.garbage_bytes()

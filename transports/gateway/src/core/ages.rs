@@ -1,112 +1,225 @@
-//! The ages of the messages in the outbox, from a sample of their append times.
+//! The times of the messages in the outbox, and the ages that they are sent with.
+//!
+//! A message has the machine's uptime, and its stamp names the run, which belongs to one of the machine's boots. Within the current boot
+//! an age is a difference of uptimes, whatever the wall clock says. [`super::boots`] places the earlier boots.
 
-use std::collections::VecDeque;
+use std::collections::HashMap;
 use std::time::Duration;
 
-use crate::limits::AGE_SENT_MIN;
-use crate::limits::{AGE_NOTE_EVERY, AGE_NOTES_MAX};
+use foldhash::fast::RandomState;
+use twin_core::clock::Clock;
+use twin_core::numbers::{Boot, WallTime};
+use twin_core::provenance::{Provenance, ReportOrigin};
 
-/// A sample of messages by key, with the times they were appended: none closer than [`AGE_NOTE_EVERY`] to the one
-/// before.
-///
-/// What was appended between two of them is taken for as old as the earlier one. When there are too many, the one goes whose
-/// neighbours are closest: of a backlog of an hour minutes are known, of one of a minute seconds.
+use crate::core::boots::{BootStart, place};
+use crate::limits::{
+    AGE_SENT_MIN, CLOCK_TOLERANCE_MS, GIVEN_TIME_AHEAD_MS_MAX, MACHINE_BOOTS_MAX, PLAUSIBLE_TIME_MS_MIN,
+    WALL_CLOCK_READ_EVERY,
+};
+use crate::outbox::format::{MachineBoot, MachineBootsRow, Measurement, MeasurementDetail, encode_record};
+use crate::outbox::lane::PendingMessage;
+
+/// The clocks that date messages, and the details of the few messages that have any.
 #[derive(Debug, Default)]
-pub(crate) struct MessageAges(VecDeque<(u64, Duration)>);
+pub(crate) struct MessageAges {
+    /// Oldest first. After [`Self::start`], the last is the current boot.
+    boots: Vec<MachineBoot>,
+    /// The start of each of `boots`.
+    starts: Vec<BootStart>,
+    /// The uptime minus the monotonic time, in milliseconds. Grows when the machine is suspended.
+    lead_ms: i64,
+    /// The monotonic time at which the wall clock is read again.
+    wall_due: Duration,
+    /// `boots` differs from the file's row.
+    is_unsaved: bool,
+    /// By the message's key.
+    details: HashMap<u64, MeasurementDetail, RandomState>,
+    /// The earliest run in which the time of a loaded message was read.
+    earliest_run: Option<Boot>,
+    ignored_times: u64,
+}
+
+fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
 
 impl MessageAges {
-    /// A message was appended. Its key is above those before it.
-    pub(crate) fn appended(&mut self, key: u64, now: Duration) {
-        if self.0.back().is_some_and(|(_, at)| now < *at + AGE_NOTE_EVERY) {
+    /// Takes the file's row. [`Self::load_message`] and [`Self::start`] follow.
+    pub(crate) fn load(row: MachineBootsRow) -> Self {
+        Self { boots: row.boots, ..Self::default() }
+    }
+
+    /// Takes the measurement of a message in the file, which this run stamped.
+    pub(crate) fn load_message(&mut self, key: u64, stamped_in: Boot, measurement: Measurement) {
+        let run = measurement.detail.run.unwrap_or(stamped_in);
+        self.earliest_run = Some(self.earliest_run.map_or(run, |earliest| earliest.min(run)));
+        if let Some(index) = self.boot_of(run) {
+            self.boots[index].last_ms = self.boots[index].last_ms.max(measurement.uptime_ms);
+        }
+        self.insert(key, measurement.detail);
+    }
+
+    /// Starts a run. Keeps the boots that date messages, or the dead letters from `letters_from` on.
+    pub(crate) fn start(&mut self, run: Boot, letters_from: Option<Boot>, clock: &dyn Clock) {
+        let (id, uptime) = clock.boot_id().zip(clock.uptime()).unzip();
+        let uptime_ms = uptime.map_or(0, millis);
+        let now = clock.monotonic();
+        self.lead_ms = uptime_ms - millis(now);
+        let first_ms = uptime_ms.unsigned_abs();
+        // A restored virtual machine has the same boot id at an earlier uptime.
+        let is_same =
+            |last: &MachineBoot| id.is_some() && last.id == id && last.last_ms <= first_ms + CLOCK_TOLERANCE_MS;
+        if !self.boots.last().is_some_and(is_same) {
+            self.boots.push(MachineBoot { id, first_run: run, first_ms, last_ms: first_ms, ..MachineBoot::default() });
+        }
+        let earliest_run = self.earliest_run.into_iter().chain(letters_from).min().unwrap_or(run);
+        let needed = self.boot_of(earliest_run).unwrap_or(0);
+        // The latest boot that connected gives the last known time for those after it.
+        let kept = self.boots[..=needed].iter().rposition(|boot| boot.cluster_start.is_some()).unwrap_or(needed);
+        self.boots.drain(..kept.max(self.boots.len().saturating_sub(MACHINE_BOOTS_MAX)));
+        self.read_clock(clock, now);
+        self.changed();
+    }
+
+    /// Follows a suspension of the machine, and a change of its wall clock.
+    pub(crate) fn read_clock(&mut self, clock: &dyn Clock, now: Duration) {
+        let has_id = self.boots.last().is_some_and(|boot| boot.id.is_some());
+        if has_id
+            && let Some(uptime) = clock.uptime()
+            && millis(uptime).abs_diff(millis(now) + self.lead_ms) > CLOCK_TOLERANCE_MS
+        {
+            // The monotonic time is read last, so a delay of this thread is not taken for a suspension.
+            self.lead_ms = self.lead_ms.max(millis(uptime) - millis(clock.monotonic()));
+        }
+        if now < self.wall_due {
             return;
         }
-        self.0.push_back((key, now));
-        if self.0.len() > AGE_NOTES_MAX {
-            let gap = |place: &usize| self.0[place + 1].1.saturating_sub(self.0[place - 1].1);
-            if let Some(place) = (1..self.0.len() - 1).min_by_key(gap) {
-                self.0.remove(place);
-            }
+        self.wall_due = now + WALL_CLOCK_READ_EVERY;
+        let uptime_ms = self.uptime_ms(clock.monotonic());
+        let wall_start = WallTime::new(clock.wall().get().saturating_sub_unsigned(uptime_ms));
+        let Some(boot) = self.boots.last_mut() else { return };
+        boot.last_ms = boot.last_ms.max(uptime_ms);
+        let is_synchronised = boot.is_synchronised || clock.is_synchronised();
+        let was_set = wall_start.get().abs_diff(boot.wall_start.get()) > CLOCK_TOLERANCE_MS;
+        if was_set || is_synchronised != boot.is_synchronised {
+            boot.wall_start = wall_start;
+            boot.is_synchronised = is_synchronised;
+            self.changed();
         }
     }
 
-    /// Forgets all ages once no message is left.
-    pub(crate) fn none_left(&mut self) {
-        self.0.clear();
+    /// Takes the time of a node, which dates all messages of this boot.
+    pub(crate) fn set_cluster_time(&mut self, time: WallTime, now: Duration) {
+        let start_ms = time.get().saturating_sub_unsigned(self.uptime_ms(now));
+        let Some(boot) = self.boots.last_mut() else { return };
+        let before = boot.cluster_start.replace(WallTime::new(start_ms));
+        self.is_unsaved |= before.is_none_or(|before| before.get().abs_diff(start_ms) > CLOCK_TOLERANCE_MS);
+        self.starts = place(&self.boots);
     }
 
-    /// The age to send with a message, in milliseconds; zero if it is fresh. A message from before this run is as old as the run.
-    pub(crate) fn to_send(&self, key: u64, now: Duration) -> u32 {
-        let since = match self.0.back() {
-            Some((newest, at)) if *newest <= key => *at,
-            _ => self
-                .0
-                .partition_point(|(noted, _)| *noted <= key)
-                .checked_sub(1)
-                .map_or(Duration::ZERO, |at| self.0[at].1),
-        };
-        let age = now.saturating_sub(since);
-        if age < AGE_SENT_MIN { 0 } else { u32::try_from(age.as_millis()).unwrap_or(u32::MAX) }
+    fn changed(&mut self) {
+        self.is_unsaved = true;
+        self.starts = place(&self.boots);
     }
 
-    /// The age of the message with this key, which is the oldest there is. One that was there before the first note was there when
-    /// this run began, at zero.
-    pub(crate) fn of_oldest(&mut self, key: u64, now: Duration) -> Duration {
-        while self.0.get(1).is_some_and(|(next, _)| *next <= key) {
-            self.0.pop_front();
+    /// Does the file lack a change of the boots?
+    pub(crate) fn is_unsaved(&self) -> bool {
+        self.is_unsaved
+    }
+
+    /// Returns the row for the next commit, if it has changed.
+    pub(crate) fn take_unsaved(&mut self) -> Option<Vec<u8>> {
+        std::mem::take(&mut self.is_unsaved).then(|| encode_record(&MachineBootsRow { boots: self.boots.clone() }))
+    }
+
+    /// The machine's uptime at a monotonic time, in milliseconds.
+    pub(crate) fn uptime_ms(&self, now: Duration) -> u64 {
+        u64::try_from(millis(now) + self.lead_ms).unwrap_or(0)
+    }
+
+    /// Returns a program's time of measurement, or counts it as ignored. Without a trusted clock, whether it is ahead is decided when
+    /// the message is sent.
+    pub(crate) fn checked(&mut self, given: WallTime, uptime_ms: u64) -> Option<WallTime> {
+        let trusted = |boot: &MachineBoot| boot.cluster_start.or(boot.is_synchronised.then_some(boot.wall_start));
+        let start = self.boots.last().and_then(trusted);
+        let is_valid = given.get() >= PLAUSIBLE_TIME_MS_MIN
+            && start.is_none_or(|start| !is_ahead(given, start.get().saturating_add_unsigned(uptime_ms)));
+        self.ignored_times += u64::from(!is_valid);
+        is_valid.then_some(given)
+    }
+
+    /// The number of programs' times that were ignored in this run.
+    pub(crate) fn ignored_times(&self) -> u64 {
+        self.ignored_times
+    }
+
+    /// Keeps the detail of a message that the outbox has taken.
+    pub(crate) fn insert(&mut self, key: u64, detail: MeasurementDetail) {
+        if detail != MeasurementDetail::default() {
+            self.details.insert(key, detail);
         }
-        let since = self.0.front().filter(|(first, _)| *first <= key).map_or(Duration::ZERO, |(_, at)| *at);
-        now.saturating_sub(since)
+    }
+
+    /// Forgets a message that has left the outbox.
+    pub(crate) fn remove(&mut self, key: u64) {
+        if !self.details.is_empty() {
+            self.details.remove(&key);
+        }
+    }
+
+    /// The time and the origin of a message, as the file has them.
+    pub(crate) fn measurement(&self, message: &PendingMessage) -> Measurement {
+        Measurement {
+            uptime_ms: message.uptime_ms,
+            detail: self.details.get(&message.key).copied().unwrap_or_default(),
+        }
+    }
+
+    /// The age and the origin to send with a message.
+    pub(crate) fn provenance(&mut self, message: &PendingMessage, now: Duration) -> Provenance {
+        let (start, uptime_ms) = self.taken_at(message);
+        let mut measured_ms = start.at_ms.saturating_add_unsigned(uptime_ms);
+        let mut provenance = Provenance { is_approximate: start.is_approximate, ..Provenance::default() };
+        if let Some(detail) = self.details.get_mut(&message.key) {
+            let latest_ms = start.latest_ms.saturating_add_unsigned(uptime_ms);
+            self.ignored_times += u64::from(detail.given.take_if(|given| is_ahead(*given, latest_ms)).is_some());
+            measured_ms = detail.given.map_or(measured_ms, WallTime::get);
+            provenance.is_approximate = detail.is_merged || (start.is_approximate && detail.given.is_none());
+            provenance.origin = ReportOrigin::from_code(detail.origin);
+        }
+        let age_ms = self.ms_since(measured_ms, now);
+        Provenance { age_ms: if Duration::from_millis(age_ms) < AGE_SENT_MIN { 0 } else { age_ms }, ..provenance }
+    }
+
+    /// The time since the outbox first took a message, in milliseconds.
+    pub(crate) fn waited_ms(&self, message: &PendingMessage, now: Duration) -> u64 {
+        let (start, uptime_ms) = self.taken_at(message);
+        self.ms_since(start.at_ms.saturating_add_unsigned(uptime_ms), now)
+    }
+
+    /// The start of the boot in which the outbox took a message, and the uptime then. A message from before all known boots, as in an
+    /// outbox of format 3, gets the start of the first known run.
+    fn taken_at(&self, message: &PendingMessage) -> (BootStart, u64) {
+        match self.boot_of(self.measurement(message).detail.run.unwrap_or(message.stay.boot)) {
+            Some(index) => (self.starts[index], message.uptime_ms),
+            None => (BootStart { is_approximate: true, ..self.starts[0] }, self.boots[0].first_ms),
+        }
+    }
+
+    /// The time by the cluster's clock, or by the machine's wall clock until a node has told its time.
+    pub(crate) fn time(&self, now: Duration) -> WallTime {
+        WallTime::new(self.starts.last().map_or(0, |start| start.at_ms).saturating_add_unsigned(self.uptime_ms(now)))
+    }
+
+    fn ms_since(&self, time_ms: i64, now: Duration) -> u64 {
+        u64::try_from(self.time(now).get().saturating_sub(time_ms)).unwrap_or(0)
+    }
+
+    fn boot_of(&self, run: Boot) -> Option<usize> {
+        self.boots.iter().rposition(|boot| boot.first_run <= run)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const fn s(seconds: u64) -> Duration {
-        Duration::from_secs(seconds)
-    }
-
-    #[test]
-    fn the_oldest_message_is_as_old_as_the_note_before_it() {
-        let mut ages = MessageAges::default();
-        let appended = |key| s(100) + Duration::from_millis(100 * key);
-        for key in 10..600 {
-            ages.appended(key, appended(key));
-        }
-        // Notes are a second apart, so the age is at most that much too high.
-        for key in [10, 499, 500, 599] {
-            let (age, real) = (ages.of_oldest(key, s(300)), s(300).saturating_sub(appended(key)));
-            assert!(age >= real && age < real + AGE_NOTE_EVERY, "{key}: {age:?} is not about {real:?}");
-        }
-        ages.none_left();
-        ages.appended(700, s(299));
-        assert_eq!(ages.of_oldest(700, s(300)), s(1));
-        assert_eq!(MessageAges::default().of_oldest(7, s(30)), s(30), "from before this run");
-        let mut later = MessageAges::default();
-        later.appended(5, s(20));
-        assert_eq!(later.of_oldest(3, s(30)), s(30), "likewise, with others after it");
-    }
-
-    #[test]
-    fn only_a_message_that_has_waited_is_sent_with_an_age() {
-        let mut ages = MessageAges::default();
-        for (key, at) in [(10, 100), (20, 160), (30, 299)] {
-            ages.appended(key, s(at));
-        }
-        assert_eq!([3, 10, 19, 25, 31].map(|key| ages.to_send(key, s(300))), [300_000, 200_000, 200_000, 140_000, 0]);
-    }
-
-    #[test]
-    fn notes_have_a_bound_and_old_ages_stay_about_right() {
-        let mut ages = MessageAges::default();
-        for key in (0..100_000).step_by(20) {
-            ages.appended(key, s(key));
-        }
-        assert!(ages.0.len() <= AGE_NOTES_MAX, "{}", ages.0.len());
-        for key in [1, 50_000, 99_000] {
-            let (age, real) = (ages.of_oldest(key, s(100_000)).as_secs(), 100_000 - key);
-            assert!(age >= real && age <= real + 100_000 / 16, "{key}: {age} is not about {real}");
-        }
-    }
+fn is_ahead(given: WallTime, now_ms: i64) -> bool {
+    given.get() > now_ms.saturating_add(GIVEN_TIME_AHEAD_MS_MAX)
 }

@@ -5,19 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use twin_core::command::StateBody;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Seq, Stay};
 
 use crate::core::admission::AppendError;
 use crate::core::twin::DeviceState;
 use crate::core::{GatewayCore, TwinIndex, lane_of};
-use crate::limits::{COALESCE_NEIGHBOURS_MAX, FLASH_GATHER_MAX, MESSAGE_OVERHEAD_BYTES, NEAR_ACK_MAX, PATIENCE_MIN};
-use crate::outbox::body::{Body, decode_body, encode_body};
-use crate::outbox::chunks::{ChunkIndex, RemovalReason};
-use crate::outbox::coalesce::coalesce;
+use crate::limits::{FLASH_GATHER_MAX, MESSAGE_OVERHEAD_BYTES, NEAR_ACK_MAX, PATIENCE_MIN};
+use crate::outbox::body::{Body, encode_body};
+use crate::outbox::chunks::ChunkIndex;
 use crate::outbox::dictionary::{DictionaryLengthNeeded, PathDictionary};
-use crate::outbox::format::Class;
+use crate::outbox::format::{Class, Measurement};
 use crate::outbox::lane::PendingMessage;
 use crate::outbox::queue::{DurabilityPromise, OutboxWrite};
 use crate::outbox::row;
@@ -42,6 +40,8 @@ pub(crate) struct MessageDraft {
     /// How much of the dictionary of paths the body needs.
     pub(crate) paths: DictionaryLengthNeeded,
     pub(crate) source: Option<(Arc<str>, u64)>,
+    /// The origin, and the program's own time. Only a replayed message has its uptime already.
+    pub(crate) measurement: Measurement,
     /// Found at admission.
     index: Option<TwinIndex>,
 }
@@ -80,7 +80,15 @@ impl MessageDrafts {
         paths: DictionaryLengthNeeded,
         source: Option<(Arc<str>, u64)>,
     ) {
-        self.items.push(MessageDraft { twin, class, end: self.bodies.len(), paths, source, index: None });
+        let measurement = Measurement::default();
+        self.items.push(MessageDraft { twin, class, end: self.bodies.len(), paths, source, measurement, index: None });
+    }
+
+    /// Sets the time and the origin of the last message.
+    pub(crate) fn set_measurement(&mut self, measurement: Measurement) {
+        if let Some(last) = self.items.last_mut() {
+            last.measurement = measurement;
+        }
     }
 
     /// Are all drafts alarms, for which a share of the cap is kept?
@@ -160,22 +168,31 @@ impl GatewayCore {
         let mut last_chunk = None;
         let mut all_sent = true;
         let mut begin = 0;
-        for draft in drafts.items {
+        let uptime_ms = self.ages.uptime_ms(now);
+        let mut merged = Vec::new();
+        for mut draft in drafts.items {
             let index = match draft.index.or_else(|| self.by_id.get(&draft.twin).copied()) {
                 Some(index) => index,
-                None => self.add_twin(DeviceState::new(draft.twin)),
+                None => self.add_twin(DeviceState::new(draft.twin.clone())),
             };
             if !drafts.replayed {
                 self.twins[index as usize].stays.heard(now);
+                let detail = &mut draft.measurement.detail;
+                detail.given = detail.given.and_then(|given| self.ages.checked(given, uptime_ms));
+                draft.measurement.uptime_ms = uptime_ms;
             }
             let body = &drafts.bodies[begin..draft.end];
             begin = draft.end;
-            let (stamped, chunk) = self.append_one(index, draft.class, body, draft.paths, draft.source, now);
+            let coalesced = self.counters.coalesced;
+            let (stamped, chunk) = self.append_one(index, draft, body, now);
+            if self.counters.coalesced > coalesced {
+                merged.push(index);
+            }
             appended.stamped.push(stamped);
             if last_chunk.replace(chunk) != Some(chunk) {
                 self.chunks.promise(chunk).into_iter().for_each(|promise| appended.promises.push(promise));
             }
-            all_sent &= self.twins[index as usize].queued[lane_of(draft.class)];
+            all_sent &= self.twins[index as usize].queued[lane_of(stamped.class)];
         }
         if !all_sent && self.flash.scarcity() > 0.0 {
             self.writes.hasten(now + patience.min(FLASH_GATHER_MAX));
@@ -183,6 +200,7 @@ impl GatewayCore {
             self.writes.urge();
         }
         self.wakes.writer = true;
+        self.announce_gaps(merged, now);
         Ok(appended)
     }
 
@@ -222,12 +240,11 @@ impl GatewayCore {
     fn append_one(
         &mut self,
         index: TwinIndex,
-        class: Class,
+        draft: MessageDraft,
         body: &[u8],
-        paths: DictionaryLengthNeeded,
-        source: Option<(Arc<str>, u64)>,
         now: Duration,
     ) -> (MessageStamp, ChunkIndex) {
+        let MessageDraft { class, paths, source, mut measurement, .. } = draft;
         let boot = self.boot;
         let twin = &mut self.twins[index as usize];
         let (stay, number) = match class {
@@ -245,15 +262,24 @@ impl GatewayCore {
             }
         };
         let mut merged = None;
-        if self.merges() && class == Class::State {
-            merged = self.coalesced(index, stay, number, body);
+        if class == Class::State && self.merges_reports_of(index) {
+            merged = self.coalesced(index, (stay, number), measurement.detail.origin, body);
+            measurement.detail.is_merged |= merged.is_some();
         }
         let (first, body, paths) =
             merged.as_ref().map_or((number, body, paths), |merged| (merged.first, &*merged.body, merged.paths));
         let key = self.next_key;
         self.next_key += 1;
-        self.ages.appended(key, now);
-        let stamp = row::StoredStamp { twin: &self.twins[index as usize].id, stay, first, last: number, class, paths };
+        self.ages.insert(key, measurement.detail);
+        let stamp = row::StoredStamp {
+            twin: &self.twins[index as usize].id,
+            stay,
+            first,
+            last: number,
+            class,
+            paths,
+            measurement,
+        };
         let laid = self.chunks.push(key, &stamp, body, &mut self.writes);
         // A merged message is never sent before it is durable: a crash would bring back what it replaced, and numbers that went
         // out with one content would go out with another.
@@ -275,6 +301,7 @@ impl GatewayCore {
             stay,
             first,
             last: number,
+            uptime_ms: measurement.uptime_ms,
             batch: 0,
             sent: false,
             hold,
@@ -290,46 +317,4 @@ impl GatewayCore {
         }
         (MessageStamp { twin: index, class, stay, number }, laid.chunk)
     }
-
-    /// Near the cap, merges a report with the unsent ones right before it. The merged message covers all their numbers, which
-    /// is how a start after a crash knows that they are in it.
-    fn coalesced(&mut self, index: TwinIndex, stay: Stay, number: Seq, body: &[u8]) -> Option<CoalescedReport> {
-        let lane = lane_of(Class::State);
-        let joins =
-            |before: &&PendingMessage, first: Seq| !before.sent && before.stay == stay && before.last.next() == first;
-        self.twins[index as usize].lanes[lane].last_unsent().filter(|before| joins(before, number))?;
-        let decoded = decode_body(Class::State, body, &self.dictionary.read()).ok()?;
-        let Body::State(StateBody::Report(mut ops)) = decoded else { return None };
-        let mut first = number;
-        let mut replaced = 0;
-        while replaced < COALESCE_NEIGHBOURS_MAX {
-            let Some(before) =
-                self.twins[index as usize].lanes[lane].last_unsent().filter(|b| joins(b, first)).cloned()
-            else {
-                break;
-            };
-            // Most of a long backlog is on disk only; near the cap a read under the lock is the smaller evil.
-            let Some(Body::State(StateBody::Report(older))) = self.body_of(Class::State, &before) else { break };
-            let Some(merged) = coalesce(&older, &ops) else { break };
-            ops = merged;
-            first = before.first;
-            let Some(gone) = self.twins[index as usize].lanes[lane].pop_unsent_back() else { break };
-            self.forget(&gone, RemovalReason::Merged);
-            self.counters.coalesced += 1;
-            replaced += 1;
-        }
-        if replaced == 0 {
-            return None;
-        }
-        let mut body = Vec::new();
-        let paths = encode_body(&Body::State(StateBody::Report(ops)), &mut self.dictionary.write(), &mut body);
-        Some(CoalescedReport { first, body, paths })
-    }
-}
-
-/// A report merged with those before it.
-struct CoalescedReport {
-    first: Seq,
-    body: Vec<u8>,
-    paths: DictionaryLengthNeeded,
 }

@@ -1,7 +1,7 @@
 //! Listing, replaying and discarding dead letters, for the gateway's owner.
 //!
-//! A replay is a new message: it gets the next number of the device's present stay, so the node takes it for what the device says
-//! now. **At most once**: the letter is removed in the commit that the new message is in, and the message is not sent before that is
+//! A replay is a new message: it gets the next number of the device's present stay, and keeps its time and its
+//! origin. **At most once**: the letter is removed in the commit that the new message is in, and the message is not sent before that is
 //! durable. So after a crash there is either the letter and no message, or the message and no letter.
 
 use std::sync::Arc;
@@ -181,6 +181,7 @@ impl GatewayCore {
         self.no_write(!state).map_or(Ok(()), Err)?;
         let mut drafts = MessageDrafts::one(letter.twin.clone(), body, &self.dictionary);
         drafts.replayed = true;
+        drafts.set_measurement(self.dead.measurement(id).unwrap_or_default());
         let appended = self.append(drafts, now).map_err(|(error, _)| error)?;
         self.dead.remove(id);
         let write = self.unbury(vec![id.0]);

@@ -3,16 +3,18 @@
 //! [`append`] takes what the application says, if [`admission`] lets it, [`attaching`] brings stays to the node, [`sending`] makes batches and takes
 //! their answers, [`refusals`] decides what becomes of what was refused, [`dead_letters`] what its owner does with it, [`desired`] keeps the way down. [`twin`] is one device;
 //! [`ready`] says what may happen to it next, [`unwritten`] what is taken while nothing can be written, [`waits`] why something takes long, [`window`] how much an alarm
-//! waits for.
+//! waits for. [`ages`] and [`boots`] date the messages, and [`merging`] makes room.
 
 pub(crate) mod admission;
 pub(crate) mod ages;
 pub(crate) mod append;
 pub(crate) mod attaching;
+mod boots;
 pub(crate) mod calls;
 pub(crate) mod counters;
 pub(crate) mod dead_letters;
 pub(crate) mod desired;
+pub(crate) mod merging;
 pub(crate) mod ready;
 pub(crate) mod refusals;
 pub(crate) mod report_status;
@@ -31,6 +33,7 @@ use std::time::Duration;
 
 use foldhash::fast::RandomState;
 use parking_lot::RwLock;
+use twin_core::clock::Clock;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Boot, OutboxId, OwnerOrder, Seq, Stay};
 use twin_core::refusal::Refusal;
@@ -41,6 +44,7 @@ use twin_transports::frames::session::FirstCredit;
 use crate::core::ages::MessageAges;
 use crate::core::counters::Counters;
 use crate::core::dead_letters::ROLLED_BACK;
+use crate::core::merging::ReadingsGap;
 use crate::core::refusals::stand_in;
 use crate::core::sending::{AckLatency, InFlightBatch};
 use crate::core::twin::DeviceState;
@@ -52,7 +56,7 @@ use crate::outbox::dead_letters::DeadLetters;
 use crate::outbox::dictionary::PathDictionary;
 use crate::outbox::file::OpenedOutbox;
 use crate::outbox::flash::FlashWriteBudget;
-use crate::outbox::format::{Class, FlashRow, OutboxMeta, encode_record};
+use crate::outbox::format::{Class, FlashRow, Measurement, OutboxMeta, encode_record};
 use crate::outbox::lane::PendingMessage;
 use crate::outbox::load::OpenedChunk;
 use crate::outbox::queue::{CommitExtent, OutboxWrite, OutboxWriteBatch, WriteQueue};
@@ -155,7 +159,9 @@ pub(crate) struct GatewayCore {
     received: VecDeque<TwinIndex>,
     pub(crate) call_results: VecDeque<CallResult>,
     heartbeats: u64,
-    ages: MessageAges,
+    pub(crate) ages: MessageAges,
+    /// The devices whose reports are merged last.
+    monitored: HashMap<TwinId, ReadingsGap, RandomState>,
     /// How many devices waited when the log last said so.
     waits_told: usize,
     /// Health data about the machine, supplied by the application.
@@ -183,7 +189,7 @@ pub(crate) const fn lane_of(class: Class) -> usize {
 
 impl GatewayCore {
     /// Builds the core from an opened outbox file.
-    pub(crate) fn new(opened: OpenedOutbox, rules: CoreSettings, random: u64) -> Self {
+    pub(crate) fn new(opened: OpenedOutbox, rules: CoreSettings, random: u64, clock: &dyn Clock) -> Self {
         let mut core = Self {
             flash: FlashWriteBudget::load(rules.flash_bytes_per_day, opened.content.flash_left_bytes),
             unwritten: false,
@@ -234,7 +240,8 @@ impl GatewayCore {
             received: VecDeque::new(),
             call_results: VecDeque::new(),
             heartbeats: 0,
-            ages: MessageAges::default(),
+            ages: MessageAges::load(opened.content.boots),
+            monitored: HashMap::default(),
             waits_told: 0,
             health: GatewayHealth::default(),
             random,
@@ -246,6 +253,7 @@ impl GatewayCore {
         for chunk in opened.content.chunks {
             core.load(chunk);
         }
+        core.ages.start(core.boot, core.dead.earliest_run(), clock);
         core
     }
 
@@ -276,12 +284,18 @@ impl GatewayCore {
                 stay: header.stay,
                 first: header.first,
                 last: Seq::new(header.first.get() + header.more),
+                uptime_ms: header.uptime_ms,
                 batch: 0,
                 // It may have been sent before the restart.
                 sent: true,
                 hold: 0,
                 stand_in: lost_code(note.as_ref(), laid.place).map(|code| stand_in(header.class, &code)),
             };
+            self.ages.load_message(
+                key,
+                header.stay.boot,
+                Measurement { uptime_ms: header.uptime_ms, detail: header.detail },
+            );
             self.chunks.load_message(chunk, laid.place, message.row_bytes);
             self.used_bytes += message.weight();
             self.messages += 1;
@@ -326,6 +340,7 @@ impl GatewayCore {
         }
         self.used_bytes -= gone.weight();
         self.messages -= 1;
+        self.ages.remove(gone.key);
         self.chunks.done(gone.chunk, gone.key, gone.row_bytes, left, &mut self.writes);
         self.wakes.writer = true;
         self.wakes.room = true;
@@ -333,7 +348,12 @@ impl GatewayCore {
 
     /// Is there anything for the writer that has no time of its own by which it is written?
     pub(crate) fn has_lazy_writes(&self) -> bool {
-        self.writes.has_lazy() || self.chunks.is_stale()
+        self.writes.has_lazy() || self.chunks.is_stale() || self.are_boots_due()
+    }
+
+    /// Does the file have messages, but lack a change of the clocks that date them? Otherwise that change waits for another write.
+    fn are_boots_due(&self) -> bool {
+        self.ages.is_unsaved() && self.chunks.oldest_is_durable(self.writes.durable())
     }
 
     /// Takes the writes for the writer's next commit; with `notes`, also the notes that could wait.
@@ -345,6 +365,12 @@ impl GatewayCore {
         }
         let mut writes = self.writes.take(upto);
         writes.extend(self.chunks.notes(notes, upto));
+        // **Invariant:** a boot is in the file no later than its first message.
+        if (!writes.is_empty() || (notes && self.are_boots_due()))
+            && let Some(row) = self.ages.take_unsaved()
+        {
+            writes.push(OutboxWrite::Boots { row });
+        }
         if !writes.is_empty()
             && let Some(left_bytes) = self.flash.next_filed()
         {

@@ -14,7 +14,7 @@ use crate::core::{CLASSES, GatewayCore, TwinIndex, lane_of};
 use crate::limits::{REATTACH_AFTER, RETRY_AFTER_MAX, UNREGISTERED_RETRY};
 use crate::outbox::body::{Body, decode_body, encode_body};
 use crate::outbox::chunks::RemovalReason;
-use crate::outbox::dead_letters::{DeadLetter, DeadLetterId};
+use crate::outbox::dead_letters::{DeadLetter, DeadLetterId, encode_letter};
 use crate::outbox::dictionary::PathDictionary;
 use crate::outbox::format::{Class, encode_record};
 use crate::outbox::lane::{LostPlaceholder, PendingMessage};
@@ -248,8 +248,9 @@ impl GatewayCore {
             message: refusal.to_string(),
             body: self.body_of(class, pending),
         };
-        let row = encode_record(&letter);
-        let buried = self.dead.bury(letter, row.len());
+        let measurement = self.ages.measurement(pending);
+        let row = encode_letter(&letter, measurement);
+        let buried = self.dead.bury(letter, measurement, row.len());
         let dropped = !buried.dropped_keys.is_empty();
         self.writes.push(OutboxWrite::Bury { key: buried.key, row, dropped_keys: buried.dropped_keys });
         if dropped {

@@ -59,11 +59,9 @@ impl GatewayCore {
         let (elsewhere, unregistered) = self.tell_waits(now);
         let (attached, ..) = self.count_attached();
         self.heartbeats += 1;
-        let oldest = self.chunks.oldest_key().filter(|_| self.messages() > 0);
-        if oldest.is_none() {
-            self.ages.none_left();
-        }
-        let oldest = oldest.map(|key| self.ages.of_oldest(key, now).as_millis() as u64);
+        let lanes = self.twins.iter().flat_map(|twin| &twin.lanes);
+        let firsts = lanes.filter_map(|lane| lane.iter().find(|message| message.key != 0));
+        let oldest = firsts.map(|message| self.ages.waited_ms(message, now)).max();
         let count = |devices| Some(u16::try_from(devices).unwrap_or(u16::MAX));
         let mut health = Health {
             oldest_message_ms: oldest,

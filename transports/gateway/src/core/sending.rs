@@ -6,12 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Boot, Seq, Stay};
+use twin_core::provenance::Provenance;
 use twin_core::refusal::Refusal;
 use twin_transports::credit::CreditAllowance;
 use twin_transports::limits::{
     BATCH_MESSAGES_MAX, BATCHES_IN_FLIGHT_MAX, CREDIT_WINDOW_BYTES_MIN, MESSAGE_CREDIT_BYTES,
 };
 
+use crate::core::merging::ReadingsGap;
 use crate::core::window::SendWindow;
 use crate::core::{CLASSES, GatewayCore, LANES, SessionState, TwinIndex, lane_of};
 use crate::limits::{
@@ -63,8 +65,8 @@ pub(crate) struct OutgoingMessage {
     pub(crate) slot: TwinIndex,
     /// How much of the dictionary of paths the body needs.
     pub(crate) paths: DictionaryLengthNeeded,
-    /// See [`MessageAges::to_send`](super::ages::MessageAges::to_send).
-    pub(crate) age_ms: u32,
+    /// The message's age and origin.
+    pub(crate) provenance: Provenance,
     /// `None`: it is on disk only.
     pub(crate) body: Option<Bytes>,
 }
@@ -152,7 +154,11 @@ impl GatewayCore {
                     filed: (self.chunks.key(pending.chunk).unwrap_or(0), key),
                     slot: index,
                     paths: if pending.stand_in.is_some() { 0 } else { pending.paths },
-                    age_ms: self.ages.to_send(key, now),
+                    provenance: if pending.stand_in.is_some() {
+                        Provenance::default()
+                    } else {
+                        self.ages.provenance(pending, now)
+                    },
                     body,
                 });
             }
@@ -349,6 +355,7 @@ impl GatewayCore {
         for class in CLASSES {
             self.credit[lane_of(class)] = CreditAllowance::new(first(class));
         }
+        self.monitored.values_mut().for_each(|gap| *gap = ReadingsGap::None);
         self.session_refusal = None;
         self.session_failure = None;
         self.owner = session.owner;

@@ -12,7 +12,7 @@ use twin_core::value::Value;
 use super::Gateway;
 use crate::core::admission::AppendError;
 use crate::core::append::{AppendedMessages, MessageDrafts};
-use crate::draft::{self, Report};
+use crate::draft::{self, Observation, Report};
 use crate::error::ReportError;
 use crate::limits::{RETRY_AFTER_MAX, UNCOMMITTED_BYTES_MAX};
 use crate::outbox::body::Body;
@@ -66,6 +66,26 @@ impl Gateway {
     pub async fn report_all(&self, reports: Vec<Report>) -> Result<Receipts, ReportError> {
         let drafts = self.drafted(reports)?;
         self.append(drafts, self.running.wait_at_cap).await
+    }
+
+    /// Like [`Gateway::report_all`], for reports with their own time of measurement, or with values that do not come from the device itself.
+    pub async fn report_observations(&self, observations: Vec<Observation>) -> Result<Receipts, ReportError> {
+        let mut drafts = MessageDrafts::with_capacity(observations.len());
+        for observation in observations {
+            observation.draft(&self.shared.dictionary, &mut drafts)?;
+        }
+        self.append(drafts, self.running.wait_at_cap).await
+    }
+
+    /// Returns how many times of measurement were ignored since the gateway was opened; see [`Observation::measured_at`].
+    pub fn ignored_times(&self) -> u64 {
+        self.shared.core.lock().ages.ignored_times()
+    }
+
+    /// Sets whether every reading of a device matters, as for a rule or a series. In a nearly full outbox, the reports of monitored devices
+    /// are merged last, and the device then gets the alarm [`MERGED_ALARM`](crate::MERGED_ALARM). The setting is not stored.
+    pub fn set_monitored(&self, twin: &TwinId, is_monitored: bool) -> Result<(), ReportError> {
+        Ok(self.shared.core.lock().set_monitored(twin, is_monitored)?)
     }
 
     /// Prepares the `reported` property at a JSON pointer for use in [`Update`]s.
@@ -191,6 +211,7 @@ impl Gateway {
                 if core.writes.queued_bytes() > UNCOMMITTED_BYTES_MAX && core.failure().is_none() {
                     return None;
                 }
+                core.ages.read_clock(&*self.shared.clock, now);
                 match core.append(drafts.take()?, now) {
                     Ok(appended) => Some(Ok(appended)),
                     Err((error @ AppendError::FlashBudget { .. }, back)) => {

@@ -7,9 +7,11 @@ use twin_core::numbers::Seq;
 use twin_core::path::Path;
 
 use crate::outbox::body::{decode_body, encode_body};
-use crate::outbox::dead_letters::DeadLetter;
+use crate::outbox::dead_letters::{decode_letter, encode_letter};
 use crate::outbox::dictionary::PathDictionary;
-use crate::outbox::format::{DeadLettersRow, FlashRow, MessageOutcomesRow, OutboxMeta, TwinRow, encode_record};
+use crate::outbox::format::{
+    DeadLettersRow, FlashRow, MachineBootsRow, Measurement, MessageOutcomesRow, OutboxMeta, TwinRow, encode_record,
+};
 use crate::outbox::row::{StoredStamp, decode_header, messages, push};
 
 /// The kinds of rows, in the order of their numbers.
@@ -24,11 +26,21 @@ pub(crate) enum RowKind {
     Meta,
     Flash,
     DeadLetters,
+    Boots,
 }
 
 impl RowKind {
-    const ALL: [Self; 8] =
-        [Self::Path, Self::Chunk, Self::Note, Self::Twin, Self::DeadLetter, Self::Meta, Self::Flash, Self::DeadLetters];
+    const ALL: [Self; 9] = [
+        Self::Path,
+        Self::Chunk,
+        Self::Note,
+        Self::Twin,
+        Self::DeadLetter,
+        Self::Meta,
+        Self::Flash,
+        Self::DeadLetters,
+        Self::Boots,
+    ];
 }
 
 /// Bytes before a row: its kind, and its length.
@@ -48,10 +60,13 @@ pub fn outbox_rows_again(bytes: &[u8]) -> Option<Vec<u8>> {
             RowKind::Chunk => chunk_again(row, &mut dictionary)?,
             RowKind::Note => record_again::<MessageOutcomesRow>(row)?,
             RowKind::Twin => record_again::<TwinRow>(row)?,
-            RowKind::DeadLetter => record_again::<DeadLetter>(row)?,
+            RowKind::DeadLetter => {
+                decode_letter(row).ok().map(|(letter, measurement)| encode_letter(&letter, measurement))?
+            }
             RowKind::Meta => record_again::<OutboxMeta>(row)?,
             RowKind::Flash => record_again::<FlashRow>(row)?,
             RowKind::DeadLetters => record_again::<DeadLettersRow>(row)?,
+            RowKind::Boots => record_again::<MachineBootsRow>(row)?,
         };
         put(&mut others, kind, &again);
     }
@@ -99,6 +114,7 @@ fn chunk_again(row: &[u8], dictionary: &mut PathDictionary) -> Option<Vec<u8>> {
             last: Seq::new(header.first.get() + header.more),
             class: header.class,
             paths,
+            measurement: Measurement { uptime_ms: header.uptime_ms, detail: header.detail },
         };
         push(&mut out, laid.place as u16, &stamp, &body);
     }
@@ -120,6 +136,7 @@ mod tests {
             last: Seq::new(u64::MAX),
             class: crate::outbox::format::Class::Event,
             paths: 0,
+            measurement: Measurement::default(),
         };
         push(&mut row, 0, &stamp, b"\xa1n\xc0");
         let rows = |row: &[u8]| {

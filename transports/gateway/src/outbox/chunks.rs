@@ -467,10 +467,10 @@ impl OutboxChunks {
         self.order.iter().filter_map(same).filter(|index| !self.is_open(*index)).take(at_most).collect()
     }
 
-    /// Key of the first message of the oldest row. Looks past those that are gone.
-    pub(crate) fn oldest_key(&self) -> Option<u64> {
-        let is_there = |(index, key): &&(ChunkIndex, u64)| self.get(*index).is_some_and(|chunk| chunk.key == *key);
-        self.order.iter().find(is_there).map(|(_, key)| *key)
+    /// Is the oldest row in the file?
+    pub(crate) fn oldest_is_durable(&self, durable: u64) -> bool {
+        let chunk = |(index, key): &(ChunkIndex, u64)| self.get(*index).filter(|chunk| chunk.key == *key);
+        self.order.iter().find_map(chunk).is_some_and(|chunk| chunk.first_write <= durable)
     }
 
     /// The whole row, if it is in memory.

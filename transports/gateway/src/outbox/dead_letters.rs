@@ -6,13 +6,14 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use serde::Deserialize as _;
 use twin_core::ids::TwinId;
-use twin_core::numbers::{Seq, Stay};
+use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::record;
 
 use crate::limits::{DEAD_LETTERS_BYTES_MAX, DEAD_LETTERS_MAX};
 use crate::outbox::body::Body;
-use crate::outbox::format::{Class, DeadLettersRow};
+use crate::outbox::format::{Class, DeadLettersRow, Measurement, encode_record};
 
 /// The id of a dead letter. Ids increase within an outbox, and are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,10 +63,22 @@ record! {
     }
 }
 
+/// Encodes a dead letter's row.
+pub(crate) fn encode_letter(letter: &DeadLetter, measurement: Measurement) -> Vec<u8> {
+    [encode_record(letter), encode_record(&measurement)].concat()
+}
+
+/// Decodes a dead letter's row. In format 3 it ends after the letter.
+pub(crate) fn decode_letter(mut row: &[u8]) -> Result<(DeadLetter, Measurement), rmp_serde::decode::Error> {
+    let letter = DeadLetter::deserialize(&mut rmp_serde::Deserializer::new(&mut row))?;
+    let measurement = if row.is_empty() { Measurement::default() } else { rmp_serde::from_slice(row)? };
+    Ok((letter, measurement))
+}
+
 /// The list, as it is in memory and, row by row, on disk.
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetters {
-    letters: VecDeque<(u64, usize, Arc<DeadLetter>)>,
+    letters: VecDeque<(u64, usize, Arc<DeadLetter>, Measurement)>,
     size_bytes: usize,
     dropped: u64,
     next_key: u64,
@@ -80,27 +93,31 @@ pub(crate) struct DeadLetterWrites {
 
 impl DeadLetters {
     /// Builds the list from the rows of the file, which has given out all keys below `next_key`.
-    pub(crate) fn load(dropped: u64, next_key: u64, rows: impl IntoIterator<Item = (u64, usize, DeadLetter)>) -> Self {
+    pub(crate) fn load(
+        dropped: u64,
+        next_key: u64,
+        rows: impl IntoIterator<Item = (u64, usize, DeadLetter, Measurement)>,
+    ) -> Self {
         let mut list = Self { dropped, next_key: next_key.max(1), ..Self::default() };
-        for (key, size_bytes, letter) in rows {
+        for (key, size_bytes, letter, measurement) in rows {
             list.next_key = list.next_key.max(key + 1);
             list.size_bytes += size_bytes;
-            list.letters.push_back((key, size_bytes, Arc::new(letter)));
+            list.letters.push_back((key, size_bytes, Arc::new(letter), measurement));
         }
         list
     }
 
     /// Takes a letter of this encoded size, and drops the oldest for room.
-    pub(crate) fn bury(&mut self, letter: DeadLetter, size_bytes: usize) -> DeadLetterWrites {
+    pub(crate) fn bury(&mut self, letter: DeadLetter, measurement: Measurement, size_bytes: usize) -> DeadLetterWrites {
         let key = self.next_key.max(1);
         self.next_key = key + 1;
         self.size_bytes += size_bytes;
-        self.letters.push_back((key, size_bytes, Arc::new(letter)));
+        self.letters.push_back((key, size_bytes, Arc::new(letter), measurement));
         let mut dropped_keys = Vec::new();
         while self.letters.len() > DEAD_LETTERS_MAX
             || (self.size_bytes > DEAD_LETTERS_BYTES_MAX && self.letters.len() > 1)
         {
-            let Some((key, size_bytes, _)) = self.letters.pop_front() else { break };
+            let Some((key, size_bytes, ..)) = self.letters.pop_front() else { break };
             self.size_bytes -= size_bytes;
             self.dropped += 1;
             dropped_keys.push(key);
@@ -121,11 +138,23 @@ impl DeadLetters {
         at_most: usize,
     ) -> impl Iterator<Item = (DeadLetterId, &Arc<DeadLetter>)> {
         let from = after.map_or(0, |after| self.letters.partition_point(|(key, ..)| *key <= after.0));
-        self.letters.range(from..).take(at_most).map(|(key, _, letter)| (DeadLetterId(*key), letter))
+        self.letters.range(from..).take(at_most).map(|(key, _, letter, _)| (DeadLetterId(*key), letter))
     }
 
     pub(crate) fn get(&self, id: DeadLetterId) -> Option<&Arc<DeadLetter>> {
         self.place(id).map(|place| &self.letters[place].2)
+    }
+
+    /// The time and the origin of a letter's message, with the run in which that time was read.
+    pub(crate) fn measurement(&self, id: DeadLetterId) -> Option<Measurement> {
+        let (_, _, letter, mut measurement) = self.letters[self.place(id)?].clone();
+        measurement.detail.run.get_or_insert(letter.stay.boot);
+        Some(measurement)
+    }
+
+    /// The earliest run in which the time of a letter was read.
+    pub(crate) fn earliest_run(&self) -> Option<Boot> {
+        self.letters.iter().map(|(_, _, letter, measurement)| measurement.detail.run.unwrap_or(letter.stay.boot)).min()
     }
 
     fn place(&self, id: DeadLetterId) -> Option<usize> {
@@ -134,7 +163,7 @@ impl DeadLetters {
 
     /// Takes a letter off the list; `false`: it is not there.
     pub(crate) fn remove(&mut self, id: DeadLetterId) -> bool {
-        let Some((_, size_bytes, _)) = self.place(id).and_then(|place| self.letters.remove(place)) else {
+        let Some((_, size_bytes, ..)) = self.place(id).and_then(|place| self.letters.remove(place)) else {
             return false;
         };
         self.size_bytes -= size_bytes;
@@ -147,7 +176,7 @@ impl DeadLetters {
     }
 
     pub(crate) fn list(&self) -> Vec<Arc<DeadLetter>> {
-        self.letters.iter().map(|(_, _, letter)| Arc::clone(letter)).collect()
+        self.letters.iter().map(|(_, _, letter, _)| Arc::clone(letter)).collect()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -185,9 +214,9 @@ mod tests {
     fn past_the_bound_the_oldest_goes_and_is_counted() {
         let mut list = DeadLetters::default();
         for n in 0..DEAD_LETTERS_MAX as u64 {
-            assert!(list.bury(letter(n), 1).dropped_keys.is_empty());
+            assert!(list.bury(letter(n), <_>::default(), 1).dropped_keys.is_empty());
         }
-        assert_eq!(list.bury(letter(9999), 1).dropped_keys, [1]);
+        assert_eq!(list.bury(letter(9999), <_>::default(), 1).dropped_keys, [1]);
         assert_eq!((list.len(), list.dropped()), (DEAD_LETTERS_MAX, 1));
         assert_eq!(list.list()[0].first, Seq::new(1));
     }
@@ -195,8 +224,8 @@ mod tests {
     #[test]
     fn one_letter_larger_than_the_bound_is_kept() {
         let mut list = DeadLetters::default();
-        list.bury(letter(1), 1);
-        let buried = list.bury(letter(2), DEAD_LETTERS_BYTES_MAX + 1);
+        list.bury(letter(1), <_>::default(), 1);
+        let buried = list.bury(letter(2), <_>::default(), DEAD_LETTERS_BYTES_MAX + 1);
         assert_eq!((buried.dropped_keys, list.len()), (vec![1], 1));
     }
 }

@@ -446,6 +446,7 @@ mod tests {
                 last: twin_core::numbers::Seq::new(1),
                 class: crate::outbox::format::Class::State,
                 paths: 0,
+                measurement: <_>::default(),
             };
             crate::outbox::row::push(&mut row, 0, &stamp, &[7; 300]);
             txn.open_table(CHUNKS).unwrap().insert(key, row.as_slice()).unwrap();

@@ -3,12 +3,12 @@
 use redb::TableDefinition;
 use serde::{Deserialize, Serialize};
 use twin_core::ids::TwinId;
-use twin_core::numbers::{AttachmentNo, Boot, OutboxId, Seq, Stay};
+use twin_core::numbers::{AttachmentNo, Boot, OutboxId, Seq, Stay, WallTime};
 use twin_core::record;
 
 use crate::outbox::dictionary::DictionaryLengthNeeded;
 
-/// `outbox` -> [`OutboxMeta`], `flash` -> [`FlashRow`], `dead_letters` -> [`DeadLettersRow`].
+/// `outbox` -> [`OutboxMeta`], `flash` -> [`FlashRow`], `dead_letters` -> [`DeadLettersRow`], `boots` -> [`MachineBootsRow`].
 pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 /// Order of append -> messages that were appended together, see [`crate::outbox::row`].
 pub(crate) const CHUNKS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("chunks");
@@ -20,7 +20,7 @@ pub(crate) const PATHS: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("
 pub(crate) const TWINS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("twins");
 /// Name of a source -> position.
 pub(crate) const POSITIONS: TableDefinition<'_, &str, u64> = TableDefinition::new("positions");
-/// Order of refusal -> [`crate::outbox::dead_letters::DeadLetter`].
+/// Order of refusal -> [`crate::outbox::dead_letters::DeadLetter`], followed by its [`Measurement`].
 pub(crate) const DEAD_LETTERS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("dead_letters");
 
 /// Key of the identity's row in [`META`].
@@ -29,8 +29,10 @@ pub(crate) const META_KEY: &str = "outbox";
 pub(crate) const FLASH_KEY: &str = "flash";
 /// Key of the row there of how many dead letters there were: [`DeadLettersRow`].
 pub(crate) const DEAD_LETTERS_KEY: &str = "dead_letters";
-/// Version of this layout. Version 1 had a row for each message, version 2 knew no alarms.
-pub(crate) const FORMAT_VERSION: u32 = 3;
+/// Key of the row there of the machine's boots: [`MachineBootsRow`].
+pub(crate) const BOOTS_KEY: &str = "boots";
+/// Version of this layout. Version 1 had a row for each message, version 2 knew no alarms, and version 3 no times.
+pub(crate) const FORMAT_VERSION: u32 = 4;
 /// The oldest version that is read, and becomes the present one by being opened: what differs is only what it never holds.
 pub(crate) const FORMAT_VERSION_MIN: u32 = 2;
 
@@ -85,6 +87,64 @@ record! {
         pub(crate) class: Class,
         /// How much of the dictionary of paths the body needs.
         pub(crate) paths: DictionaryLengthNeeded,
+        /// The machine's uptime when the outbox took the message, in milliseconds.
+        pub(crate) uptime_ms: u64 = 0,
+        /// Left out if it is the default, as for most messages.
+        pub(crate) detail: MeasurementDetail = MeasurementDetail::default(),
+    }
+}
+
+record! {
+    /// How a message differs from one that a device has just sent.
+    #[derive(Clone, Copy, Debug, Default, PartialEq)]
+    pub(crate) struct MeasurementDetail {
+        /// The code of the [`ReportOrigin`](twin_core::provenance::ReportOrigin).
+        pub(crate) origin: u8,
+        /// The time of measurement that the program gave.
+        pub(crate) given: Option<WallTime>,
+        /// Earlier reports were merged into this one.
+        pub(crate) is_merged: bool,
+        /// The run in which the uptime was read, if that did not stamp the message: it is a replayed dead letter.
+        pub(crate) run: Option<Boot>,
+    }
+}
+
+record! {
+    /// The time and the origin of a message.
+    #[derive(Clone, Copy, Debug, Default, PartialEq)]
+    pub(crate) struct Measurement {
+        /// See [`OutboxMessageHeader::uptime_ms`].
+        pub(crate) uptime_ms: u64,
+        pub(crate) detail: MeasurementDetail,
+    }
+}
+
+record! {
+    /// The boots of the machine that date the messages in the outbox, oldest first.
+    #[derive(Clone, Debug, Default, PartialEq)]
+    pub(crate) struct MachineBootsRow {
+        pub(crate) boots: Vec<MachineBoot>,
+    }
+}
+
+record! {
+    /// One boot of the machine, which spans one or more runs of the gateway. Its start is the time at which its uptime was zero.
+    #[derive(Clone, Debug, Default, PartialEq)]
+    pub(crate) struct MachineBoot {
+        /// The system's boot id; `None`: it has none, and the boot is a single run.
+        pub(crate) id: Option<String>,
+        /// The outbox's boot number in the first run.
+        pub(crate) first_run: Boot,
+        /// The uptime at the start of the first run, in milliseconds.
+        pub(crate) first_ms: u64,
+        /// The latest uptime that is known, in milliseconds.
+        pub(crate) last_ms: u64,
+        /// The start by the machine's wall clock, as that was set last.
+        pub(crate) wall_start: WallTime,
+        /// A time server has set that clock.
+        pub(crate) is_synchronised: bool,
+        /// The start by the cluster's clock; `None`: no node has told its time in this boot.
+        pub(crate) cluster_start: Option<WallTime>,
     }
 }
 

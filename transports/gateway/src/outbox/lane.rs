@@ -32,6 +32,8 @@ pub(crate) struct PendingMessage {
     pub(crate) row_bytes: u32,
     /// How much of the dictionary of paths the body needs.
     pub(crate) paths: DictionaryLengthNeeded,
+    /// The machine's uptime when the outbox took the message, in milliseconds.
+    pub(crate) uptime_ms: u64,
     /// The batch that it is under way in; 0: in none.
     pub(crate) batch: u64,
     /// Was it ever sent? Then it is no more coalesced.
@@ -175,6 +177,7 @@ impl SendQueue {
             body_bytes: stand_in.encoded.len() as u32,
             row_bytes: 0,
             paths: 0,
+            uptime_ms: 0,
             batch: 0,
             sent: true,
             hold: 0,
@@ -217,6 +220,7 @@ mod tests {
             body_bytes: 1,
             row_bytes: 1,
             paths: 0,
+            uptime_ms: 0,
             batch: 0,
             sent: false,
             hold: 0,

@@ -7,11 +7,11 @@ use redb::{
 };
 use twin_core::ids::TwinId;
 
-use crate::outbox::dead_letters::{DeadLetter, DeadLetters};
+use crate::outbox::dead_letters::{DeadLetters, decode_letter};
 use crate::outbox::dictionary::PathDictionary;
 use crate::outbox::format::{
-    CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, DeadLettersRow, FLASH_KEY, FlashRow, META, MessageOutcomesRow, NOTES,
-    OutboxMessageHeader, PATHS, POSITIONS, TWINS, TwinRow,
+    BOOTS_KEY, CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, DeadLettersRow, FLASH_KEY, FlashRow, META, MachineBootsRow,
+    MessageOutcomesRow, NOTES, OutboxMessageHeader, PATHS, POSITIONS, TWINS, TwinRow,
 };
 use crate::outbox::row::{RowError, RowMessage, decode_header, messages};
 
@@ -22,6 +22,7 @@ pub(crate) struct LoadedOutbox {
     pub(crate) dictionary: PathDictionary,
     pub(crate) positions: HashMap<String, u64>,
     pub(crate) dead: DeadLetters,
+    pub(crate) boots: MachineBootsRow,
     /// The remaining flash budget as recorded, if there was one.
     pub(crate) flash_left_bytes: Option<i64>,
 }
@@ -55,6 +56,7 @@ impl Default for LoadedOutbox {
             dictionary: PathDictionary::load([]),
             positions: HashMap::new(),
             dead: DeadLetters::load(0, 1, []),
+            boots: MachineBootsRow::default(),
             flash_left_bytes: None,
         }
     }
@@ -83,6 +85,10 @@ pub(crate) fn load(db: &Database, dropped: u64) -> Result<LoadedOutbox, LoadErro
             .map_err(|error| LoadError::Row("flash budget record".into(), error.to_string()))?;
         loaded.flash_left_bytes = Some(row.left_bytes);
     }
+    if let Some(row) = meta.get(BOOTS_KEY)? {
+        loaded.boots = rmp_serde::from_slice(row.value())
+            .map_err(|error| LoadError::Row("record of the machine's boots".into(), error.to_string()))?;
+    }
     if let Some(twins) = table(&txn, TWINS)? {
         for row in twins.iter()? {
             let (key, row) = row?;
@@ -104,9 +110,9 @@ pub(crate) fn load(db: &Database, dropped: u64) -> Result<LoadedOutbox, LoadErro
     if let Some(rows) = table(&txn, DEAD_LETTERS)? {
         for row in rows.iter()? {
             let (key, row) = row?;
-            let letter: DeadLetter = rmp_serde::from_slice(row.value())
+            let (letter, measurement) = decode_letter(row.value())
                 .map_err(|error| LoadError::Row(format!("dead letter {}", key.value()), error.to_string()))?;
-            letters.push((key.value(), row.value().len(), letter));
+            letters.push((key.value(), row.value().len(), letter, measurement));
         }
     }
     let count = match meta.get(DEAD_LETTERS_KEY)? {

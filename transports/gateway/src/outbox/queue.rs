@@ -79,6 +79,10 @@ pub(crate) enum OutboxWrite {
     Flash {
         row: Vec<u8>,
     },
+    /// The machine's boots. Never queued: it goes with a commit.
+    Boots {
+        row: Vec<u8>,
+    },
     /// A chunk that was done before its turn came: there is nothing to write.
     Spared,
 }

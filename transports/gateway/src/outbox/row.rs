@@ -10,7 +10,7 @@ use twin_core::numbers::{Seq, Stay};
 use twin_transports::codec::pack;
 
 use crate::outbox::dictionary::DictionaryLengthNeeded;
-use crate::outbox::format::{Class, OutboxMessageHeader};
+use crate::outbox::format::{Class, Measurement, MeasurementDetail, OutboxMessageHeader, encode_record};
 
 /// Bytes before a header.
 const PREFIX_BYTES: usize = 8;
@@ -31,6 +31,7 @@ pub(crate) struct StoredStamp<'a> {
     pub(crate) last: Seq,
     pub(crate) class: Class,
     pub(crate) paths: DictionaryLengthNeeded,
+    pub(crate) measurement: Measurement,
 }
 
 /// Appends a message; returns where its body begins and how many bytes it takes in all.
@@ -40,7 +41,9 @@ pub(crate) fn push(row: &mut Vec<u8>, place: u16, stamp: &StoredStamp<'_>, body:
     row.extend_from_slice(&place.to_le_bytes());
     row.extend_from_slice(&[0; 2]);
     // A `OutboxMessageHeader`, by hand: it is written for every message.
-    pack::array(row, 6);
+    let Measurement { uptime_ms, detail } = stamp.measurement;
+    let has_detail = detail != MeasurementDetail::default();
+    pack::array(row, 7 + usize::from(has_detail));
     pack::text(row, stamp.twin.as_str());
     pack::array(row, 2);
     pack::uint(row, stamp.stay.boot.get());
@@ -56,6 +59,10 @@ pub(crate) fn push(row: &mut Vec<u8>, place: u16, stamp: &StoredStamp<'_>, body:
         },
     );
     pack::uint(row, u64::from(stamp.paths));
+    pack::uint(row, uptime_ms);
+    if has_detail {
+        row.extend(encode_record(&detail));
+    }
     // A twin id has at most 128 bytes, so a header is far below 64 KiB.
     let header_bytes = (row.len() - start - PREFIX_BYTES) as u16;
     row[start + 6..start + PREFIX_BYTES].copy_from_slice(&header_bytes.to_le_bytes());
@@ -119,6 +126,7 @@ mod tests {
     fn a_row_is_read_as_it_was_written_and_a_cut_one_is_told() {
         let mut row = Vec::new();
         let twin = TwinId::new("label-1").unwrap();
+        let detail = MeasurementDetail { origin: 2, ..MeasurementDetail::default() };
         let stamp = |first: u64| StoredStamp {
             twin: &twin,
             stay: Stay { boot: Boot::new(3), counter: 2 },
@@ -126,6 +134,7 @@ mod tests {
             last: Seq::new(first + 1),
             class: Class::State,
             paths: u32::MAX,
+            measurement: Measurement { uptime_ms: 70_000, detail },
         };
         let (at, _) = push(&mut row, 0, &stamp(7), b"body");
         push(&mut row, 300, &stamp(9), b"");
@@ -140,6 +149,8 @@ mod tests {
             more: 1,
             class: Class::State,
             paths: u32::MAX,
+            uptime_ms: 70_000,
+            detail,
         };
         assert_eq!(header, expected);
         assert_eq!(rmp_serde::to_vec(&expected).unwrap(), row[read[1].header.clone()], "as a record is written");

@@ -14,7 +14,7 @@ use redb::{Database, WriteTransaction};
 use crate::core::GatewayCore;
 use crate::limits::QUICK_REPAIR_FROM_BYTES;
 use crate::outbox::format::{
-    CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, FLASH_KEY, META, META_KEY, NOTES, PATHS, POSITIONS, TWINS,
+    BOOTS_KEY, CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, FLASH_KEY, META, META_KEY, NOTES, PATHS, POSITIONS, TWINS,
 };
 use crate::outbox::queue::{CommitExtent, DurabilityPromise, OutboxWrite, OutboxWriteBatch};
 use crate::shared::GatewayShared;
@@ -166,6 +166,7 @@ fn apply_rare(txn: &WriteTransaction, writes: &[OutboxWrite]) -> Result<(), redb
             }
             OutboxWrite::DeadLetters { row } => drop(txn.open_table(META)?.insert(DEAD_LETTERS_KEY, row.as_slice())?),
             OutboxWrite::Flash { row } => drop(txn.open_table(META)?.insert(FLASH_KEY, row.as_slice())?),
+            OutboxWrite::Boots { row } => drop(txn.open_table(META)?.insert(BOOTS_KEY, row.as_slice())?),
             OutboxWrite::Meta { row } => drop(txn.open_table(META)?.insert(META_KEY, row.as_slice())?),
         }
     }

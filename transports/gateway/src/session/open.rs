@@ -63,7 +63,16 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
         credit: welcome.credit,
         is_carried: shared.lan.as_ref().is_some_and(|lan| lan.through().is_some()),
     };
-    if !shared.with(|core, now| core.connected(session, now)) {
+    let is_current = shared.with(|core, now| {
+        let is_current = core.connected(session, now);
+        core.ages.read_clock(&*shared.clock, now);
+        if let Some(time) = welcome.time.filter(|_| is_current) {
+            core.ages.set_cluster_time(time, now);
+            core.wakes.writer = true;
+        }
+        is_current
+    });
+    if !is_current {
         link.close_as_stale();
         let latest = shared.core.lock().owner;
         let text = of_the_past(welcome.owner, latest);

@@ -157,7 +157,7 @@ fn push(
         first: message.first,
         last: message.last,
     };
-    batcher.set_age(message.age_ms);
+    batcher.set_provenance(message.provenance);
     if message.paths == 0 {
         return batcher.push(&stamp, body, &[]);
     }

@@ -41,6 +41,11 @@ pub(crate) struct Selection {
 }
 
 impl Definitions {
+    /// Is there a rule or a series?
+    pub fn has_monitoring(&self) -> bool {
+        !self.rules.is_empty() || !self.series.is_empty()
+    }
+
     /// Parses all definitions of a set.
     ///
     /// # Errors

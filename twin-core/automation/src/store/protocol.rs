@@ -32,6 +32,8 @@ pub enum BoxRequest {
     Deletions,
     /// Asks whether the site has these twins.
     Presence(Vec<TwinId>),
+    /// Asks which of these twins report values that a rule or a series reads.
+    Monitored(Vec<TwinId>),
 }
 
 /// The response to a [`BoxRequest`].
@@ -49,6 +51,8 @@ pub enum BoxResponse {
     Deletions(Option<Vec<TwinId>>, u64),
     /// The presence of those twins that could be read.
     Presence(Vec<(TwinId, TwinPresence)>),
+    /// For each twin, in order, whether it is monitored; `None`: it could not be read.
+    Monitored(Vec<Option<bool>>),
 }
 
 /// Whether a box's site has a twin.
@@ -140,7 +144,7 @@ impl BoxRequest {
     pub fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
         let request: Self = decode(bytes)?;
         let (count, limit) = match &request {
-            Self::Sync(twins, _) | Self::Presence(twins) => (twins.len(), SYNC_TWINS_MAX),
+            Self::Sync(twins, _) | Self::Presence(twins) | Self::Monitored(twins) => (twins.len(), SYNC_TWINS_MAX),
             Self::Edits(edits) => (edits.len(), REQUEST_EDITS_MAX),
             Self::Code(..) | Self::ServedBy(_) | Self::Deletions => return Ok(request),
         };

@@ -150,6 +150,9 @@ impl<'t> Turn<'t, '_> {
         let is_silence = matches!(rule.trigger, Trigger::Silence { .. });
         let (is_live, age_ms) = (age_ms <= BACKLOG_AGE_MS, if is_silence { 0 } else { age_ms });
         let now = self.now().minus(age_ms);
+        if !is_live {
+            phase.rewind(now, self.now());
+        }
         let (counts, was_flapping) = (is_live && !is_silence, phase.is_flapping());
         // The former values have held until now, so a timer that ran out before this turn counts. Not so if the rule itself has changed.
         for is_observed in [is_edited, true] {

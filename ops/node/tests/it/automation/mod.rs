@@ -2,6 +2,7 @@
 
 mod behaviours;
 mod cells;
+mod outages;
 mod servers;
 mod sinks;
 mod twins;

@@ -14,7 +14,9 @@ use super::harness::{Bench, NaiveNode};
 use crate::core::append::MessageDrafts;
 use crate::outbox::any_rows::{RowKind, outbox_rows_again, put};
 use crate::outbox::body::Body;
-use crate::outbox::format::{CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, FLASH_KEY, META, META_KEY, NOTES, PATHS, TWINS};
+use crate::outbox::format::{
+    BOOTS_KEY, CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, FLASH_KEY, META, META_KEY, NOTES, PATHS, TWINS,
+};
 
 /// All rows of the file.
 fn rows(bench: &Bench) -> Vec<u8> {
@@ -32,9 +34,12 @@ fn rows(bench: &Bench) -> Vec<u8> {
         put(&mut out, RowKind::Twin, row.unwrap().1.value());
     }
     let meta = txn.open_table(META).unwrap();
-    for (kind, key) in
-        [(RowKind::Meta, META_KEY), (RowKind::Flash, FLASH_KEY), (RowKind::DeadLetters, DEAD_LETTERS_KEY)]
-    {
+    for (kind, key) in [
+        (RowKind::Meta, META_KEY),
+        (RowKind::Flash, FLASH_KEY),
+        (RowKind::DeadLetters, DEAD_LETTERS_KEY),
+        (RowKind::Boots, BOOTS_KEY),
+    ] {
         if let Some(row) = meta.get(key).unwrap() {
             put(&mut out, kind, row.value());
         }
@@ -71,7 +76,7 @@ fn the_corpus_is_written() {
     say(&mut bench, &Body::Event("button".into(), object));
     bench.alarm("label", "door").unwrap();
     bench.commit();
-    write("all-bodies", &rows(&bench));
+    write("all-bodies-dated", &rows(&bench));
 
     // Dead letters of each class, notes, and rows of devices.
     let mut node = NaiveNode::refusing(|twin, _| (twin == "label").then_some(Refusal::Superseded));
@@ -81,7 +86,7 @@ fn the_corpus_is_written() {
     while bench.exchange(&mut node) {}
     bench.report("other", "v", 2).unwrap();
     bench.commit();
-    write("dead-letters", &rows(&bench));
+    write("dead-letters-dated", &rows(&bench));
     let mut deep = vec![RowKind::Chunk as u8, 0, 0, 16, 0];
     deep.extend([0x91; 4096]);
     corpus.write("outbox", "deep", &deep);

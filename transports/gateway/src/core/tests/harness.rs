@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use redb::{ReadableDatabase as _, ReadableTable as _, ReadableTableMetadata as _};
 use twin_core::alarm::{Alarm, Severity};
+use twin_core::clock::{Clock, ManualClock};
 use twin_core::command::StateBody;
 use twin_core::ids::TwinId;
 use twin_core::merge::apply_ops;
@@ -71,7 +72,8 @@ impl Bench {
     ) -> Result<Self, OutboxError> {
         let patience_max = PATIENCE_MAX_DEFAULT;
         let rules = CoreSettings { cap_bytes, coalesce, send_before_durable: true, patience_max, flash_bytes_per_day };
-        let core = GatewayCore::new(file::open(&*disk, &SystemEntropy::new())?, rules.clone(), 1);
+        let core =
+            GatewayCore::new(file::open(&*disk, &SystemEntropy::new())?, rules.clone(), 1, &ManualClock::default());
         let now = Duration::from_secs(1);
         Ok(Self {
             core,
@@ -91,8 +93,12 @@ impl Bench {
     }
 
     pub(super) fn restart(&mut self) -> Result<(), OutboxError> {
+        self.restart_by(&ManualClock::default())
+    }
+
+    pub(super) fn restart_by(&mut self, clock: &dyn Clock) -> Result<(), OutboxError> {
         self.core.db = None;
-        self.core = GatewayCore::new(file::open(&*self.disk, &SystemEntropy::new())?, self.rules.clone(), 1);
+        self.core = GatewayCore::new(file::open(&*self.disk, &SystemEntropy::new())?, self.rules.clone(), 1, clock);
         Ok(())
     }
 

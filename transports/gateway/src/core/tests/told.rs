@@ -113,7 +113,7 @@ fn letters_that_are_dropped_by_the_thousand_are_told_as_their_number_doubles() {
     watch();
     let mut letters = DeadLetters::default();
     for number in 0..DEAD_LETTERS_MAX as u64 + 1000 {
-        letters.bury(letter(number), 1);
+        letters.bury(letter(number), <_>::default(), 1);
     }
     assert_eq!((letters.dropped(), LINES.get()), (1000, 10));
 }

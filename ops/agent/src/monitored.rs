@@ -1,0 +1,58 @@
+//! Asks the cell which devices a rule or a series reads, a page at a time, so that a full outbox merges their reports last.
+
+use std::sync::Arc;
+
+use anyhow::bail;
+use tokio::time::{Instant, sleep_until};
+use twin_automation::limits::SYNC_TWINS_MAX;
+use twin_automation::store::{BoxRequest, BoxResponse};
+use twin_gateway::TwinId;
+
+use crate::agent::Agent;
+use crate::cell_link::ask;
+use crate::limits::{MONITORED_FIRST_EVERY, SYNC_EVERY};
+
+/// Never returns.
+pub(crate) async fn run(agent: Arc<Agent>) {
+    let mut every = MONITORED_FIRST_EVERY;
+    let mut cursor = None;
+    loop {
+        sleep_until(Instant::now() + every).await;
+        let page = page_after(&agent, cursor.as_ref());
+        if !agent.gateway.status().connected || (page.is_empty() && cursor.is_none()) {
+            continue;
+        }
+        match follow(&agent, &page).await {
+            Ok(()) => cursor = page.get(SYNC_TWINS_MAX - 1).cloned(),
+            // An earlier node does not know the request.
+            Err(error) => tracing::debug!(%error, "failed to ask the node which twins are monitored"),
+        }
+        if cursor.is_none() {
+            every = SYNC_EVERY;
+        }
+    }
+}
+
+fn page_after(agent: &Agent, cursor: Option<&TwinId>) -> Vec<TwinId> {
+    let twins = agent.twins.lock();
+    let mut ids: Vec<&TwinId> = twins.by_id.keys().filter(|id| Some(*id) > cursor && **id != agent.own_id).collect();
+    ids.sort_unstable();
+    ids.into_iter().take(SYNC_TWINS_MAX).cloned().collect()
+}
+
+async fn follow(agent: &Agent, page: &[TwinId]) -> anyhow::Result<()> {
+    let BoxResponse::Monitored(answers) = ask(agent, BoxRequest::Monitored(page.to_vec())).await? else {
+        bail!("unexpected response from the node to a request for monitored twins");
+    };
+    let mut twins = agent.twins.lock();
+    for (id, answer) in page.iter().zip(answers) {
+        if let Some((twin, is_monitored)) = twins.by_id.get_mut(id).zip(answer)
+            && twin.is_monitored != is_monitored
+        {
+            agent.gateway.set_monitored(id, is_monitored)?;
+            twin.is_monitored = is_monitored;
+            twins.unsaved.insert(id.clone());
+        }
+    }
+    Ok(())
+}

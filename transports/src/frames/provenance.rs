@@ -1,0 +1,26 @@
+//! The [`Provenance`] of a numbered message: up to three integers after the message's five elements. Trailing zeros are left out, so a
+//! fresh message from a device has none.
+//!
+//! | element | content |
+//! |---|---|
+//! | age | the age in milliseconds, up to 2^32 - 1. Earlier nodes read only this element, and only of reports |
+//! | flags | bit 0: the age is approximate; bits 1 to 7: the origin's code |
+//! | excess | the rest of an age above 49 days |
+
+use twin_core::provenance::{Provenance, ReportOrigin};
+
+/// Returns the three elements.
+pub(crate) fn elements(provenance: Provenance) -> [u64; 3] {
+    let age_ms = provenance.age_ms.min(u32::MAX.into());
+    let flags = provenance.origin.code() << 1 | u8::from(provenance.is_approximate);
+    [age_ms, flags.into(), provenance.age_ms - age_ms]
+}
+
+/// Reads the three elements. Unknown flags are ignored.
+pub(crate) fn from_elements([age_ms, flags, excess_ms]: [u64; 3]) -> Provenance {
+    Provenance {
+        age_ms: age_ms.saturating_add(excess_ms),
+        is_approximate: flags & 1 == 1,
+        origin: ReportOrigin::from_code(flags.to_le_bytes()[0] >> 1),
+    }
+}
