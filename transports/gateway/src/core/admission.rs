@@ -178,13 +178,10 @@ impl GatewayCore {
         self.used_bytes * 100 >= self.rules.cap_bytes * COALESCE_FROM_PERCENT
     }
 
-    /// Is the outbox fuller than this, even after rows were rewritten to make room?
-    pub(super) fn stays_above(&mut self, percent: u64) -> bool {
-        let is_above = |core: &Self| core.held_bytes() * 100 >= core.rules.cap_bytes * percent;
-        if is_above(self) {
-            self.rewrite(true);
-        }
-        is_above(self)
+    /// Is the outbox fuller than this, without the room that rewriting rows would free?
+    pub(super) fn stays_above(&self, percent: u64) -> bool {
+        let is_above = |bytes: u64| bytes * 100 >= self.rules.cap_bytes * percent;
+        is_above(self.used_bytes) || (is_above(self.held_bytes()) && self.chunks.wasteful(true, 1).is_empty())
     }
 
     /// Bytes counted against the cap: pending messages, plus settled ones that still occupy rows.

@@ -32,6 +32,8 @@ pub(crate) struct MessageAges {
     wall_due: Duration,
     /// `boots` differs from the file's row.
     is_unsaved: bool,
+    /// The file lacks this boot's offset to the cluster's clock.
+    is_offset_unsaved: bool,
     /// By the message's key.
     details: HashMap<u64, MeasurementDetail, RandomState>,
     /// The earliest run in which the time of a loaded message was read.
@@ -113,7 +115,8 @@ impl MessageAges {
         let start_ms = time.get().saturating_sub_unsigned(self.uptime_ms(now));
         let Some(boot) = self.boots.last_mut() else { return };
         let before = boot.cluster_start.replace(WallTime::new(start_ms));
-        self.is_unsaved |= before.is_none_or(|before| before.get().abs_diff(start_ms) > CLOCK_TOLERANCE_MS);
+        self.is_offset_unsaved |= before.is_none_or(|before| before.get().abs_diff(start_ms) > CLOCK_TOLERANCE_MS);
+        self.is_unsaved |= self.is_offset_unsaved;
         self.starts = place(&self.boots);
     }
 
@@ -122,13 +125,14 @@ impl MessageAges {
         self.starts = place(&self.boots);
     }
 
-    /// Does the file lack a change of the boots?
-    pub(crate) fn is_unsaved(&self) -> bool {
-        self.is_unsaved
+    /// Does the file lack the offset to the cluster's clock? That is worth a commit of its own, while other changes wait for the next one.
+    pub(crate) fn is_offset_unsaved(&self) -> bool {
+        self.is_offset_unsaved
     }
 
     /// Returns the row for the next commit, if it has changed.
     pub(crate) fn take_unsaved(&mut self) -> Option<Vec<u8>> {
+        self.is_offset_unsaved = false;
         std::mem::take(&mut self.is_unsaved).then(|| encode_record(&MachineBootsRow { boots: self.boots.clone() }))
     }
 

@@ -348,12 +348,7 @@ impl GatewayCore {
 
     /// Is there anything for the writer that has no time of its own by which it is written?
     pub(crate) fn has_lazy_writes(&self) -> bool {
-        self.writes.has_lazy() || self.chunks.is_stale() || self.are_boots_due()
-    }
-
-    /// Does the file have messages, but lack a change of the clocks that date them? Otherwise that change waits for another write.
-    fn are_boots_due(&self) -> bool {
-        self.ages.is_unsaved() && self.chunks.oldest_is_durable(self.writes.durable())
+        self.writes.has_lazy() || self.chunks.is_stale() || self.ages.is_offset_unsaved()
     }
 
     /// Takes the writes for the writer's next commit; with `notes`, also the notes that could wait.
@@ -366,7 +361,7 @@ impl GatewayCore {
         let mut writes = self.writes.take(upto);
         writes.extend(self.chunks.notes(notes, upto));
         // **Invariant:** a boot is in the file no later than its first message.
-        if (!writes.is_empty() || (notes && self.are_boots_due()))
+        if (!writes.is_empty() || (notes && self.ages.is_offset_unsaved()))
             && let Some(row) = self.ages.take_unsaved()
         {
             writes.push(OutboxWrite::Boots { row });

@@ -467,12 +467,6 @@ impl OutboxChunks {
         self.order.iter().filter_map(same).filter(|index| !self.is_open(*index)).take(at_most).collect()
     }
 
-    /// Is the oldest row in the file?
-    pub(crate) fn oldest_is_durable(&self, durable: u64) -> bool {
-        let chunk = |(index, key): &(ChunkIndex, u64)| self.get(*index).filter(|chunk| chunk.key == *key);
-        self.order.iter().find_map(chunk).is_some_and(|chunk| chunk.first_write <= durable)
-    }
-
     /// The whole row, if it is in memory.
     pub(crate) fn row(&self, index: ChunkIndex) -> Option<Bytes> {
         self.get(index)?.bytes.clone()
