@@ -9,7 +9,7 @@ use twin_automation::store::{
     BoxRequest, BoxResponse, Edit, EditAuthor, EditPolicy, EditToken, Outcome, Overruling, SiteTerms, SubmittedEdit,
     SyncResponse, TwinPresence, Verdict,
 };
-use twin_automation::{TwinRequest, TwinResponse};
+use twin_automation::{TwinFields, TwinRequest, TwinResponse};
 use twin_cluster::FeatureError;
 use twin_cluster::security::SecurityEvent;
 use twin_cluster::tokens::EditTokenRow;
@@ -19,14 +19,28 @@ use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::json::to_compact;
 use twin_core::numbers::Version;
 use twin_core::refusal::Refusal;
+use twin_core::view::StoredTwin;
 use twin_storage::ClusterFeature;
+use twin_storage::families::Family;
 
 use crate::feature::Automation;
 use crate::jobs::Leader;
+use crate::keys::broken;
 use crate::limits::{EDIT_TOKENS_FRESH, SITE_EDIT_TOKENS_MAX};
 
 /// The tokens of scope `edit` of all sites, and the monotonic time before they were read.
 pub(crate) type CachedEditTokens = Option<(Duration, Arc<Vec<EditTokenRow>>)>;
+
+/// Reads from a twin's rows whether a rule or a series reads its values, so that no twin is activated. `None`: the site has no such twin. Blocks.
+fn is_monitored(leader: &Leader, site: &SiteId, twin: &TwinId) -> Result<Option<bool>, Refusal> {
+    let read = |family| leader.cell.reader().get(family, twin.as_str().as_bytes()).map_err(broken);
+    let (head, hot) = (read(Family::TwinHead)?, read(Family::TwinHot)?);
+    let stored = StoredTwin { head: head.as_deref(), hot: hot.as_deref(), desired: None };
+    let is_unknown =
+        stored.availability().is_ok_and(|stored| stored.is_some_and(|stored| !stored.declared.unknown.is_empty()));
+    let is_monitored = || leader.runtime.definitions().monitors(TwinFields::Stored(twin.as_str(), stored), is_unknown);
+    Ok((stored.site() == Ok(site.as_str())).then(is_monitored))
+}
 
 impl Automation {
     /// **Invariant:** a box reaches only twins, tokens and the policy of the site that its session has proven.
@@ -79,7 +93,9 @@ impl Automation {
                 Ok(BoxResponse::Monitored(vec![Some(false); twins.len()]))
             }
             (BoxRequest::Monitored(twins), _) => {
-                Ok(BoxResponse::Monitored(join_all(twins.iter().map(|twin| self.is_monitored(gateway, twin))).await))
+                let site = gateway.site.clone();
+                let read = move |leader: &Leader| twins.iter().map(|twin| is_monitored(leader, &site, twin)).collect();
+                leader.blocking(read).await.map(BoxResponse::Monitored)
             }
             (BoxRequest::Edits(edits), mut policy) => {
                 // A restore can lose the policy. The default one overrules edits in their twin's turn, which records them.
@@ -98,13 +114,6 @@ impl Automation {
                 let judged = edits.iter().map(|(twin, edit)| self.judge(gateway, policy.as_ref(), twin, edit));
                 Ok(BoxResponse::Edits(join_all(judged).await.into_iter().map(Result::ok).collect()))
             }
-        }
-    }
-
-    async fn is_monitored(&self, gateway: &GatewayId, twin: &TwinId) -> Option<bool> {
-        match self.ask_twin(twin, Some(&gateway.site), TwinRequest::IsMonitored).await {
-            Ok(TwinResponse::IsMonitored(is_monitored)) => Some(is_monitored),
-            _ => None,
         }
     }
 

@@ -28,8 +28,10 @@ pub(crate) const HUNG_AFTER: Duration = Duration::from_secs(30);
 
 /// Interval at which the rules' timers and the session are looked at. A rule fires up to this much after its `for`.
 pub(crate) const RULES_TICK: Duration = Duration::from_millis(250);
-/// Interval between the pages in which a box that has just started asks which twins are monitored. Later pages follow at [`SYNC_EVERY`].
-pub(crate) const MONITORED_FIRST_EVERY: Duration = Duration::from_secs(2);
+/// Interval between the pages in which a box asks which twins are monitored, and before its first pass over them.
+pub(crate) const MONITORED_PAGE_EVERY: Duration = Duration::from_secs(2);
+/// The pause between two passes doubles up to this. Five million twins then cost a cluster 1,400 reads a second.
+pub(crate) const MONITORED_PASS_EVERY_MAX: Duration = Duration::from_secs(3600);
 /// Interval at which the box asks for new terms, tokens and rules, and for the assignments of a page of its twins.
 pub(crate) const SYNC_EVERY: Duration = Duration::from_secs(60);
 /// Interval at which the box asks for deleted twins. 500 boxes cost a node 250 requests a second, which it answers from memory.

@@ -10,25 +10,26 @@ use twin_gateway::TwinId;
 
 use crate::agent::Agent;
 use crate::cell_link::ask;
-use crate::limits::{MONITORED_FIRST_EVERY, SYNC_EVERY};
+use crate::limits::{MONITORED_PAGE_EVERY, MONITORED_PASS_EVERY_MAX};
 
 /// Never returns.
 pub(crate) async fn run(agent: Arc<Agent>) {
-    let mut every = MONITORED_FIRST_EVERY;
+    let mut between_passes = MONITORED_PAGE_EVERY;
     let mut cursor = None;
     loop {
-        sleep_until(Instant::now() + every).await;
+        let pause = if cursor.is_some() { MONITORED_PAGE_EVERY } else { between_passes };
+        sleep_until(Instant::now() + pause).await;
         let page = page_after(&agent, cursor.as_ref());
         if !agent.gateway.status().connected || (page.is_empty() && cursor.is_none()) {
             continue;
         }
-        match follow(&agent, &page).await {
-            Ok(()) => cursor = page.get(SYNC_TWINS_MAX - 1).cloned(),
-            // An earlier node does not know the request.
-            Err(error) => tracing::debug!(%error, "failed to ask the node which twins are monitored"),
-        }
+        // An earlier node does not know the request. The next pass asks again.
+        let followed = follow(&agent, &page).await;
+        let followed =
+            followed.inspect_err(|error| tracing::debug!(%error, "failed to ask the node which twins are monitored"));
+        cursor = followed.ok().and(page.get(SYNC_TWINS_MAX - 1).cloned());
         if cursor.is_none() {
-            every = SYNC_EVERY;
+            between_passes = (between_passes * 2).min(MONITORED_PASS_EVERY_MAX);
         }
     }
 }

@@ -43,8 +43,6 @@ pub enum TwinRequest {
     Alarm(AlarmAction, AlarmSelector, String),
     /// Finds the definitions that the twin's box needs.
     Assignment,
-    /// Asks whether a rule or a series reads the values that the device reports.
-    IsMonitored,
     /// Judges an edit from a box.
     Edit(Box<SubmittedEdit>),
     /// Reads the state of the behaviour.
@@ -74,8 +72,6 @@ pub enum TwinResponse {
     Alarm(SiteId, Box<Alarm>),
     /// The revision of all definitions, and the twin's assignment under it.
     Assignment(u64, Assignment),
-    /// The response to [`TwinRequest::IsMonitored`].
-    IsMonitored(bool),
     /// The verdict on an edit, and whether this request has caused it.
     Verdict(Verdict, bool),
     /// The twin's behaviour, if it has one.
@@ -165,9 +161,7 @@ impl TwinRequest {
     pub fn command(&self) -> TwinCommand {
         let class = match self {
             Self::Wake { .. } | Self::Edit(_) => HookRequestClass::Urgent,
-            Self::Reminders | Self::Series | Self::Assignment | Self::IsMonitored | Self::Behaviour => {
-                HookRequestClass::Read
-            }
+            Self::Reminders | Self::Series | Self::Assignment | Self::Behaviour => HookRequestClass::Read,
             _ => HookRequestClass::Write,
         };
         TwinCommand::Hook(HookRequest { body: encode(self), class })

@@ -1,5 +1,6 @@
 //! All definitions, parsed for use in turns.
 
+use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
 use twin_core::twin::Twin;
@@ -41,11 +42,6 @@ pub(crate) struct Selection {
 }
 
 impl Definitions {
-    /// Is there a rule or a series?
-    pub fn has_monitoring(&self) -> bool {
-        !self.rules.is_empty() || !self.series.is_empty()
-    }
-
     /// Parses all definitions of a set.
     ///
     /// # Errors
@@ -69,6 +65,26 @@ impl Definitions {
     /// Does any rule select the twin?
     pub fn has_rule_for(&self, twin: TwinFields<'_>) -> bool {
         self.rules.iter().any(|rule| rule.selects(twin))
+    }
+
+    /// Is there a rule or a series?
+    pub fn has_monitoring(&self) -> bool {
+        !self.rules.is_empty() || !self.series.is_empty()
+    }
+
+    /// Does a rule or a series read a reported value that the twin has, or any while one `is_unknown`? Selecting the twin is not enough: a
+    /// definition without `where` also selects every shelf label.
+    pub fn monitors(&self, twin: TwinFields<'_>, is_unknown: bool) -> bool {
+        self.monitored_paths(twin).any(|path| is_unknown || twin.section(SectionKind::Reported, path).is_some())
+    }
+
+    /// The reported properties that the twin's rules, store rules and series read.
+    pub(crate) fn monitored_paths<'a>(&'a self, twin: TwinFields<'a>) -> impl Iterator<Item = &'a Path> {
+        let read = self.rules.iter().filter(move |rule| rule.selects(twin)).flat_map(Rule::reads);
+        let charted = self.series.iter().filter(move |series| series.selector.selects(twin)).take(TWIN_SERIES_MAX);
+        read.filter(|(kind, _)| *kind == SectionKind::Reported)
+            .map(|(_, path)| path)
+            .chain(charted.map(|series| &series.path))
     }
 
     /// The definitions that boxes get.

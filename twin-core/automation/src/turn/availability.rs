@@ -6,7 +6,6 @@ use twin_core::alarm::Severity;
 use twin_core::availability::{AvailabilityState, UnknownValue};
 use twin_core::command::TwinCommand;
 use twin_core::numbers::WallTime;
-use twin_core::section::SectionKind;
 use twin_core::twin::Twin;
 use twin_core::value::Value;
 
@@ -14,7 +13,6 @@ use super::effects::OutageChange;
 use super::turn::Turn;
 use crate::agenda::OfflinePeriod;
 use crate::alarm::AlarmSource;
-use crate::definitions::Rule;
 use crate::fields::{TwinFields, dotted};
 use crate::limits::{BACKLOG_AGE_MS, OFFLINE_ALARM_MS};
 
@@ -156,12 +154,7 @@ impl Turn<'_, '_> {
     }
 
     fn is_read(&self, value: &UnknownValue) -> bool {
-        // Store rules count too.
-        let rules = self.definitions.rules.iter().filter(|rule| rule.selects(TwinFields::Live(self.hooked.twin())));
-        let of_rules = rules.flat_map(Rule::reads);
-        let of_rules = of_rules.filter(|(kind, _)| *kind == SectionKind::Reported).map(|(_, path)| path);
-        let of_series = self.selection.series.iter().map(|at| &self.definitions.series[*at].path);
-        of_rules.chain(of_series).any(|path| value.path.covers(path))
+        self.definitions.monitored_paths(TwinFields::Live(self.hooked.twin())).any(|path| value.path.covers(path))
     }
 
     /// Has the site left its system alarms on? If not, the twin checks again later.

@@ -7,7 +7,7 @@ use twin_core::time_text::parse_time;
 use twin_core::view::Scalar;
 
 use super::turn::{Report, Turn};
-use crate::definitions::{Rule, Sink};
+use crate::definitions::Sink;
 use crate::fields::{dotted, section_name};
 use crate::item::{Item, ItemContent};
 use crate::limits::READING_BYTES_MAX;
@@ -31,17 +31,6 @@ impl Turn<'_, '_> {
             }
         };
         self.selection.series.iter().map(view).collect()
-    }
-
-    /// Does a rule or a series read a reported value that the twin has, or that is unknown at present? Selecting the twin is not enough: a
-    /// definition without `where` also selects every shelf label.
-    pub(super) fn is_monitored(&self) -> bool {
-        let twin = self.hooked.twin();
-        let has_unknown = twin.availability().is_some_and(|stored| !stored.declared.unknown.is_empty());
-        let read = self.selected_rules().flat_map(Rule::reads).filter(|(kind, _)| *kind == SectionKind::Reported);
-        let charted = self.selection.series.iter().map(|at| &self.definitions.series[*at].path);
-        let mut paths = read.map(|(_, path)| path).chain(charted);
-        paths.any(|path| has_unknown || twin.scalar(SectionKind::Reported, path).is_some())
     }
 
     /// Removes the points of series that were removed or no longer select the twin.

@@ -1,6 +1,6 @@
 //! Reports that waited in a gateway.
 
-use twin_automation::{DefinitionKind, TwinRequest, TwinResponse};
+use twin_automation::{DefinitionKind, Definitions, TwinFields};
 
 use crate::fridge::Fridge;
 
@@ -32,13 +32,13 @@ fn readings_of_last_year_run_a_timer() {
 #[test]
 fn a_twin_is_monitored_if_a_rule_or_a_series_reads_a_value_that_it_has() {
     let is_monitored =
-        |fridge: &mut Fridge| matches!(fridge.ask(TwinRequest::IsMonitored), Ok(TwinResponse::IsMonitored(true)));
+        |fridge: &Fridge| Definitions::compile(&fridge.set).unwrap().monitors(TwinFields::Live(&fridge.twin), false);
     let mut fridge = Fridge::with_rule(WARM);
     fridge.report_aged(r#"{"power": 80}"#, 0);
-    assert!(!is_monitored(&mut fridge));
+    assert!(!is_monitored(&fridge));
     fridge.define(DefinitionKind::Series, "power", r#"{"path": "properties.reported.power"}"#);
-    assert!(is_monitored(&mut fridge));
+    assert!(is_monitored(&fridge));
     fridge.undefine(DefinitionKind::Series, "power");
     fridge.report(4);
-    assert!(is_monitored(&mut fridge));
+    assert!(is_monitored(&fridge));
 }
