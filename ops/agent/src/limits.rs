@@ -132,6 +132,34 @@ pub(crate) const MQTT_PING: Duration = Duration::from_secs(15);
 pub(crate) const MQTT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that a device has to carry out a command, before a report of another value counts as a failure.
 pub(crate) const MQTT_COMMAND_GRACE: Duration = Duration::from_secs(2);
+/// Default time within which an MQTT device must be heard: battery sensors report at least once a day.
+pub(crate) const MQTT_EXPECT: &str = "25h";
+/// Longest such time, in hours: a year.
+pub(crate) const MQTT_EXPECT_HOURS_MAX: u64 = 365 * 24;
+/// Time for which the broker or a bridge must be down before its devices are offline. A restart takes less.
+pub(crate) const MQTT_OUTAGE_AFTER: Duration = Duration::from_secs(5);
+/// Time after connecting in which the broker's retained and queued messages arrive.
+pub(crate) const MQTT_CATCH_UP: Duration = Duration::from_secs(1);
+/// Time before a will counts. A broker that shuts down publishes the wills of all its clients first.
+pub(crate) const MQTT_WILL_HOLD: Duration = Duration::from_secs(2);
+/// Time that devices have to reconnect after the broker's outage. Tasmota waits up to two minutes between attempts.
+pub(crate) const MQTT_RECONNECT: Duration = Duration::from_secs(150);
+/// Time after a bridge's start in which it repeats its cached states, and may not take commands yet.
+pub(crate) const MQTT_BRIDGE_START: Duration = Duration::from_secs(5);
+/// Time after that start in which a device's first message may still be the cached state, as large networks start slowly.
+pub(crate) const MQTT_BRIDGE_START_MAX: Duration = Duration::from_secs(60);
+/// Time after a device's return in which its bridge may mix cached values with fresh ones. Zigbee2MQTT reads the state after two seconds.
+pub(crate) const MQTT_BRIDGE_REFRESH: Duration = Duration::from_secs(10);
+/// Bridges whose state is kept. A store has one for each radio.
+pub(crate) const MQTT_BRIDGES_MAX: usize = 64;
+/// Availability notices that wait for their device's first values.
+pub(crate) const MQTT_EARLY_NOTICES_MAX: usize = 1024;
+/// Levels of a name at the beginning of a topic. Each takes a subscription.
+pub(crate) const MQTT_NAME_LEVELS_MAX: usize = 4;
+/// Unknown values, and topics with their own time, that are kept for one device.
+pub(crate) const MQTT_DEVICE_ENTRIES_MAX: usize = 64;
+/// Largest difference between a payload's time and the box's clock that is put down to inexact clocks.
+pub(crate) const MQTT_CLOCK_SKEW: Duration = Duration::from_secs(300);
 /// Larger maps are not repeated in the box's `reported`, where the self-test needs the rest of the 32 KiB.
 pub(crate) const REPORTED_MAPS_BYTES_MAX: usize = 20 << 10;
 /// Most members of the reported maps, which leaves room within a section's 1,024 members.

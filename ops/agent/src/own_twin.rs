@@ -101,6 +101,7 @@ impl Drivers {
         self.tasks.shutdown().await;
         self.agent.health.forget("modbus ");
         self.agent.health.forget("mqtt ");
+        mqtt::follow_rules(&self.agent, &maps.rules);
         tracing::info!(buses = maps.buses.len(), topics = maps.rules.len(), "starting the Modbus and MQTT drivers");
         for bus in maps.buses {
             let driver = modbus::drive(Arc::clone(&self.agent), bus);

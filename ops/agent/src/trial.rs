@@ -72,10 +72,16 @@ async fn try_topics(broker: &Broker, rules: &[Rule], listen: Duration) -> anyhow
     while let Ok(messages) = timeout_at(until, connection.receive()).await {
         let messages = messages?;
         for message in &messages {
+            if let Err(error) = crate::mqtt::check_matched(rules, message) {
+                is_well = failed(&message.topic, error);
+            }
             for reading in rules.iter().filter_map(|rule| rule.read(message)) {
                 is_heard = true;
                 match reading {
                     Ok(reading) => {
+                        for problem in reading.problems() {
+                            is_well = failed(&message.topic, &problem);
+                        }
                         if !reading.reported.is_empty() {
                             println!("{} {}", reading.twin, Value::from(reading.reported));
                         }

@@ -79,12 +79,15 @@ pub(crate) struct LocalTwin {
     pub(crate) valid_from: u64,
     /// A cache of what was reported through this box.
     pub(crate) reported: Object,
-    /// For each MQTT rule with commands, the placeholders under which the device was heard.
+    /// For each MQTT topic pattern, the placeholders under which the device was heard.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) topics: BTreeMap<String, Placeholders>,
     /// A rule or a series in the cluster reads the device's values, so a full outbox merges its reports last.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_monitored: bool,
+    /// Set while an MQTT map covers the device.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) mqtt: Option<Box<crate::mqtt::Device>>,
     /// The twin's edits and store rules.
     pub(crate) store: StoreTwin,
     /// The desired values that drivers need not write.

@@ -1,93 +1,156 @@
 //! Decides when to send a command for a desired value, and when to reject the value. No I/O.
 //!
-//! A command is repeated only when the device reports another value, so a sleeping device neither gets a flood nor rejects anything.
+//! A new desired value is sent at once. After that only the device's fresh values cause a command, so a sleeping device neither gets a
+//! flood nor rejects anything, and no cached value decides.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
-use twin_gateway::TwinId;
 
 use crate::limits::{MQTT_COMMAND_GRACE, WRITE_FAILURES_MAX};
 use crate::twins::{Object, is_same};
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Progress {
+    /// To be sent without waiting for the device.
+    Due,
+    Sent,
+    Confirmed,
+    Rejected,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Command {
     value: Value,
+    progress: Progress,
+    #[serde(skip)]
     attempts: u8,
+    /// When it was last sent, since the device's return.
+    #[serde(skip)]
     sent_at: Option<Instant>,
-    /// The device has the value, or it was rejected. A later change by the device's own button stays.
-    is_settled: bool,
 }
 
 #[derive(Debug, PartialEq)]
 pub(super) enum CommandStep {
     Send,
+    /// The device has the value. A later change by its own button stays.
+    Settle,
     Reject(String),
 }
 
-/// The progress of each desired value.
-#[derive(Debug, Default)]
-pub(super) struct Commands(HashMap<TwinId, BTreeMap<String, Command>>);
+/// How recent the device's value is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Freshness {
+    /// It is retained, or from before the agent's start or the device's return.
+    Cached,
+    Live,
+    /// The device has just reported it.
+    News,
+}
+
+/// What is known about a desired property.
+pub(super) struct Facts<'a> {
+    /// The value that the device reported last.
+    pub(super) held: Option<&'a Value>,
+    pub(super) freshness: Freshness,
+    pub(super) is_settled: bool,
+    pub(super) is_enforced: bool,
+    /// The device has just returned, and its bridge may still mix in cached values.
+    pub(super) is_refreshing: bool,
+}
+
+/// The progress of one device's desired values.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Commands {
+    by_property: BTreeMap<String, Command>,
+    #[serde(skip)]
+    pub(super) is_unsaved: bool,
+}
 
 impl Commands {
-    /// Forgets the values of a twin that are no longer desired. With none left, all differing values are sent anew.
-    pub(super) fn retain(&mut self, twin: &TwinId, desired: &Object) {
-        if let Some(commands) = self.0.get_mut(twin) {
-            commands
-                .retain(|property, command| desired.get(property).is_some_and(|value| is_same(value, &command.value)));
+    /// Forgets the properties that are no longer desired.
+    pub(super) fn retain(&mut self, desired: &Object) {
+        let before = self.by_property.len();
+        self.by_property.retain(|property, _| desired.contains_key(property));
+        self.is_unsaved |= self.by_property.len() != before;
+    }
+
+    /// Gives each value new attempts, because the device has returned.
+    pub(super) fn restart(&mut self) {
+        for command in self.by_property.values_mut() {
+            command.attempts = 0;
+            command.sent_at = None;
         }
     }
 
-    /// Decides about a desired value. `held` is the value that the device reported last, and `is_news` whether it has just done so.
+    /// Retries the unconfirmed commands from before the recovery of the broker or the bridge. Returns whether there are any.
+    pub(super) fn retry_lost(&mut self, recovered_at: Instant) -> bool {
+        let mut has_lost = false;
+        for command in self.by_property.values_mut() {
+            if command.progress == Progress::Sent && command.sent_at.is_none_or(|at| at < recovered_at) {
+                command.progress = Progress::Due;
+                has_lost = true;
+            }
+        }
+        has_lost
+    }
+
+    /// Decides about a desired value.
     pub(super) fn step(
         &mut self,
-        twin: &TwinId,
-        (property, value): (&str, &Value),
-        held: Option<&Value>,
-        is_news: bool,
+        property: &str,
+        value: &Value,
+        facts: &Facts<'_>,
         now: Instant,
     ) -> Option<CommandStep> {
-        let new = || Command { value: value.clone(), attempts: 0, sent_at: None, is_settled: false };
-        let command = self.0.entry(twin.clone()).or_default().entry(property.to_owned()).or_insert_with(new);
-        command.is_settled |= held.is_some_and(|held| is_same(held, value));
-        if command.is_settled || command.sent_at.is_some_and(|sent_at| !is_news || now < sent_at + MQTT_COMMAND_GRACE) {
-            return None;
-        } else if command.attempts == WRITE_FAILURES_MAX {
-            command.is_settled = true;
-            return Some(CommandStep::Reject(format!(
-                "the write had no effect: the device keeps the value {}",
-                held.unwrap_or(&Value::Null)
-            )));
+        let mut is_held = facts.freshness != Freshness::Cached && facts.held.is_some_and(|held| includes(held, value));
+        let known = self.by_property.get(property);
+        if known.is_none_or(|command| !is_same(&command.value, value)) {
+            // The command for the previous value may still take effect.
+            is_held &= known.is_none_or(|command| command.progress != Progress::Sent);
+            let progress = if facts.is_settled { Progress::Confirmed } else { Progress::Due };
+            self.by_property
+                .insert(property.to_owned(), Command { value: value.clone(), progress, attempts: 0, sent_at: None });
+            self.is_unsaved = true;
         }
-        (command.attempts, command.sent_at) = (command.attempts + 1, Some(now));
-        Some(CommandStep::Send)
+        let command = self.by_property.get_mut(property)?;
+        let is_open = match command.progress {
+            Progress::Due => true,
+            Progress::Sent => command.sent_at.is_none_or(|at| now >= at + MQTT_COMMAND_GRACE),
+            Progress::Confirmed => {
+                !facts.is_settled || facts.is_enforced || facts.is_refreshing && command.sent_at.is_none()
+            }
+            Progress::Rejected => !facts.is_settled,
+        };
+        if command.progress != Progress::Due && facts.freshness != Freshness::News || !is_held && !is_open {
+            return None;
+        }
+        let (progress, step) = if is_held {
+            (Progress::Confirmed, CommandStep::Settle)
+        } else if command.progress == Progress::Sent && command.attempts >= WRITE_FAILURES_MAX {
+            let held = facts.held.unwrap_or(&Value::Null);
+            (
+                Progress::Rejected,
+                CommandStep::Reject(format!("the write had no effect: the device keeps the value {held}")),
+            )
+        } else {
+            command.attempts = if command.progress == Progress::Sent { command.attempts + 1 } else { 1 };
+            command.sent_at = Some(now);
+            (Progress::Sent, CommandStep::Send)
+        };
+        self.is_unsaved |= std::mem::replace(&mut command.progress, progress) != progress;
+        Some(step)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_command_is_repeated_only_when_the_device_reports_another_value_after_a_while() {
-        let (mut commands, twin, start) = (Commands::default(), TwinId::new("plug").unwrap(), Instant::now());
-        let mut step = |is_news, graces: u32| {
-            commands.step(
-                &twin,
-                ("on", &json!(true)),
-                Some(&json!(false)),
-                is_news,
-                start + MQTT_COMMAND_GRACE * graces,
-            )
-        };
-        assert_eq!([step(false, 0), step(true, 0), step(false, 9)], [Some(CommandStep::Send), None, None]);
-        assert_eq!([step(true, 10), step(true, 11)], [Some(CommandStep::Send), Some(CommandStep::Send)]);
-        assert_eq!(
-            [step(true, 12), step(true, 13)],
-            [Some(CommandStep::Reject("the write had no effect: the device keeps the value false".to_owned())), None]
-        );
+/// Does the device have a value? An object may have more members, as in a twin's convergence.
+fn includes(held: &Value, desired: &Value) -> bool {
+    match (held, desired) {
+        (Value::Object(held), Value::Object(desired)) => {
+            desired.iter().all(|(key, desired)| held.get(key).is_some_and(|held| includes(held, desired)))
+        }
+        _ => is_same(held, desired),
     }
 }

@@ -1,10 +1,10 @@
 //! An MQTT 3.1.1 connection to the store's broker.
 
-use std::collections::BTreeSet;
-
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::{Buf as _, Bytes, BytesMut};
-use mqtt_proto::v3::{Connect, ConnectReturnCode, Header, Packet, Publish, Subscribe, SubscribeReturnCode};
+use mqtt_proto::v3::{
+    Connect, ConnectReturnCode, Header, Packet, Publish, Subscribe, SubscribeReturnCode, Unsubscribe,
+};
 use mqtt_proto::{Pid, QoS, QosPid, TopicFilter, TopicName};
 use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Rule;
+use super::filters::Filters;
 use super::tls::{BrokerStream, BrokerTls};
 use crate::limits::{MQTT_PACKET_BYTES_MAX, MQTT_PING, MQTT_TIMEOUT};
 
@@ -101,18 +102,26 @@ impl Connection {
                 ),
                 _ => bail!("the server is not an MQTT 3.1.1 broker"),
             }
-            let filters: BTreeSet<String> = rules.iter().map(|rule| rule.topic.filter()).collect();
-            let topics = filters
-                .iter()
-                .map(|filter| Ok((TopicFilter::try_from(filter.as_str())?, QoS::Level1)))
-                .collect::<anyhow::Result<_>>()?;
-            this.write([Packet::Subscribe(Subscribe::new(Pid::default(), topics))]).await?;
+            this.subscribe(Filters::of(rules)).await?;
             Ok(this)
         };
         timeout(MQTT_TIMEOUT, open)
             .await
             .unwrap_or_else(|_| Err(anyhow!("timed out")))
             .with_context(|| broker.address.clone())
+    }
+
+    async fn subscribe(&mut self, Filters { wanted, covered }: Filters) -> anyhow::Result<()> {
+        let parse = |filters: Vec<String>| {
+            filters.iter().map(|filter| TopicFilter::try_from(filter.as_str())).collect::<Result<Vec<_>, _>>()
+        };
+        let topics = parse(wanted)?.into_iter().map(|filter| (filter, QoS::Level1)).collect();
+        let mut packets = vec![Packet::Subscribe(Subscribe::new(self.last_id, topics))];
+        if !covered.is_empty() {
+            self.last_id += 1;
+            packets.push(Packet::Unsubscribe(Unsubscribe::new(self.last_id, parse(covered)?)));
+        }
+        self.write(packets).await
     }
 
     /// Waits for bytes, and returns the messages that are complete, which may be none. Cancel-safe.

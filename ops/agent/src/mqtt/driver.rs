@@ -2,113 +2,155 @@
 //!
 //! **Invariant:** a message is acknowledged only once the outbox has its reports and events. The broker resends it otherwise.
 
-use std::collections::HashMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use serde_json::Value;
-use tokio::time::{Instant, sleep_until};
-use twin_gateway::{ReportOrigin, TwinId, TwinLink};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
+use twin_gateway::{Availability, Clock as _, SystemClock, TwinId, TwinLink};
 
-use super::commands::{CommandStep, Commands};
 use super::connection::{Broker, Connection, Message};
-use super::rule::{Reading, Rule};
+use super::intake::{Arrival, Intake};
+use super::roster::{self, Review};
+use super::rule::Rule;
 use crate::agent::{Agent, is_permanent};
-use crate::limits::TICK;
+use crate::availability::declare;
+use crate::limits::{MQTT_CATCH_UP, MQTT_OUTAGE_AFTER, TICK};
 use crate::subscriptions::{Notice, TwinPatterns};
-use crate::twins::{Object, Placeholders, ReportPatch, is_same};
+use crate::twins::ReportPatch;
 
 const CHECK: &str = "mqtt broker";
+
+/// Applies new rules to the devices, while no driver runs. The availability of those that have left the maps is withdrawn.
+pub(crate) fn follow_rules(agent: &Agent, rules: &[Rule]) {
+    for rule in rules.iter().filter(|rule| rule.restart.is_none()) {
+        // A device with fixed topics can get commands before it is heard. Serving a known one again would recreate a deleted twin.
+        if let Some(twin) = rule.fixed_twin().filter(|twin| *twin != agent.own_id).filter(|twin| {
+            let is_known = agent.twins.lock().by_id.contains_key(twin);
+            is_known || agent.gateway.link(twin) != TwinLink::NotServed || agent.serve(twin).is_ok()
+        }) {
+            agent.twins.lock().served(&twin).topics.entry(rule.topic.as_str().to_owned()).or_default();
+        }
+    }
+    let left = roster::follow(rules, &mut agent.twins.lock());
+    for id in left {
+        if let Err(error) = declare(agent, &id, Availability::default()) {
+            tracing::warn!(twin = %id, %error, "failed to withdraw the availability of a device that has left the maps");
+        }
+    }
+}
 
 /// Never returns.
 pub(crate) fn drive(agent: Arc<Agent>, broker: Broker, rules: Vec<Rule>) -> impl Future<Output = ()> {
     agent.health.expect(CHECK);
     async move {
-        for rule in &rules {
-            // A device with fixed topics can get commands before it is heard. Serving a known one again would recreate a deleted twin.
-            if let Some(twin) = rule.fixed_twin().filter(|twin| {
-                let is_known = agent.twins.lock().by_id.contains_key(twin);
-                is_known || agent.gateway.link(twin) != TwinLink::NotServed || agent.serve(twin).is_ok()
-            }) {
-                agent.twins.lock().served(&twin).topics.entry(rule.key.clone()).or_default();
-            }
-        }
+        let bridges = roster::resume_bridges(&agent.twins.lock(), Instant::now());
+        let intake = Intake::new(&rules, bridges, agent.own_id.clone());
+        let mut driver = Driver { agent: &agent, intake, down_since: None, dead_bridges: BTreeSet::new() };
         let client_id = format!("twin-agent-{}", agent.own_id);
         loop {
             let error = match Connection::open(&broker, &client_id, false, &rules).await {
                 Ok(connection) => {
-                    let Err(error) =
-                        Session { agent: &agent, rules: &rules, connection, commands: Commands::default() }.run().await;
+                    let Err(error) = Session { agent: &agent, driver: &mut driver, connection }.run().await;
                     error
                 }
                 Err(error) => error,
             };
-            agent.health.set(CHECK, Err(format!("{error:#}")));
+            driver.fail(format!("{error:#}"));
             sleep_until(Instant::now() + TICK).await;
         }
     }
 }
 
-struct Session<'a> {
+/// The state that outlives connections.
+struct Driver<'a> {
     agent: &'a Agent,
-    rules: &'a [Rule],
-    connection: Connection,
-    commands: Commands,
+    intake: Intake<'a>,
+    /// Set from a failure until a connection has lasted.
+    down_since: Option<Instant>,
+    /// The topics of the bridges whose checks fail.
+    dead_bridges: BTreeSet<String>,
 }
 
-impl Session<'_> {
+impl Driver<'_> {
+    fn fail(&mut self, error: String) {
+        let now = Instant::now();
+        roster::lose_broker(&mut self.agent.twins.lock(), now);
+        let is_outage = now >= *self.down_since.get_or_insert(now) + MQTT_OUTAGE_AFTER;
+        if is_outage && self.review(Some(&error)).devices == 0 {
+            self.agent.health.set(CHECK, Err(error));
+        } else {
+            self.agent.health.set_for_devices(CHECK, Err(error));
+        }
+    }
+
+    /// Declares the availabilities that have changed, and sets the checks of bridges.
+    fn review(&mut self, broker_error: Option<&str>) -> Review {
+        let agent = self.agent;
+        let mut review = roster::review(&mut agent.twins.lock(), &self.intake.bridges, broker_error, Instant::now());
+        for (id, availability) in review.declarations.drain(..) {
+            // A failure is retried at the next review.
+            if declare(agent, &id, availability).is_err()
+                && let Some(device) = agent.twins.lock().by_id.get_mut(&id).and_then(|twin| twin.mqtt.as_mut())
+            {
+                device.declared = None;
+            }
+        }
+        let check = |topic: &str| format!("mqtt bridge {topic}");
+        for topic in self.dead_bridges.iter().filter(|topic| !review.dead_bridges.contains_key(*topic)) {
+            agent.health.forget(&check(topic));
+        }
+        for (topic, name) in &review.dead_bridges {
+            agent.health.set_for_devices(&check(topic), Err(format!("{name} is offline")));
+        }
+        self.dead_bridges = review.dead_bridges.keys().cloned().collect();
+        review
+    }
+}
+
+struct Session<'a, 'b> {
+    agent: &'a Agent,
+    driver: &'b mut Driver<'a>,
+    connection: Connection,
+}
+
+impl Session<'_, '_> {
     async fn run(mut self) -> anyhow::Result<std::convert::Infallible> {
         // The answer to the subscription, or the messages that the broker has queued.
         let first = self.connection.receive().await?;
         self.agent.health.set(CHECK, Ok(()));
-        self.take(&first).await?;
+        let caught_up_at = Instant::now() + MQTT_CATCH_UP;
+        self.take(&first, true).await?;
         let subscriber = self.agent.reader.subscribe(TwinPatterns::all(), false);
+        let mut ticks = interval_at(caught_up_at, TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                messages = self.connection.receive() => self.take(&messages?).await?,
+                messages = self.connection.receive() => self.take(&messages?, Instant::now() < caught_up_at).await?,
                 notice = subscriber.next() => if let Notice::Desired(twin) = notice {
-                    self.send_commands(&twin, &Object::new()).await?;
+                    self.send_commands(&twin, &BTreeSet::new()).await?;
                 },
+                _ = ticks.tick() => {
+                    self.driver.down_since = None;
+                    for twin in self.driver.review(None).retries {
+                        self.send_commands(&twin, &BTreeSet::new()).await?;
+                    }
+                }
             }
         }
     }
 
-    async fn take(&mut self, messages: &[Message]) -> anyhow::Result<()> {
-        let (mut reports, mut events, mut heard) = (Vec::new(), Vec::new(), HashMap::<TwinId, Object>::new());
-        let mut bindings = Vec::new();
-        for (message, rule) in messages.iter().flat_map(|message| self.rules.iter().map(move |rule| (message, rule))) {
-            let Reading { twin, reported, events: own_events, placeholders } = match rule.read(message) {
-                None => continue,
-                Some(Ok(reading)) if reading.twin == self.agent.own_id => continue,
-                Some(Ok(reading)) => reading,
-                Some(Err(error)) => {
-                    self.agent.health.unreadable(&format!("mqtt topic {}", message.topic), &error);
-                    continue;
-                }
-            };
-            if !rule.commands.is_empty() {
-                bindings.push((twin.clone(), &rule.key, placeholders));
-            }
-            events.extend(own_events.into_iter().map(|(name, payload)| (twin.clone(), name, payload)));
-            let news = heard.entry(twin.clone()).or_default();
-            if !message.is_retained {
-                news.extend(reported.clone());
-            }
-            // A retained message comes again with every connection, and must not make a dead device look active.
-            if !(reported.is_empty() || message.is_retained && self.is_known(&twin, &reported)) {
-                let origin = if message.is_retained { ReportOrigin::Retained } else { ReportOrigin::Device };
-                reports.push((twin, ReportPatch { origin, ..ReportPatch::live(reported) }));
-            }
+    async fn take(&mut self, messages: &[Message], is_early: bool) -> anyhow::Result<()> {
+        let arrival = Arrival { at: Instant::now(), wall: SystemClock::new().wall(), is_early };
+        let mut batch = self.driver.intake.read(&mut self.agent.twins.lock(), messages, arrival);
+        for (topic, reason) in &batch.unreadable {
+            self.agent.health.unreadable(&format!("mqtt topic {topic}"), reason);
         }
-        self.store(reports, events).await?;
-        for (twin, rule, placeholders) in bindings {
-            self.bind(&twin, rule, placeholders);
-        }
+        self.store(std::mem::take(&mut batch.reports), std::mem::take(&mut batch.events)).await?;
+        let heard = batch.commit(&mut self.agent.twins.lock());
         self.connection.acknowledge(messages).await?;
         for (twin, news) in heard {
-            if news.get("online") == Some(&Value::Bool(true)) {
-                self.commands.retain(&twin, &Object::new());
-            }
             self.send_commands(&twin, &news).await?;
         }
         Ok(())
@@ -145,50 +187,14 @@ impl Session<'_> {
         }
     }
 
-    fn is_known(&self, twin: &TwinId, reported: &Object) -> bool {
-        let twins = self.agent.twins.lock();
-        twins.by_id.get(twin).is_some_and(|twin| {
-            reported.iter().all(|(key, value)| twin.reported.get(key).is_some_and(|old| is_same(old, value)))
-        })
-    }
-
-    /// Remembers the topics of a device, so that it gets commands after a restart too.
-    fn bind(&self, id: &TwinId, rule: &str, mut placeholders: Placeholders) {
-        placeholders.remove("property");
-        let mut twins = self.agent.twins.lock();
-        if let Some(twin) = twins.by_id.get_mut(id).filter(|twin| twin.topics.get(rule) != Some(&placeholders)) {
-            twin.topics.insert(rule.to_owned(), placeholders);
-            twins.unsaved.insert(id.clone());
-        }
-    }
-
-    /// Sends the commands that are due for a twin. `news` is what its device has just reported.
-    async fn send_commands(&mut self, id: &TwinId, news: &Object) -> anyhow::Result<()> {
-        let (mut due, mut rejected, now) = (Vec::new(), Vec::new(), Instant::now());
-        if let Some(twin) = self.agent.twins.lock().by_id.get(id) {
-            let empty = Object::new();
-            let desired = twin.current_desired().unwrap_or(&empty);
-            self.commands.retain(id, desired);
-            for (property, value) in desired {
-                let command = |rule: &Rule| rule.command(property, value, &twin.reported, twin.topics.get(&rule.key)?);
-                let Some(command) = self.rules.iter().find_map(command) else { continue };
-                match self.commands.step(
-                    id,
-                    (property, value),
-                    twin.reported.get(property),
-                    news.contains_key(property),
-                    now,
-                ) {
-                    Some(CommandStep::Send) => due.push(command),
-                    Some(CommandStep::Reject(reason)) => rejected.push((property.clone(), twin.revision(), reason)),
-                    None => {}
-                }
-            }
-        }
-        for (property, revision, reason) in rejected {
+    /// Sends the commands that are due for a twin. `news` are the properties that its device has just reported.
+    async fn send_commands(&mut self, id: &TwinId, news: &BTreeSet<String>) -> anyhow::Result<()> {
+        let writes =
+            roster::due_writes(self.driver.intake.rules, &mut self.agent.twins.lock(), id, news, Instant::now());
+        for (property, revision, reason) in writes.rejections {
             self.agent.reject(id, &property, revision, &reason);
         }
-        for (topic, payload) in due {
+        for (topic, payload) in writes.commands {
             self.connection.publish(&topic, payload).await?;
         }
         Ok(())

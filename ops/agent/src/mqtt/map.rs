@@ -2,22 +2,41 @@
 
 use std::collections::BTreeMap;
 
+use mqtt_proto::TopicFilter;
 use serde::Deserialize;
 use serde_json::Value;
 use twin_gateway::TwinId;
 
+use super::bridges::Bridge;
+use super::presence::Expectation;
 use super::rule::Rule;
 use super::template::{Template, TopicPattern};
+use super::validity::Validity;
 use crate::maps::member;
 use crate::subscriptions::TwinPatterns;
 use crate::twins::Object;
 
+/// The members that a preset passes on to each of its maps.
+const PRESET_OPTIONS: [&str; 10] =
+    ["twin", "only", "readOnly", "expect", "sleeps", "enforce", "invalid", "valid", "time", "shared"];
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a member of the map")]
 struct MapBody {
     topic: String,
     twin: String,
     only: Option<TwinPatterns>,
+    #[serde(default)]
+    identity: BTreeMap<String, String>,
+    #[serde(default)]
+    shared: bool,
+    #[serde(default)]
+    tentative: bool,
+    #[serde(default)]
+    ignore: TwinPatterns,
+    #[serde(default)]
+    watch: Vec<String>,
     #[serde(default)]
     reported: BTreeMap<String, String>,
     #[serde(default)]
@@ -32,23 +51,62 @@ struct MapBody {
     text: bool,
     #[serde(default)]
     read_only: bool,
+    invalid: Option<Value>,
+    valid: Option<Value>,
+    time: Option<String>,
+    restart: Option<Object>,
+    bridge: Option<BridgeBody>,
+    expect: Option<String>,
+    sleeps: Option<Selection>,
+    enforce: Option<Selection>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BridgeBody {
+    name: String,
+    topic: String,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "`sleeps` and `enforce` take true, false or a list of names")]
+enum Selection {
+    All(bool),
+    Listed(TwinPatterns),
+}
+
+fn patterns(selection: Option<Selection>) -> TwinPatterns {
+    match selection {
+        None | Some(Selection::All(false)) => TwinPatterns::default(),
+        Some(Selection::All(true)) => TwinPatterns::all(),
+        Some(Selection::Listed(patterns)) => patterns,
+    }
 }
 
 /// Parses a map into its rules.
 pub(crate) fn parse_map(name: &str, body: Value, site: &str) -> Result<Vec<Rule>, String> {
     let place = format!("mqtt.{name}");
+    let placed = |error: String| format!("{place}: {error}");
     let mut body: Object = member(&place, body)?;
-    let is_preset = body.contains_key("preset");
-    let bodies = match body.remove("preset") {
+    let preset = body.remove("preset");
+    let bodies = match &preset {
         None => vec![body],
-        Some(preset) => expand(&preset, &body).map_err(|error| format!("{place}: {error}"))?,
+        Some(preset) => expand(preset, &body).map_err(placed)?,
     };
-    let rule = |(index, body): (usize, Object)| {
-        let rule =
-            rule(name, index, member(&place, body.into())?, site).map_err(|error| format!("{place}: {error}"))?;
-        Ok(Rule { is_preset, ..rule })
-    };
-    bodies.into_iter().enumerate().map(rule).collect()
+    let mut rules = Vec::new();
+    let mut writable = Vec::new();
+    for (index, body) in bodies.into_iter().enumerate() {
+        let body: MapBody = member(&place, body.into())?;
+        writable.extend(body.commands.keys().cloned());
+        rules.push(rule(name, index, body, site).map_err(placed)?);
+    }
+    check_named_properties(&rules, &writable).map_err(placed)?;
+    let roots: Vec<String> = rules.iter().map(|rule| rule.topic.root().to_owned()).collect();
+    for rule in &mut rules {
+        rule.preset = preset.as_ref().and_then(Value::as_str).map(str::to_owned);
+        rule.roots.clone_from(&roots);
+    }
+    Ok(rules)
 }
 
 fn expand(preset: &Value, body: &Object) -> Result<Vec<Object>, String> {
@@ -59,8 +117,8 @@ fn expand(preset: &Value, body: &Object) -> Result<Vec<Object>, String> {
         .as_str()
         .and_then(|name| presets.remove(name))
         .ok_or_else(|| format!("unknown preset {preset}: valid presets are {names}"))?;
-    if let Some(other) = body.keys().find(|key| !["twin", "only", "readOnly"].contains(&key.as_str())) {
-        return Err(format!("a preset accepts only the options twin, only and readOnly, not {other}"));
+    if let Some(other) = body.keys().find(|key| !PRESET_OPTIONS.contains(&key.as_str())) {
+        return Err(format!("a preset accepts only the options {}, not {other}", PRESET_OPTIONS.join(", ")));
     } else if preset == "rtl_433" && !body.contains_key("only") {
         return Err("preset rtl_433 receives every radio sensor in range, including other people's: list your twin ids in `only`, or set \
             it to [\"*\"] for all".to_owned());
@@ -73,26 +131,34 @@ fn expand(preset: &Value, body: &Object) -> Result<Vec<Object>, String> {
 }
 
 fn rule(map: &str, index: usize, body: MapBody, site: &str) -> Result<Rule, String> {
-    let (topic, twin) = (TopicPattern::parse(&body.topic, site)?, Template::parse(&body.twin, site)?);
+    let topic = TopicPattern::parse(&body.topic, site)?;
+    let twin = Template::parse(&body.twin, site)?;
+    let is_defined = |name: &str| topic.has(name) || body.identity.contains_key(name);
     let unknown = |name: &str| format!("the topic has no placeholder {{{name}}}");
-    if let Some(name) = twin.placeholders().find(|name| !name.starts_with('/') && !topic.has(name)) {
+    if let Some(name) = twin.placeholders().find(|name| !name.starts_with('/') && !is_defined(name)) {
         return Err(unknown(name));
-    } else if body.reported.is_empty() && body.events.is_empty() {
-        return Err("the MQTT map must define `reported`, `events` or both".to_owned());
+    } else if let Some(name) = body.identity.keys().find(|name| topic.has(name)) {
+        return Err(format!("{{{name}}} is defined by both the topic and `identity`"));
+    } else if body.reported.is_empty() && body.events.is_empty() && body.restart.is_none() {
+        return Err("the MQTT map must define `reported`, `events` or `restart`".to_owned());
+    } else if body.restart.is_some() && !(body.reported.is_empty() && body.events.is_empty()) {
+        return Err("a map with `restart` takes neither `reported` nor `events`: write a second map".to_owned());
+    } else if body.tentative && !body.reported.keys().eq(["online"]) {
+        return Err("`tentative` is for a map that reports only `online`".to_owned());
+    } else if let Some(filter) = body.watch.iter().find(|filter| TopicFilter::try_from(filter.as_str()).is_err()) {
+        return Err(format!("watch: {filter:?} is not a topic filter"));
     }
     TwinId::new(&twin.render(|_| Some("x".to_owned())).unwrap_or_default()).map_err(|error| error.to_string())?;
-    for (name, pointer) in body.reported.iter().chain(&body.events) {
+    for (name, pointer) in body.reported.iter().chain(&body.events).chain(&body.identity) {
         if name != "{property}" {
             check_property(name)?;
         } else if !topic.has("property") {
             return Err(unknown("property"));
         }
-        if !pointer.is_empty() && !pointer.starts_with('/') {
-            return Err(format!(
-                "{name}: {pointer:?} is not a JSON pointer such as \"/{pointer}\", or \"\" for the whole payload"
-            ));
-        }
+        check_pointer(name, pointer)?;
     }
+    body.time.iter().try_for_each(|pointer| check_pointer("time", pointer))?;
+    body.restart.iter().flat_map(Object::keys).try_for_each(|pointer| check_pointer("restart", pointer))?;
     let mut commands = BTreeMap::new();
     for (property, text) in body.commands.iter().filter(|_| !body.read_only) {
         let command = Template::parse(text, site)?;
@@ -107,21 +173,63 @@ fn rule(map: &str, index: usize, body: MapBody, site: &str) -> Result<Rule, Stri
         }
         commands.insert(property.clone(), command);
     }
-    let MapBody { only, reported, except, events, values, text, .. } = body;
+    let bridge = body.bridge.map(|bridge| Bridge::parse(bridge.name, &bridge.topic, site)).transpose()?;
+    if let Some(name) = bridge.iter().flat_map(|bridge| bridge.topic.placeholders()).find(|name| !topic.has(name)) {
+        return Err(unknown(name));
+    }
     Ok(Rule {
         map: map.to_owned(),
         key: format!("{map}/{index}"),
+        preset: None,
+        roots: Vec::new(),
         topic,
         twin,
-        only,
-        reported,
-        except,
-        events,
+        only: body.only,
+        identity: body.identity,
+        is_shared: body.shared,
+        is_tentative: body.tentative,
+        ignore: body.ignore,
+        watch: body.watch,
+        reported: body.reported,
+        except: body.except,
+        events: body.events,
         commands,
-        values,
-        takes_text: text,
-        is_preset: false,
+        values: body.values,
+        takes_text: body.text,
+        validity: Validity::parse(body.invalid, body.valid)?,
+        time: body.time,
+        restart: body.restart,
+        bridge,
+        expect: body.expect.as_deref().map(Expectation::parse).transpose()?,
+        sleeps: patterns(body.sleeps),
+        enforce: patterns(body.enforce),
     })
+}
+
+/// Refuses options for properties that the map lacks, so that a typing error does not disable a safeguard.
+fn check_named_properties(rules: &[Rule], writable: &[String]) -> Result<(), String> {
+    // All rules of a map have the same options.
+    let Some(first) = rules.first() else { return Ok(()) };
+    let is_reported = |name: &str| name.contains('*') || rules.iter().any(|rule| rule.reports(name));
+    let is_reported = |path: &&str| is_reported(path) || path.split('/').next().is_some_and(is_reported);
+    if let Some(path) = first.validity.properties().find(|path| !is_reported(path)) {
+        return Err(format!("`invalid` or `valid` names {path}, which the map does not report"));
+    }
+    let is_writable =
+        |name: &&String| writable.iter().any(|other| other == *name || other == "*" || name.contains('*'));
+    match first.enforce.0.iter().find(|name| !is_writable(name)) {
+        Some(name) => Err(format!("`enforce` needs a command for {name}")),
+        None => Ok(()),
+    }
+}
+
+fn check_pointer(name: &str, pointer: &str) -> Result<(), String> {
+    if !pointer.is_empty() && !pointer.starts_with('/') {
+        return Err(format!(
+            "{name}: {pointer:?} is not a JSON pointer such as \"/{pointer}\", or \"\" for the whole payload"
+        ));
+    }
+    Ok(())
 }
 
 /// Can a character be part of a property's name?

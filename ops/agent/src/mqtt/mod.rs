@@ -1,17 +1,32 @@
 //! The MQTT driver: a client of the store's broker, which turns messages into reports and desired values into commands.
 //!
-//! `map` parses maps and the `presets.json` into rules, with the placeholders of `template`. `rule` reads a message, and `commands` decides
-//! what to send. `driver` runs both over a `connection`.
+//! `map` parses maps and the `presets.json` into rules, with the placeholders of `template`. A `rule` reads one message, with `payload` and
+//! `validity`. `intake` weighs these readings: `identity` keeps devices apart, and `evidence` tells news from cached and unknown values.
+//! `roster` follows each device's `presence` and the `bridges`, and `commands` decides what to send. None of them does I/O: `driver` runs
+//! them over a `connection` that subscribes to the `filters`.
 
+mod bridges;
 mod commands;
 mod connection;
 mod driver;
+mod evidence;
+mod filters;
+mod identity;
+mod intake;
 mod map;
+mod payload;
+mod presence;
+mod roster;
 mod rule;
 mod template;
+#[cfg(test)]
+mod tests;
 mod tls;
+mod validity;
 
 pub(crate) use connection::{Broker, Connection};
-pub(crate) use driver::drive;
+pub(crate) use driver::{drive, follow_rules};
+pub(crate) use filters::check_matched;
 pub(crate) use map::{check_property, parse_map};
+pub(crate) use roster::Device;
 pub(crate) use rule::Rule;

@@ -3,23 +3,44 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use twin_gateway::TwinId;
+use twin_gateway::{Path, TwinId, WallTime};
 
+use super::bridges::Bridge;
 use super::connection::Message;
 use super::map::is_name_char;
+use super::payload::{is_online, parse_json, parse_time};
+use super::presence::Expectation;
 use super::template::{Template, TopicPattern};
+use super::validity::{Gap, GapKind, Validity};
 use crate::subscriptions::TwinPatterns;
-use crate::twins::{Object, Placeholders, is_same};
+use crate::twins::{LocalTwin, Object, Placeholders, is_same};
+
+/// The property by which a map makes its topic an availability topic.
+pub(super) const ONLINE: &str = "online";
 
 #[derive(Debug)]
 pub(crate) struct Rule {
     /// The name of its map.
     pub(crate) map: String,
-    /// Unique among the rules.
+    /// Unique among the rules. Earlier releases stored a device's placeholders under it.
     pub(super) key: String,
+    /// A preset's topics also carry messages that it has no use for.
+    pub(super) preset: Option<String>,
+    /// The first levels of all topics of its map.
+    pub(super) roots: Vec<String>,
     pub(super) topic: TopicPattern,
     pub(super) twin: Template,
     pub(super) only: Option<TwinPatterns>,
+    /// JSON pointers to further placeholders, which tell devices apart.
+    pub(super) identity: BTreeMap<String, String>,
+    /// The rule's twins are meant to have other sources too.
+    pub(super) is_shared: bool,
+    /// Other software uses the same availability topics, so a notice creates no twin.
+    pub(super) is_tentative: bool,
+    /// Topics that are skipped.
+    pub(super) ignore: TwinPatterns,
+    /// Filters under which a message that no rule reads is counted.
+    pub(super) watch: Vec<String>,
     /// JSON pointers into the payload, by property. `*` takes all members of an object, and `{property}` a level of the topic.
     pub(super) reported: BTreeMap<String, String>,
     /// Members that `*` leaves out.
@@ -32,17 +53,41 @@ pub(crate) struct Rule {
     pub(super) values: BTreeMap<String, Value>,
     /// Is a payload that is not JSON a string, rather than unreadable?
     pub(super) takes_text: bool,
-    /// A preset's topics also carry messages that it has no use for.
-    pub(super) is_preset: bool,
+    pub(super) validity: Validity,
+    /// A JSON pointer to the time of the measurement.
+    pub(super) time: Option<String>,
+    /// A message with these values, by JSON pointer, announces a restart.
+    pub(super) restart: Option<Object>,
+    pub(super) bridge: Option<Bridge>,
+    pub(super) expect: Option<Expectation>,
+    /// The twins whose wills do not count.
+    pub(super) sleeps: TwinPatterns,
+    /// The properties that are written whenever they differ.
+    pub(super) enforce: TwinPatterns,
 }
 
-/// The values that a message carries for a twin.
-#[derive(Debug, PartialEq)]
+/// What a message says about a twin.
+#[derive(Debug)]
 pub(crate) struct Reading {
     pub(crate) twin: TwinId,
     pub(crate) reported: Object,
     pub(crate) events: Vec<(String, Value)>,
+    /// The placeholders that name the device.
     pub(super) placeholders: Placeholders,
+    /// The properties for which the message has no valid value.
+    pub(super) gaps: Vec<Gap>,
+    /// The payload's own time, or why it is unreadable.
+    pub(super) time: Option<Result<WallTime, String>>,
+    /// The message is an availability notice, which says whether the device is online.
+    pub(super) notice: Option<bool>,
+}
+
+impl Reading {
+    /// The invalid and unreadable parts of the message.
+    pub(crate) fn problems(&self) -> impl Iterator<Item = String> {
+        let gaps = self.gaps.iter().filter(|gap| gap.kind != GapKind::Null);
+        gaps.map(|gap| format!("{}: {}", gap.path, gap.reason)).chain(self.time.clone().and_then(Result::err))
+    }
 }
 
 impl Rule {
@@ -53,34 +98,74 @@ impl Rule {
 
     /// The twin of a rule that serves only one.
     pub(super) fn fixed_twin(&self) -> Option<TwinId> {
-        TwinId::new(&self.twin.render(|_| None).ok()?).ok()
+        self.twin_of(&Placeholders::new()).ok()
+    }
+
+    /// The placeholders under which this rule serves a twin; `None`: it does not.
+    pub(super) fn binding<'a>(&self, id: &TwinId, twin: &'a LocalTwin) -> Option<&'a Placeholders> {
+        let placeholders = twin.topics.get(self.topic.as_str())?;
+        (self.admits(id) && self.twin_of(placeholders).is_ok_and(|other| other == *id)).then_some(placeholders)
+    }
+
+    /// Can the rule report this property?
+    pub(super) fn reports(&self, property: &str) -> bool {
+        self.reported.contains_key(property)
+            || self.reported.contains_key("{property}")
+            || self.reported.contains_key("*") && self.except.iter().all(|other| other != property)
+    }
+
+    /// The placeholders in a topic; `None`: it is not for this rule.
+    pub(super) fn matches(&self, topic: &str) -> Option<Placeholders> {
+        self.topic.matches(topic).filter(|_| !self.ignore.matches_text(topic))
     }
 
     /// Reads a message; `None`: it is not for this rule. The error says why it is unreadable.
     pub(crate) fn read(&self, message: &Message) -> Option<Result<Reading, String>> {
-        let placeholders = self.topic.matches(&message.topic)?;
-        // An empty payload only clears a retained message.
-        let payload = message.payload.as_ref().map_or(Some(Err("the payload is too large".to_owned())), |payload| {
-            (!payload.is_empty()).then(|| self.parse(payload))
-        })?;
-        let value_of = |name: &str| {
-            let text = match payload.as_ref().ok().and_then(|payload| payload.pointer(name)) {
-                Some(Value::String(text)) => text.clone(),
-                Some(Value::Number(number)) => number.to_string(),
-                _ => placeholders.get(name)?.clone(),
-            };
-            Some(id_part(&text)).filter(|part| !part.is_empty())
+        let mut placeholders = self.matches(&message.topic)?;
+        let text = match &message.payload {
+            None => Err("the payload is too large"),
+            // An empty payload only clears a retained message.
+            Some(bytes) if bytes.is_empty() => return None,
+            Some(bytes) => std::str::from_utf8(bytes).map(str::trim).map_err(|_| "the payload is not UTF-8"),
         };
-        let twin = self.twin.render(value_of).map_err(|name| format!("the message has no value for {{{name}}}"));
-        let twin = twin.and_then(|twin| TwinId::new(&twin).map_err(|error| error.to_string()));
-        if let (Ok(twin), Some(only)) = (&twin, &self.only)
-            && !only.matches(twin)
+        let payload = text.map_err(str::to_owned).and_then(|text| self.parse(text));
+        let member = |pointer: &str| payload.as_ref().ok()?.pointer(pointer);
+        if self
+            .restart
+            .iter()
+            .flatten()
+            .any(|(pointer, value)| member(pointer).is_none_or(|found| !is_same(found, value)))
         {
             return None;
         }
-        Some(payload.and_then(|payload| self.extract(twin?, &payload, placeholders, message.is_retained))).filter(
-            |reading| !reading.as_ref().is_ok_and(|reading| reading.reported.is_empty() && reading.events.is_empty()),
-        )
+        let in_twin = self.twin.placeholders().filter(|name| name.starts_with('/')).map(|name| (name, name));
+        for (name, pointer) in in_twin.chain(self.identity.iter().map(|(name, pointer)| (&**name, &**pointer))) {
+            match member(pointer) {
+                Some(Value::String(text)) => placeholders.insert(name.to_owned(), text.clone()),
+                Some(Value::Number(number)) => placeholders.insert(name.to_owned(), number.to_string()),
+                _ => None,
+            };
+        }
+        let twin = match self.twin_of(&placeholders) {
+            Ok(twin) if !self.admits(&twin) => return None,
+            Ok(twin) => twin,
+            Err(error) => return (!self.is_tentative).then(|| payload.and(Err(error))),
+        };
+        let reported = Object::new();
+        let mut reading =
+            Reading { twin, reported, events: Vec::new(), placeholders, gaps: Vec::new(), time: None, notice: None };
+        let extracted = match payload {
+            _ if self.restart.is_some() => return Some(Ok(reading)),
+            Ok(payload) => self.extract(&mut reading, &payload, message.is_retained),
+            Err(error) => self.extract_unreadable(&mut reading, error),
+        };
+        if self.is_tentative && reading.notice.is_none() {
+            return None;
+        } else if self.twin.placeholders().all(|name| name != "property") {
+            reading.placeholders.remove("property");
+        }
+        let is_empty = reading.reported.is_empty() && reading.events.is_empty() && reading.gaps.is_empty();
+        (extracted.is_err() || !is_empty).then(|| extracted.map(|()| reading))
     }
 
     /// The topic and payload that set a property; `None`: the rule has no such command.
@@ -100,70 +185,112 @@ impl Rule {
         Some((topic, word.or(value.as_str()).map_or_else(|| value.to_string(), str::to_owned)))
     }
 
-    fn parse(&self, payload: &[u8]) -> Result<Value, String> {
-        let text = std::str::from_utf8(payload).map_err(|_| "the payload is not UTF-8")?.trim();
-        match serde_json::from_str(text) {
-            _ if self.values.contains_key(text) => Ok(text.into()),
-            Ok(value) if !self.takes_text => Ok(value),
-            _ if self.takes_text => Ok(text.into()),
-            _ => Err(format!(
-                "the payload {:?} is neither JSON nor one of the values listed in the MQTT map",
-                text.chars().take(40).collect::<String>()
-            )),
-        }
+    fn admits(&self, id: &TwinId) -> bool {
+        self.only.as_ref().is_none_or(|only| only.matches(id))
     }
 
-    fn extract(
-        &self,
-        twin: TwinId,
-        payload: &Value,
-        placeholders: Placeholders,
-        is_retained: bool,
-    ) -> Result<Reading, String> {
-        let name_of =
-            |name: &String| if name == "{property}" { property_name(&placeholders["property"]) } else { name.clone() };
-        let mut reported = Object::new();
+    fn twin_of(&self, placeholders: &Placeholders) -> Result<TwinId, String> {
+        let twin =
+            self.twin.render(|name| placeholders.get(name).filter(|text| !text.is_empty()).map(|text| id_part(text)));
+        let twin = twin.map_err(|name| format!("the message has no value for {{{name}}}"))?;
+        TwinId::new(&twin).map_err(|error| error.to_string())
+    }
+
+    fn parse(&self, text: &str) -> Result<Value, String> {
+        if self.values.contains_key(text) {
+            return Ok(text.into());
+        }
+        let is_notice = || self.reported.keys().eq([ONLINE]) && is_online(&text.into()).is_some();
+        parse_json(text).or_else(|| (self.takes_text || is_notice()).then(|| text.into())).ok_or_else(|| {
+            format!(
+                "the payload {:?} is neither JSON nor one of the values listed in the MQTT map",
+                text.chars().take(40).collect::<String>()
+            )
+        })
+    }
+
+    fn extract(&self, reading: &mut Reading, payload: &Value, is_retained: bool) -> Result<(), String> {
+        // Zigbee2MQTT 1 sends the bare word by default, and Zigbee2MQTT 2 an object.
+        let is_bare_notice = self.reported.keys().eq([ONLINE]) && payload.is_string();
+        let mut found = Vec::new();
         for (name, pointer) in &self.reported {
-            match (name.as_str(), payload.pointer(pointer)) {
+            match (name.as_str(), if is_bare_notice { Some(payload) } else { payload.pointer(pointer) }) {
                 ("*", Some(Value::Object(members))) => {
                     let kept = members.iter().filter(|(key, _)| !self.except.contains(key));
-                    reported.extend(kept.filter_map(|(key, value)| Some((property_name(key), self.convert(value)?))));
+                    found.extend(kept.map(|(key, value)| (property_name(key), value)));
                 }
                 ("*", Some(_)) => return Err("the payload is not a JSON object".to_owned()),
                 (_, None) if !(payload.is_object() || payload.is_array()) => {
                     return Err("the payload is not a JSON object".to_owned());
                 }
-                (_, value) => {
-                    reported.extend(value.and_then(|value| self.convert(value)).map(|value| (name_of(name), value)));
-                }
+                (_, value) => found.extend(value.map(|value| (name_of(name, &reading.placeholders), value))),
             }
         }
         let pointers = || self.reported.values().chain(self.events.values());
-        if !self.is_preset && pointers().all(|pointer| payload.pointer(pointer).is_none()) {
+        if self.preset.is_none() && !is_bare_notice && pointers().all(|pointer| payload.pointer(pointer).is_none()) {
             return Err(format!(
                 "the payload has none of the mapped fields: {}",
                 pointers().cloned().collect::<Vec<_>>().join(", ")
             ));
         }
+        for (name, value) in found {
+            let value = self.convert(&Path::from_keys([name.as_str()]), value, &mut reading.gaps);
+            reading.reported.extend(value.map(|value| (name, value)));
+        }
         // A retained message is not news, and Zigbee2MQTT clears its action with an empty string.
         let event = |(name, pointer): (&String, &String)| {
-            Some((name_of(name), payload.pointer(pointer).filter(|value| !value.is_null() && *value != "")?.clone()))
+            let value = payload.pointer(pointer).filter(|value| !value.is_null() && *value != "")?;
+            Some((name_of(name, &reading.placeholders), value.clone()))
         };
-        let events = self.events.iter().filter(|_| !is_retained).filter_map(event).collect();
-        Ok(Reading { twin, reported, events, placeholders })
+        reading.events = self.events.iter().filter(|_| !is_retained).filter_map(event).collect();
+        let time = self.time.as_ref().and_then(|pointer| payload.pointer(pointer));
+        reading.time = time.filter(|time| !time.is_null()).map(parse_time);
+        if self.reported.contains_key(ONLINE) {
+            // A device that adds `online: true` to its values speaks for itself.
+            let is_alone = reading.reported.len() == 1 && reading.events.is_empty() && reading.gaps.is_empty();
+            reading.notice = reading.reported.get(ONLINE).and_then(is_online).filter(|online| is_alone || !online);
+            if reading.notice.is_none() && self.preset.is_some() {
+                return Err("the payload says neither online nor offline".to_owned());
+            }
+        }
+        Ok(())
     }
 
-    /// Converts a value for a twin. A null means "unknown" to devices, and must not remove the property.
-    fn convert(&self, value: &Value) -> Option<Value> {
-        Some(match value {
-            Value::Null => return None,
-            Value::String(word) => self.values.get(word).unwrap_or(value).clone(),
-            Value::Object(members) => {
-                members.iter().filter_map(|(key, value)| Some((property_name(key), self.convert(value)?))).collect()
+    /// Notes a gap for each property that an unreadable payload would have given whole.
+    fn extract_unreadable(&self, reading: &mut Reading, error: String) -> Result<(), String> {
+        for (name, _) in self.reported.iter().filter(|(name, pointer)| pointer.is_empty() && *name != "*") {
+            let path = Path::from_keys([name_of(name, &reading.placeholders)]);
+            if name != ONLINE && self.validity.has_defaults(&path) {
+                reading.gaps.push(Gap { path, reason: error.clone(), kind: GapKind::Unreadable });
             }
-            other => other.clone(),
-        })
+        }
+        if reading.gaps.is_empty() { Err(error) } else { Ok(()) }
     }
+
+    /// Converts a value for a twin; `None`: it is not valid.
+    fn convert(&self, path: &Path, value: &Value, gaps: &mut Vec<Gap>) -> Option<Value> {
+        if let Some(gap) = self.validity.check(path, value) {
+            gaps.push(gap);
+            return None;
+        }
+        match value {
+            Value::Null => None,
+            Value::String(word) => Some(self.values.get(word).unwrap_or(value).clone()),
+            Value::Object(members) => {
+                let convert = |(key, value): (&String, &Value)| {
+                    let name = property_name(key);
+                    self.convert(&path.child(&name), value, gaps).map(|value| (name, value))
+                };
+                Some(members.iter().filter_map(convert).collect())
+            }
+            other => Some(other.clone()),
+        }
+    }
+}
+
+/// Resolves a name in `reported` or `events`.
+fn name_of(name: &str, placeholders: &Placeholders) -> String {
+    if name == "{property}" { property_name(&placeholders["property"]) } else { name.to_owned() }
 }
 
 fn property_name(text: &str) -> String {
@@ -175,125 +302,4 @@ fn id_part(name: &str) -> String {
     const ENCODED: &percent_encoding::AsciiSet =
         &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
     percent_encoding::utf8_percent_encode(&name.replace(' ', "_"), ENCODED).to_string()
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::super::parse_map;
-    use super::*;
-
-    fn read(map: &Value, topic: &str, payload: &str) -> String {
-        let message = Message {
-            topic: topic.to_owned(),
-            payload: Some(payload.as_bytes().to_vec().into()),
-            is_retained: false,
-            id: None,
-        };
-        let rules = parse_map("m", map.clone(), "s1").unwrap();
-        let shown = rules.iter().filter_map(|rule| rule.read(&message)).map(|reading| match reading {
-            Ok(Reading { twin, reported, events, .. }) if events.is_empty() => {
-                format!("{twin} {}", Value::from(reported))
-            }
-            Ok(Reading { twin, reported, events, .. }) => format!("{twin} {} {}", Value::from(reported), json!(events)),
-            Err(_) => "unreadable".to_owned(),
-        });
-        shown.collect::<Vec<_>>().join("; ")
-    }
-
-    #[test]
-    fn presets_read_the_messages_of_their_makers() {
-        for (preset, topic, payload, expected) in [
-            (
-                "zigbee2mqtt",
-                "zigbee2mqtt/Back door",
-                r#"{"contact":false,"battery":null,"last_seen":1}"#,
-                r#"s1-Back_door {"contact":false}"#,
-            ),
-            (
-                "zigbee2mqtt",
-                "zigbee2mqtt/button",
-                r#"{"action":"single","battery":90}"#,
-                r#"s1-button {"battery":90} [["action","single"]]"#,
-            ),
-            (
-                "zigbee2mqtt",
-                "zigbee2mqtt/Tür/availability",
-                r#"{"state":"offline"}"#,
-                r#"s1-T%C3%BCr {"online":false}"#,
-            ),
-            ("zigbee2mqtt", "zigbee2mqtt/bridge/state", r#"{"state":"online"}"#, ""),
-            ("zigbee2mqtt", "zigbee2mqtt/plug", "ON", "unreadable"),
-            (
-                "tasmota",
-                "tele/plug/SENSOR",
-                r#"{"Time":"t","DS18B20":{"Temperature":4.5}}"#,
-                r#"s1-plug {"DS18B20":{"Temperature":4.5}}"#,
-            ),
-            ("tasmota", "stat/plug/RESULT", r#"{"POWER":"ON"}"#, r#"s1-plug {"POWER":true}"#),
-            ("tasmota", "stat/plug/RESULT", r#"{"Command":"Unknown"}"#, ""),
-            ("tasmota", "tele/plug/LWT", "Offline", r#"s1-plug {"online":false}"#),
-            (
-                "shelly",
-                "plus1/status/switch:0",
-                r#"{"id":0,"output":true,"apower":8.9,"aenergy":{"total":6.5}}"#,
-                r#"s1-plus1 {"energy":6.5,"output":true,"power":8.9}"#,
-            ),
-            ("esphome", "cold/sensor/air_temperature/state", "4.5", r#"s1-cold {"air_temperature":4.5}"#),
-            ("esphome", "cold/sensor/air_temperature/state", "nan", "unreadable"),
-            ("esphome", "cold/switch/fan/state", "OFF", r#"s1-cold {"fan":false}"#),
-        ] {
-            assert_eq!(read(&json!({"preset": preset}), topic, payload), expected, "{topic}");
-        }
-        let radio = json!({"preset": "rtl_433", "only": ["s1-Nexus-TH-17"]});
-        let heard = |id: u8| {
-            read(
-                &radio,
-                "rtl_433/box/events",
-                &format!(r#"{{"time":"t","model":"Nexus-TH","id":{id},"temperature_C":4.5}}"#),
-            )
-        };
-        assert_eq!([heard(17), heard(18)], [r#"s1-Nexus-TH-17 {"temperature_C":4.5}"#, ""]);
-    }
-
-    #[test]
-    fn a_command_uses_the_maps_words_and_a_star_covers_only_reported_properties() {
-        let rule = |preset: &str| {
-            parse_map("m", json!({"preset": preset}), "s1")
-                .unwrap()
-                .into_iter()
-                .find(|rule| !rule.commands.is_empty())
-                .unwrap()
-        };
-        let (name, reported) = (
-            Placeholders::from([("name".to_owned(), "plug".to_owned())]),
-            Object::from_iter([("state".to_owned(), json!("OFF"))]),
-        );
-        let command = |preset, property, value| {
-            rule(preset)
-                .command(property, &value, &reported, &name)
-                .map(|(topic, payload)| format!("{topic} {payload}"))
-        };
-        assert_eq!(command("zigbee2mqtt", "state", json!("ON")).unwrap(), "zigbee2mqtt/plug/set/state ON");
-        assert_eq!(command("tasmota", "POWER", json!(false)).unwrap(), "cmnd/plug/POWER OFF");
-        assert_eq!((command("zigbee2mqtt", "price", json!(1)), command("tasmota", "Reset", json!(1))), (None, None));
-    }
-
-    #[test]
-    fn a_doubtful_map_is_refused() {
-        for map in [
-            json!({"preset": "hue"}),
-            json!({"preset": "rtl_433"}),
-            json!({"preset": "tasmota", "topic": "x"}),
-            json!({"topic": "a/#", "twin": "t", "reported": {"x": ""}}),
-            json!({"topic": "a", "twin": "{name}", "reported": {"x": ""}}),
-            json!({"topic": "a", "twin": "a b", "reported": {"x": ""}}),
-            json!({"topic": "a", "twin": "t", "reported": {"x": "x"}}),
-            json!({"topic": "a", "twin": "t", "reported": {"{property}": ""}}),
-            json!({"topic": "a", "twin": "t", "reported": {"x": ""}, "commands": {"y": "b"}}),
-        ] {
-            assert!(parse_map("m", map.clone(), "s1").is_err_and(|error| error.starts_with("mqtt.m: ")), "{map}");
-        }
-    }
 }

@@ -6,6 +6,7 @@ mod examples;
 mod fleet;
 mod modbus;
 mod mqtt;
+mod mqtt_availability;
 mod offline;
 mod store;
 mod times;

@@ -1,0 +1,60 @@
+//! The topic filters of the rules, and the messages under them that no rule reads.
+
+use std::collections::BTreeSet;
+
+use super::connection::Message;
+use super::rule::Rule;
+
+/// A broker may deliver a message once for each subscription that matches it, so no filter is wanted that another covers.
+pub(super) struct Filters {
+    pub(super) wanted: Vec<String>,
+    /// The session may have these from earlier maps.
+    pub(super) covered: Vec<String>,
+}
+
+impl Filters {
+    pub(super) fn of(rules: &[Rule]) -> Self {
+        let mut all = BTreeSet::new();
+        for rule in rules {
+            all.extend(rule.topic.filters());
+            all.extend(rule.bridge.iter().flat_map(|bridge| bridge.topic.filters()));
+            all.extend(rule.watch.iter().cloned());
+        }
+        let is_covered = |filter: &String| all.iter().any(|other| other != filter && covers(other, filter));
+        let (covered, wanted) = all.iter().cloned().partition(is_covered);
+        Self { wanted, covered }
+    }
+}
+
+/// Fails for a message under a rule's `watch` that no rule reads or ignores.
+pub(crate) fn check_matched(rules: &[Rule], message: &Message) -> Result<(), &'static str> {
+    let topic = message.topic.as_str();
+    let watches = |rule: &Rule| rule.watch.iter().any(|filter| covers(filter, topic));
+    let knows = |rule: &Rule| {
+        rule.matches(topic).is_some()
+            || rule.bridge.as_ref().is_some_and(|bridge| bridge.topic.matches(topic).is_some())
+            || watches(rule) && rule.ignore.matches_text(topic)
+    };
+    let is_empty = message.payload.as_ref().is_some_and(bytes::Bytes::is_empty);
+    if is_empty || !rules.iter().any(watches) || rules.iter().any(knows) {
+        return Ok(());
+    }
+    Err("no MQTT map matches this topic")
+}
+
+/// Does a filter select a topic, or all topics of another filter?
+fn covers(filter: &str, other: &str) -> bool {
+    if other.starts_with('$') && filter.starts_with(['+', '#']) {
+        return false;
+    }
+    let mut others = other.split('/');
+    for level in filter.split('/') {
+        match (level, others.next()) {
+            ("#", _) => return true,
+            ("+", Some(other)) if other != "#" => {}
+            (level, Some(other)) if level == other => {}
+            _ => return false,
+        }
+    }
+    others.next().is_none()
+}

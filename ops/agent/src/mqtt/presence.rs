@@ -1,0 +1,168 @@
+//! Whether one device is reachable, by its notices and its silence.
+//!
+//! Time passes only while the driver can hear the device. So the state needs no clock, and survives restarts.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use twin_gateway::Availability;
+
+use crate::limits::{MQTT_EXPECT, MQTT_EXPECT_HOURS_MAX, MQTT_RECONNECT, MQTT_WILL_HOLD};
+use crate::maps::duration_up_to;
+
+/// The cause that devices share while the broker is down.
+pub(super) const BROKER: &str = "MQTT broker";
+
+/// A map's `expect`: the time within which a device must be heard.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Expectation {
+    within: Duration,
+    text: String,
+}
+
+impl Expectation {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let within = if text == "none" { Ok(Duration::MAX) } else { duration_up_to(text, MQTT_EXPECT_HOURS_MAX) };
+        let within = within.map_err(|error| format!("expect: {error}, or \"none\""))?;
+        Ok(Self { within, text: text.to_owned() })
+    }
+}
+
+impl Default for Expectation {
+    fn default() -> Self {
+        Self::parse(MQTT_EXPECT).expect("the default is a duration")
+    }
+}
+
+/// What the maps say about a device.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Settings {
+    pub(super) expect: Expectation,
+    pub(super) sleeps: bool,
+    /// The name and the topic of its bridge.
+    pub(super) bridge: Option<(String, String)>,
+}
+
+/// How a notice has reached the driver.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Delivery {
+    Retained,
+    /// Just after connecting, so the broker may have queued it.
+    Early,
+    Live,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Presence {
+    #[serde(skip)]
+    pub(super) settings: Settings,
+    is_heard: bool,
+    /// Whether the latest notice said online.
+    notice: Option<bool>,
+    /// Set from a will or an offline notice until the device is back: the time left before it counts.
+    will: Option<Duration>,
+    /// Time since the device was heard.
+    quiet: Duration,
+    /// Time left in which a will and a reconnect are put down to the broker's outage.
+    reconnecting: Duration,
+}
+
+impl Presence {
+    /// Takes evidence of the given age. Returns whether the device has returned.
+    pub(super) fn hear(&mut self, age: Duration, ends_will: bool) -> bool {
+        let was_offline = self.is_offline();
+        self.quiet = if self.is_heard { self.quiet.min(age) } else { age };
+        self.is_heard = true;
+        self.will.take_if(|_| ends_will);
+        was_offline && !self.is_offline()
+    }
+
+    /// Takes a notice. Returns whether the device has returned or restarted; `None`: the notice is an old one.
+    pub(super) fn take_notice(&mut self, is_online: bool, delivery: Delivery) -> Option<bool> {
+        let has_left = self.has_left();
+        if delivery == Delivery::Retained && (self.notice == Some(is_online) || is_online && has_left) {
+            return None;
+        }
+        self.notice = Some(is_online);
+        if !is_online {
+            if delivery == Delivery::Live && self.will.is_none() {
+                self.reconnecting = Duration::ZERO;
+            }
+            self.will.get_or_insert(self.reconnecting.max(MQTT_WILL_HOLD));
+            return Some(false);
+        }
+        self.will = None;
+        if has_left {
+            self.quiet = Duration::ZERO;
+        }
+        // A device with its own connection says so after each restart. A bridge repeats its notices.
+        let is_birth = delivery != Delivery::Retained
+            && std::mem::take(&mut self.reconnecting).is_zero()
+            && self.settings.bridge.is_none()
+            && !self.settings.sleeps;
+        Some(has_left || is_birth)
+    }
+
+    /// Notes that the connection to the broker is lost, and so probably is the device's.
+    pub(super) fn lose_broker(&mut self) {
+        if self.settings.bridge.is_none() && self.will != Some(Duration::ZERO) {
+            self.reconnecting = MQTT_RECONNECT;
+            self.will = self.will.and(Some(MQTT_RECONNECT));
+        }
+    }
+
+    /// Lets time pass. Returns whether that is worth saving.
+    pub(super) fn listen(&mut self, time: Duration) -> bool {
+        let is_counting = self.settings.expect.within != Duration::MAX && !self.is_silent();
+        self.quiet = self.quiet.saturating_add(time);
+        self.reconnecting = self.reconnecting.saturating_sub(time);
+        self.will = self.will.map(|left| left.saturating_sub(time));
+        is_counting
+    }
+
+    /// Must this state be saved at once, if the file has `before`? An outdated silence would make a device offline after a crash.
+    pub(super) fn needs_saving(&self, before: &Self) -> bool {
+        (self.is_heard, self.notice, self.will.is_some()) != (before.is_heard, before.notice, before.will.is_some())
+            || self.quiet < before.quiet && before.quiet > self.settings.expect.within / 2
+    }
+
+    /// The availability to declare. `outage` is that of the broker or the bridge.
+    pub(super) fn availability(&self, outage: Option<&Availability>) -> Availability {
+        let has_will = self.will.is_some() && !self.settings.sleeps;
+        if has_will && self.will == Some(Duration::ZERO) {
+            Availability::offline(match self.settings.bridge {
+                Some(_) => "its bridge reports the device as offline",
+                None => "the device has disconnected from the MQTT broker, which has published its will",
+            })
+        } else if self.is_silent() {
+            Availability::offline(&format!("no message from the device within {}", self.settings.expect.text))
+        } else if let Some(outage) = outage {
+            outage.clone()
+        } else if has_will && !self.reconnecting.is_zero() {
+            Availability::offline_behind(BROKER, "the device has not reconnected since the broker's outage")
+        } else if self.is_heard || self.notice == Some(true) {
+            Availability::online()
+        } else {
+            Availability::default()
+        }
+    }
+
+    /// Is there a will that does not count yet?
+    pub(super) fn is_leaving(&self) -> bool {
+        self.will.is_some_and(|left| !left.is_zero()) && !self.settings.sleeps
+    }
+
+    /// Is the device offline by a fault of its own?
+    fn is_offline(&self) -> bool {
+        self.has_left() || self.is_silent()
+    }
+
+    fn has_left(&self) -> bool {
+        self.will.is_some() && self.reconnecting.is_zero() && !self.settings.sleeps
+    }
+
+    fn is_silent(&self) -> bool {
+        self.quiet > self.settings.expect.within
+    }
+}

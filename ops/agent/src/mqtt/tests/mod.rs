@@ -1,0 +1,8 @@
+//! The driver's rules, played without I/O on an injected clock.
+
+mod availability;
+mod names;
+mod rules;
+mod values;
+mod world;
+mod writing;

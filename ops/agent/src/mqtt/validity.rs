@@ -1,0 +1,111 @@
+//! A map's `invalid` and `valid`, and the values that are invalid by default.
+
+use std::ops::RangeInclusive;
+
+use serde_json::Value;
+use twin_gateway::Path;
+
+use super::payload::is_non_finite;
+use crate::subscriptions::TwinPatterns;
+use crate::twins::is_same;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GapKind {
+    /// NaN, or a number that the map excludes.
+    InvalidNumber,
+    /// Another value that the map excludes.
+    Invalid,
+    /// A null, which is a fault only of a property that has been a number.
+    Null,
+    /// A payload that is not JSON, which is a fault only of such a property too.
+    Unreadable,
+}
+
+/// A property for which a message has no valid value.
+#[derive(Debug)]
+pub(super) struct Gap {
+    pub(super) path: Path,
+    pub(super) reason: String,
+    pub(super) kind: GapKind,
+}
+
+/// Each entry is for the properties that its pattern matches. `/` separates the keys of a nested property.
+#[derive(Debug)]
+pub(super) struct Validity {
+    /// Raw values; `None` turns the defaults off.
+    invalid: Vec<(TwinPatterns, Option<Vec<Value>>)>,
+    valid: Vec<(TwinPatterns, RangeInclusive<f64>)>,
+}
+
+impl Validity {
+    pub(super) fn parse(invalid: Option<Value>, valid: Option<Value>) -> Result<Self, String> {
+        Ok(Self { invalid: by_property(invalid, raw_values)?, valid: by_property(valid, range)? })
+    }
+
+    /// The patterns that the map names.
+    pub(super) fn properties(&self) -> impl Iterator<Item = &str> {
+        let patterns = self.invalid.iter().map(|entry| &entry.0).chain(self.valid.iter().map(|entry| &entry.0));
+        patterns.flat_map(|patterns| &patterns.0).map(String::as_str)
+    }
+
+    /// Do null, NaN and text make the property unknown?
+    pub(super) fn has_defaults(&self, path: &Path) -> bool {
+        matching(&self.invalid, path).all(Option::is_some)
+    }
+
+    /// Checks a raw value; `None`: it is valid.
+    pub(super) fn check(&self, path: &Path, value: &Value) -> Option<Gap> {
+        let gap = |kind, reason| Some(Gap { path: path.clone(), reason, kind });
+        let number = value.as_f64().or_else(|| value.as_str()?.trim().parse().ok()).filter(|number| number.is_finite());
+        let is_listed = |raw: &Value| is_same(raw, value) || number.is_some() && raw.as_f64() == number;
+        let is_left = |range: &&RangeInclusive<f64>| number.is_some_and(|number| !range.contains(&number));
+        if matching(&self.invalid, path).flatten().flatten().any(is_listed) {
+            let kind = if number.is_some() { GapKind::InvalidNumber } else { GapKind::Invalid };
+            gap(kind, format!("the device reports {value}, which the map lists as invalid"))
+        } else if let Some(range) = matching(&self.valid, path).find(is_left) {
+            gap(
+                GapKind::InvalidNumber,
+                format!("{value} is outside the valid range {}..{}", range.start(), range.end()),
+            )
+        } else if value.is_null() && self.has_defaults(path) {
+            gap(GapKind::Null, "the device reports null".to_owned())
+        } else if value.as_str().is_some_and(is_non_finite) && self.has_defaults(path) {
+            gap(GapKind::InvalidNumber, format!("the device reports {value}"))
+        } else {
+            None
+        }
+    }
+}
+
+fn matching<'a, T>(entries: &'a [(TwinPatterns, T)], path: &'a Path) -> impl Iterator<Item = &'a T> {
+    entries.iter().filter(|(patterns, _)| patterns.matches_text(&path.keys().join("/"))).map(|(_, entry)| entry)
+}
+
+/// Parses an object by property, or one value for all properties.
+fn by_property<T>(
+    option: Option<Value>,
+    parse: fn(Value) -> Result<T, String>,
+) -> Result<Vec<(TwinPatterns, T)>, String> {
+    let entries = match option {
+        None => Vec::new(),
+        Some(Value::Object(members)) => members.into_iter().collect(),
+        Some(value) => vec![("*".to_owned(), value)],
+    };
+    entries.into_iter().map(|(name, value)| Ok((TwinPatterns(vec![name]), parse(value)?))).collect()
+}
+
+fn raw_values(value: Value) -> Result<Option<Vec<Value>>, String> {
+    match value {
+        Value::String(word) if word == "none" => Ok(None),
+        Value::Number(_) => Ok(Some(vec![value])),
+        Value::Array(values) if !values.iter().any(|value| value.is_object() || value.is_array()) => Ok(Some(values)),
+        _ => Err(format!("invalid: {value} is neither a list of values nor \"none\"")),
+    }
+}
+
+fn range(value: Value) -> Result<RangeInclusive<f64>, String> {
+    let bound = |text: &str| text.trim().parse::<f64>().ok().filter(|bound| bound.is_finite());
+    let bounds = value.as_str().and_then(|text| text.split_once(".."));
+    let range = bounds.and_then(|(low, high)| Some(bound(low)?..=bound(high)?)).filter(|range| !range.is_empty());
+    range.ok_or_else(|| format!("valid: {value} is not a range such as \"-40..60\""))
+}
