@@ -62,7 +62,9 @@ impl Faults {
             return;
         }
         self.is_declared &= known.is_some();
-        self.recent = Some((self.recent_faults(now) + u32::from(was_valid), now));
+        // Properties that fail together, such as those of one sensor, are one fault.
+        let is_ongoing = self.by_pointer.values().any(|fault| fault.was_valid && fault.valid_since.is_none());
+        self.recent = Some((self.recent_faults(now) + u32::from(was_valid && !is_ongoing), now));
         self.by_pointer
             .insert(pointer, Fault { reason: shortened(reason), was_valid, since: Some(now), valid_since: None });
     }

@@ -102,13 +102,14 @@ impl Drivers {
         self.agent.health.forget("modbus ");
         self.agent.health.forget("mqtt ");
         mqtt::follow_rules(&self.agent, &maps.rules);
+        let polled = maps.buses.iter().flat_map(|bus| &bus.units).map(|unit| unit.twin.clone()).collect();
         tracing::info!(buses = maps.buses.len(), topics = maps.rules.len(), "starting the Modbus and MQTT drivers");
         for bus in maps.buses {
             let driver = modbus::drive(Arc::clone(&self.agent), bus);
             self.tasks.spawn(self.agent.watchdog.clone().watch("the Modbus driver", driver));
         }
         if let Some(broker) = self.broker.clone().filter(|_| !maps.rules.is_empty()) {
-            let driver = mqtt::drive(Arc::clone(&self.agent), broker, maps.rules);
+            let driver = mqtt::drive(Arc::clone(&self.agent), broker, maps.rules, polled);
             self.tasks.spawn(self.agent.watchdog.clone().watch("the MQTT driver", driver));
         }
         self.maps = desired;

@@ -41,12 +41,17 @@ pub(crate) fn follow_rules(agent: &Agent, rules: &[Rule]) {
     }
 }
 
-/// Never returns.
-pub(crate) fn drive(agent: Arc<Agent>, broker: Broker, rules: Vec<Rule>) -> impl Future<Output = ()> {
+/// Never returns. `polled` are the twins of Modbus units.
+pub(crate) fn drive(
+    agent: Arc<Agent>,
+    broker: Broker,
+    rules: Vec<Rule>,
+    polled: BTreeSet<TwinId>,
+) -> impl Future<Output = ()> {
     agent.health.expect(CHECK);
     async move {
         let bridges = roster::resume_bridges(&agent.twins.lock(), Instant::now());
-        let intake = Intake::new(&rules, bridges, agent.own_id.clone());
+        let intake = Intake::new(&rules, bridges, polled, agent.own_id.clone());
         let mut driver = Driver { agent: &agent, intake, down_since: None, dead_bridges: BTreeSet::new() };
         let client_id = format!("twin-agent-{}", agent.own_id);
         loop {
@@ -89,7 +94,7 @@ impl Driver<'_> {
     fn review(&mut self, broker_error: Option<&str>) -> Review {
         let agent = self.agent;
         let mut review = roster::review(&mut agent.twins.lock(), &self.intake.bridges, broker_error, Instant::now());
-        for (id, availability) in review.declarations.drain(..) {
+        for (id, availability) in review.declarations.drain(..).filter(|(id, _)| !self.intake.polled.contains(id)) {
             // A failure is retried at the next review.
             if declare(agent, &id, availability).is_err()
                 && let Some(device) = agent.twins.lock().by_id.get_mut(&id).and_then(|twin| twin.mqtt.as_mut())

@@ -59,7 +59,8 @@ impl Batch {
             let is_urgent = twin.mqtt.as_ref().is_none_or(|before| {
                 device.presence.needs_saving(&before.presence) || device.unknown != before.unknown
             });
-            if is_urgent || self.urgent.contains(&id) {
+            // The cache of an unregistered twin takes no reports, so each would look new.
+            if (is_urgent || self.urgent.contains(&id)) && !twin.is_withheld {
                 twins.unsaved.insert(id.clone());
             }
             twin.topics = draft.topics;
@@ -121,14 +122,16 @@ impl Batch {
 pub(super) struct Intake<'a> {
     pub(super) rules: &'a [Rule],
     pub(super) bridges: Bridges,
+    /// The twins of Modbus units, whose availability that driver declares.
+    pub(super) polled: BTreeSet<TwinId>,
     own_id: TwinId,
     /// The notices of tentative rules, by map and twin, that wait for the device's first values.
     waiting: HashMap<(&'a str, TwinId), (&'a Rule, Reading)>,
 }
 
 impl<'a> Intake<'a> {
-    pub(super) fn new(rules: &'a [Rule], bridges: Bridges, own_id: TwinId) -> Self {
-        Self { rules, bridges, own_id, waiting: HashMap::new() }
+    pub(super) fn new(rules: &'a [Rule], bridges: Bridges, polled: BTreeSet<TwinId>, own_id: TwinId) -> Self {
+        Self { rules, bridges, polled, own_id, waiting: HashMap::new() }
     }
 
     pub(super) fn read(&mut self, twins: &mut LocalTwins, messages: &[Message], arrival: Arrival) -> Batch {
@@ -190,6 +193,11 @@ impl<'a> Intake<'a> {
             }
             Some(clash) if clash.is_certain => return vec![clash.reason],
             Some(clash) => errors.push(clash.reason),
+        }
+        if self.polled.contains(&id) && !rule.is_shared {
+            errors.push(format!(
+                "twin {id} is also a Modbus unit's; change the map's `twin`, or set `shared` if this is one device"
+            ));
         }
         if rule.restart.is_some() {
             if !message.is_retained {

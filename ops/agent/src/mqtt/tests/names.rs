@@ -111,6 +111,15 @@ fn topics_that_may_be_two_devices_are_counted_unless_the_map_shares_its_twins() 
 }
 
 #[test]
+fn a_message_for_the_twin_of_a_modbus_unit_is_reported_and_counted() {
+    for is_shared in [false, true] {
+        let mut world = World::new(json!({"preset": "zigbee2mqtt", "shared": is_shared}));
+        world.publish("zigbee2mqtt/unit", r#"{"contact": true}"#);
+        assert_eq!((world.reports.len(), world.unreadable.is_empty()), (1, is_shared));
+    }
+}
+
+#[test]
 fn no_subscription_covers_another_or_the_whole_broker() {
     let filters = |preset: &str| Filters::of(&parse_map("m", json!({"preset": preset}), "s").unwrap());
     let zigbee = filters("zigbee2mqtt");

@@ -1,4 +1,4 @@
-//! A box of the site `s`, which does with the driver's results what the agent does.
+//! A box of the site `s` with the Modbus unit `s-unit`. It does with the driver's results what the agent does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl World {
         let now = Instant::now();
         let twins = LocalTwins::default();
         Self {
-            intake: Intake::new(parse(maps), roster::resume_bridges(&twins, now), id("box")),
+            intake: Intake::new(parse(maps), roster::resume_bridges(&twins, now), [id("unit")].into(), id("box")),
             twins,
             started: now,
             now,
@@ -81,7 +81,7 @@ impl World {
         for id in roster::follow(rules, &mut self.twins) {
             self.declare(id, Availability::default());
         }
-        self.intake = Intake::new(rules, roster::resume_bridges(&self.twins, self.now), id("box"));
+        self.intake = Intake::new(rules, roster::resume_bridges(&self.twins, self.now), [id("unit")].into(), id("box"));
         self.connect();
     }
 
