@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use twin_node::NodeStopReason;
@@ -24,6 +24,9 @@ const ECHO: Duration = Duration::from_secs(2);
 
 /// Longest join token that is read.
 const JOIN_TOKEN_BYTES_MAX: u64 = 16 * 1024;
+
+/// The systemd unit supplies this in place of a join token that does not exist.
+const MISSING_JOIN_TOKEN: &str = "missing";
 
 /// The signals and input that stop a node.
 struct StopSignals {
@@ -116,6 +119,10 @@ fn peer(args: &ServeArgs) -> anyhow::Result<Option<PeerOptions>> {
         (Some(at), Some(file)) if !is_member => {
             let token = read_small_text(file, JOIN_TOKEN_BYTES_MAX)
                 .with_context(|| format!("cannot read the join token {}", file.display()))?;
+            ensure!(
+                token != MISSING_JOIN_TOKEN,
+                "/etc/credstore/join.token is missing: create it with `twinctl node invite`"
+            );
             Some(JoinOptions { at: at.clone(), token })
         }
         // A member needs no token. Where all nodes have new addresses it finds the others by this one.

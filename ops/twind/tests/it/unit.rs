@@ -116,22 +116,48 @@ fn a_unit_joins_a_cluster_with_the_token_that_systemd_hands_over() {
     let peer = wait_for("it is known where nodes join", nodes, |nodes| nodes["nodes"][0]["peer"].is_string());
     let (status, made) = first.request("POST", "nodes:invite", Some(json!({})));
     assert_eq!(status, 201, "{made}");
-    // As systemd does with /etc/credstore/join.token.
-    let credential = service("LoadCredential");
-    std::fs::write(dir.path().join(credential), made["token"].as_str().unwrap()).unwrap();
-
-    let here =
-        |text: &str| text.replace("%S", dir.path().to_str().unwrap()).replace("%d", dir.path().to_str().unwrap());
+    let root = dir.path().to_str().unwrap();
+    let here = |text: &str| text.replace("%S", root).replace("%t", root).replace("%n", "twind.service");
     let words: Vec<String> = service("ExecStart").split(' ').skip(1).map(here).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let mut unit = twind(&words);
-    unit.envs(variables().into_iter().map(|(name, value)| (name, here(value)))).stderr(Stdio::null());
+    unit.envs(variables().into_iter().map(|(name, value)| (name, here(value))));
     // What /etc/twinmesh/twind.env says.
     let any = ["TWIND_HTTP", "TWIND_QUIC", "TWIND_PEER"].map(|name| (name, "127.0.0.1:0"));
     unit.envs(any).env("TWIND_NODE_NAME", "n2").env("TWIND_JOIN", peer["nodes"][0]["peer"].as_str().unwrap());
+
+    // As systemd does without /etc/credstore/join.token, and then with it.
+    let (name, placeholder) = service("SetCredential").split_once(':').unwrap();
+    assert_eq!(service("LoadCredential"), format!("{name}:/etc/credstore/{name}"));
+    let credentials = dir.path().join("credentials/twind.service");
+    std::fs::create_dir_all(&credentials).unwrap();
+    std::fs::write(credentials.join(name), placeholder).unwrap();
+    let said = String::from_utf8(unit.stderr(Stdio::piped()).output().unwrap().stderr).unwrap();
+    assert!(said.contains("/etc/credstore/join.token is missing"), "{said}");
+    std::fs::write(credentials.join(name), made["token"].as_str().unwrap()).unwrap();
+    unit.stderr(Stdio::null());
     let second = Twind::run(unit, &dir.path().join("twinmesh"));
     wait_for("it is a member", nodes, |nodes| nodes["nodes"][1]["name"] == "n2");
     second.kill();
+}
+
+/// Ubuntu 22.04 has systemd 249, which ignores a line with a directive or a specifier that it lacks. Check new ones in its manual.
+#[test]
+fn both_units_use_only_what_systemd_249_has() {
+    const DIRECTIVES: &str = "After AmbientCapabilities CapabilityBoundingSet Description DevicePolicy DynamicUser Environment \
+        EnvironmentFile ExecReload ExecStart KeyringMode KillMode LimitCORE LimitNOFILE LoadCredential \
+        LockPersonality MemoryDenyWriteExecute NoNewPrivileges NotifyAccess OOMPolicy PrivateDevices \
+        PrivateMounts PrivateTmp PrivateUsers ProcSubset ProtectClock ProtectControlGroups ProtectHome \
+        ProtectHostname ProtectKernelLogs ProtectKernelModules ProtectKernelTunables ProtectProc \
+        ProtectSystem RemoveIPC Restart RestartSec RestrictAddressFamilies RestrictNamespaces \
+        RestrictRealtime RestrictSUIDSGID RuntimeDirectory SetCredential StartLimitIntervalSec \
+        StateDirectory StateDirectoryMode SupplementaryGroups SystemCallArchitectures SystemCallErrorNumber \
+        SystemCallFilter TimeoutStartSec TimeoutStopSec Type UMask User WantedBy Wants WatchdogSec";
+    for (_, key, value) in [UNIT, include_str!("../../../deploy/agent/twin-agent.service")].into_iter().flat_map(read) {
+        assert!(DIRECTIVES.split(' ').any(|known| known == key), "{key}");
+        assert!(value.split('%').skip(1).all(|rest| rest.starts_with(['S', 'n', 't'])), "{key}={value}");
+        assert!(key != "LoadCredential" || value.contains(":/"), "{key}={value} needs an absolute path");
+    }
 }
 
 #[test]
