@@ -17,7 +17,7 @@ use crate::shared::CacheShared;
 use crate::state::{CacheState, Urgency, Wanted};
 use crate::stored::{StoredContent, charge, remove};
 
-/// Lists the contents as of the latest admission, the least recently used first. File times are useless on a box without a clock.
+/// Lists the contents as of a recent admission, the least recently used first; others are newer. File times are useless on a box without a clock.
 const ORDER_FILE: &str = "order";
 
 const HASH_BYTES: usize = size_of::<ContentId>();
@@ -54,7 +54,8 @@ pub(crate) fn load(dir: &Path) -> io::Result<CacheState> {
 /// Never returns.
 pub(crate) async fn run(shared: Arc<CacheShared>) {
     loop {
-        let Some(wanted) = next(&shared) else {
+        let next = shared.state.lock().next_admission(Instant::now());
+        let Some(wanted) = next.filter(|_| shared.gateway.session().is_some()) else {
             drop(timeout(TICK, shared.admission_wake.notified()).await);
             continue;
         };
@@ -71,15 +72,6 @@ pub(crate) async fn run(shared: Arc<CacheShared>) {
             }
         }
     }
-}
-
-/// The most urgent content that has not failed, or else the one whose retry is longest overdue.
-fn next(shared: &CacheShared) -> Option<Wanted> {
-    let now = Instant::now();
-    let wanted = shared.state.lock().wanted(now);
-    let due = wanted.into_iter().filter(|wanted| wanted.stored.is_none() && wanted.is_due(now));
-    let next = due.min_by_key(|wanted| wanted.failure.as_ref().map(|(_, retry_at)| *retry_at));
-    next.filter(|_| shared.gateway.status().connected)
 }
 
 async fn admit(shared: &Arc<CacheShared>, wanted: &Wanted) -> Result<(), ContentError> {
@@ -106,9 +98,12 @@ async fn admit(shared: &Arc<CacheShared>, wanted: &Wanted) -> Result<(), Content
     blocking(shared, move |shared| {
         let stored = StoredContent::create(&shared.options.dir, id, index, signature)?;
         shared.state.lock().insert(stored);
-        let order: Vec<String> = shared.state.lock().by_use().iter().map(ToString::to_string).collect();
-        // A lost order only changes which contents are evicted first.
-        drop(std::fs::write(shared.options.dir.join(ORDER_FILE), order.join("\n")));
+        let order = shared.state.lock().order_to_save();
+        if let Some(order) = order {
+            let lines: Vec<String> = order.iter().map(ToString::to_string).collect();
+            // A lost order only changes which contents are evicted first.
+            drop(std::fs::write(shared.options.dir.join(ORDER_FILE), lines.join("\n")));
+        }
         Ok(())
     })
     .await

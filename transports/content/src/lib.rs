@@ -1,14 +1,15 @@
 //! An extension of the gateway SDK: caches the contents that twins name, and serves them in the LAN. Start at [`ContentCache`].
 //!
-//! - `state` knows which contents are wanted and which may be evicted, and `stored` keeps one of them on disk;
+//! - `state` knows which contents are wanted and which may be evicted, each in a `ranking`, and `stored` keeps one of them on disk;
 //! - `admission` gets a content's index and reserves its room;
 //! - `transfers` asks the node for sources, then fetches over the `line` within a `window`, or copies from a `neighbour`;
-//! - `server` and `response` serve neighbours and devices.
+//! - `server` and `response` serve neighbours and devices, under their `conditions`.
 //!
 //! **Invariant:** a byte is written to the cache, and read from it, only after its chunk has matched the index from the node.
 
 mod admission;
 mod cache;
+mod conditions;
 mod error;
 mod file;
 mod host_limit;
@@ -16,6 +17,7 @@ pub mod limits;
 mod line;
 mod neighbour;
 mod options;
+mod ranking;
 mod response;
 mod server;
 mod shared;

@@ -6,6 +6,8 @@ use std::time::Duration;
 pub const CACHE_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;
 /// Contents in a cache. Each keeps about 500 bytes and its index in memory.
 pub const CONTENTS_MAX: usize = 4096;
+/// Saves of the order of use while all of a cache's contents are replaced. Each save lists them all; a restart loses the uses since.
+pub(crate) const ORDER_SAVES: usize = 16;
 /// Bytes that a content counts against the cap besides its data and hashes: a partly used block for each of its two files.
 pub const OVERHEAD_BYTES: u64 = 8192;
 /// Chunks between two syncs of a growing file, and so the most that must be verified after a power cut.

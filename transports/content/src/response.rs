@@ -13,6 +13,7 @@ use hyper::header::{self, HeaderValue};
 use hyper::{Method, Response, StatusCode};
 use twin_core::content::chunk_offset;
 
+use crate::conditions::{allows_range, failed_precondition};
 use crate::error::ContentError;
 use crate::limits::READ_BYTES;
 use crate::shared::CacheShared;
@@ -34,7 +35,21 @@ pub(crate) fn respond(
     may_fetch: bool,
 ) -> ContentResponse {
     let size = stored.size_bytes();
-    let asked = request.headers.get(header::RANGE).and_then(|range| parse_range(range.to_str().ok()?, size));
+    let etag = format!("\"{}\"", stored.id);
+    let mut response = Response::new(Empty::<Bytes>::new().boxed_unsync());
+    let failed = failed_precondition(&request.headers, &etag);
+    if let Ok(etag) = HeaderValue::try_from(&etag) {
+        response.headers_mut().insert(header::ETAG, etag);
+    }
+    if failed != Some(StatusCode::PRECONDITION_FAILED) {
+        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("max-age=31536000, immutable"));
+    }
+    if let Some(status) = failed {
+        *response.status_mut() = status;
+        return response;
+    }
+    let asked = request.headers.get(header::RANGE).filter(|_| allows_range(&request.headers, &etag));
+    let asked = asked.and_then(|range| parse_range(range.to_str().ok()?, size));
     let (status, range, content_range) = match asked {
         None => (StatusCode::OK, 0..size, None),
         Some(range) if range.is_empty() => (StatusCode::RANGE_NOT_SATISFIABLE, 0..0, Some(format!("bytes */{size}"))),
@@ -43,7 +58,6 @@ pub(crate) fn respond(
             (StatusCode::PARTIAL_CONTENT, range, Some(content_range))
         }
     };
-    let mut response = Response::new(Empty::<Bytes>::new().boxed_unsync());
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_LENGTH, (range.end - range.start).into());
@@ -51,16 +65,13 @@ pub(crate) fn respond(
     for (name, value) in [
         (header::CONTENT_TYPE, media_type(request.uri.path())),
         (header::ACCEPT_RANGES, "bytes"),
-        (header::CACHE_CONTROL, "max-age=31536000, immutable"),
         (header::CONTENT_SECURITY_POLICY, "sandbox"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }
-    for (name, value) in [(header::ETAG, Some(format!("\"{}\"", stored.id))), (header::CONTENT_RANGE, content_range)] {
-        if let Some(value) = value.and_then(|value| HeaderValue::try_from(value).ok()) {
-            headers.insert(name, value);
-        }
+    if let Some(value) = content_range.and_then(|value| HeaderValue::try_from(value).ok()) {
+        headers.insert(header::CONTENT_RANGE, value);
     }
     if request.method != Method::HEAD && !range.is_empty() {
         let reader = BodyReader { shared: Arc::clone(shared), stored, range, verified: None, may_fetch };

@@ -75,6 +75,8 @@ async fn serve(shared: &Arc<CacheShared>, listener: &TcpListener) {
         });
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HTTP_BUFFER_BYTES);
+        // Simple clients shut down their sending side after the request, and compare header names with their case.
+        builder.half_close(true).title_case_headers(true);
         let connection = builder.serve_connection(TokioIo::new(stream), service);
         connections.spawn(async move {
             drop(connection.await);

@@ -72,7 +72,7 @@ impl CacheShared {
             if let Some(stored) = stored {
                 return Ok(stored);
             }
-            if !self.gateway.status().connected {
+            if self.gateway.session().is_none() {
                 return Err(GetError::NotConnected.into());
             }
             self.state.lock().request(id, Instant::now())?;

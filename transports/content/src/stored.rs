@@ -205,6 +205,11 @@ pub(crate) mod tests {
         StoredContent::create(dir, id, ContentIndex::new(bytes.len() as u64, hashes.into()).unwrap(), None).unwrap()
     }
 
+    /// An unfinished content of one byte.
+    pub(crate) fn without_files(id: ContentId) -> StoredContent {
+        StoredContent::new(Path::new(""), id, ContentIndex::new(1, vec![0; 32].into()).unwrap(), None)
+    }
+
     #[test]
     fn wrong_torn_and_damaged_chunks_are_discarded() {
         let (dir, bytes) = (tempfile::tempdir().unwrap(), vec![7; 2 * CHUNK_BYTES + 1]);

@@ -18,7 +18,7 @@ use twin_transports::frames::content::{
 use twin_transports::limits::{CONTENT_GATEWAYS_MAX, CONTENT_WANTS_MAX};
 
 use crate::error::ContentError;
-use crate::limits::{NEIGHBOUR_MEMORY, NEIGHBOUR_TIMEOUT, POLL_BUSY, POLL_IDLE, TICK, TRANSFERS_MAX};
+use crate::limits::{NEIGHBOUR_MEMORY, NEIGHBOUR_TIMEOUT, POLL_BUSY, POLL_IDLE, TICK};
 use crate::shared::CacheShared;
 use crate::state::{Urgency, Wanted};
 use crate::stored::StoredContent;
@@ -51,21 +51,24 @@ struct Running {
 pub(crate) async fn run(shared: Arc<CacheShared>) {
     let mut transfers = Transfers::default();
     let (mut session, mut polled_at, mut is_woken) = (None, Instant::now(), false);
+    let mut review_at = Instant::now();
     loop {
-        let (current, now) = (shared.gateway.status().session, Instant::now());
+        let (current, now) = (shared.gateway.session(), Instant::now());
         if current != session {
             (session, is_woken, transfers.route) = (current, true, None);
         }
-        let wanted = shared.state.lock().wanted(now);
-        let is_busy = wanted.iter().any(|wanted| wanted.stored.is_some()) || !transfers.running.is_empty();
+        if now >= review_at {
+            review_at = now + TICK;
+            shared.state.lock().review(now);
+        }
+        let is_busy = shared.state.lock().has_transfers() || !transfers.running.is_empty();
         let interval = if is_busy { POLL_BUSY } else { POLL_IDLE };
         if session.is_some() && (is_woken || now >= polled_at + interval) {
             polled_at = now;
-            if let Err(error) = transfers.poll(&shared, &wanted).await {
+            if let Err(error) = transfers.poll(&shared).await {
                 tracing::debug!(%error, "failed to ask the node where to download content files from");
             }
         }
-        drop(wanted);
         is_woken = tokio::select! {
             () = shared.transfers_wake.notified() => true,
             Some(ended) = transfers.tasks.join_next() => {
@@ -85,6 +88,7 @@ impl Transfers {
     fn ended(&mut self, shared: &CacheShared, id: ContentId, result: Result<bool, ContentError>) {
         let neighbour = self.running.remove(&id).and_then(|running| running.neighbour);
         self.searched.remove(&id);
+        shared.state.lock().rank(id);
         match result {
             Ok(true) => {}
             Ok(false) => neighbour.into_iter().for_each(|name| self.avoid(name)),
@@ -101,20 +105,19 @@ impl Transfers {
         }
     }
 
-    async fn poll(&mut self, shared: &Arc<CacheShared>, wanted: &[Wanted]) -> Result<(), ContentError> {
+    async fn poll(&mut self, shared: &Arc<CacheShared>) -> Result<(), ContentError> {
         let now = Instant::now();
         self.avoided.retain(|_, failed_at| now < *failed_at + NEIGHBOUR_MEMORY);
         self.given_up.retain(|name| self.avoided.contains_key(name));
         self.searched.retain(|_, searched_at| now < *searched_at + POLL_IDLE);
-        let active: Vec<&Wanted> =
-            wanted.iter().filter(|wanted| wanted.stored.is_some() && wanted.is_due(now)).take(TRANSFERS_MAX).collect();
+        let active = shared.state.lock().next_transfers(now);
         let mut wants: Vec<Want> = Vec::new();
         for wanted in &active {
             let neighbour = self.running.get(&wanted.claim.content).and_then(|running| running.neighbour.clone());
             wants.push(want(wanted, neighbour.map_or(WantState::Ready, WantState::Copying)));
         }
-        let failed = wanted.iter().filter(|wanted| wanted.stored.is_none() || !wanted.is_due(now));
-        wants.extend(failed.filter_map(failed_want).take(CONTENT_WANTS_MAX - active.len()));
+        let room = CONTENT_WANTS_MAX - active.len();
+        wants.extend(shared.state.lock().blocked(now).filter_map(|wanted| failed_want(&wanted)).take(room));
         let address = self.advertised(shared).await;
         let report = GatewayWants {
             address,

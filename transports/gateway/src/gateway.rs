@@ -181,6 +181,16 @@ impl Gateway {
         self.shared.with(|core, now| core.detach(twin, now));
     }
 
+    /// Returns [`Status::session`]. Unlike [`Gateway::status`], this takes no pass over all devices.
+    pub fn session(&self) -> Option<u64> {
+        self.shared.core.lock().session.map(|session| session.number)
+    }
+
+    /// Returns [`Status::refusal`], likewise without a pass over all devices.
+    pub fn session_refusal(&self) -> Option<(String, String)> {
+        self.shared.core.lock().session_refusal.clone()
+    }
+
     /// Returns a device's attachment state.
     pub fn link(&self, twin: &TwinId) -> TwinLink {
         self.shared.core.lock().link(twin)

@@ -1,7 +1,7 @@
 //! Contents on their way from the node to several boxes, and from there to devices.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::unix::fs::FileExt as _;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
@@ -145,4 +145,53 @@ fn a_content_crosses_the_line_once_although_its_fetcher_is_killed() {
     store.restart_agent();
     assert_eq!(local(&store, "state", &verified).body, b"firmware");
     assert!(local(&store, "state", &get_local).body == video, "bs-1 lost the video while offline");
+}
+
+#[test]
+fn the_box_and_the_node_serve_conditional_requests_and_simple_clients() {
+    let store = Store::start(&[]);
+    let firmware = vec![7; CHUNK_BYTES + 5];
+    let id = upload(&store, &firmware);
+    let (_, address, _agent) = start_box(&store, "bs-2", id);
+    let (node, token) = store.rest_access();
+    let servers = [(address, "", String::new()), (node, "/api/v1", format!("Authorization: Bearer {token}\r\n"))];
+    let own = format!("\"{id}\"");
+    let part = "Range: bytes=5-\r\nIf-Range:";
+    for (address, prefix, authorization) in servers {
+        let get = format!("GET {prefix}/content/{id}");
+        wait_for("the content", || exchange(tcp(address), &get, &authorization, b"").body == firmware, |whole| *whole);
+        for (conditions, status) in [
+            (format!("{part} {own}"), 206),
+            (format!("{part} \"old\""), 200),
+            (format!("{part} W/{own}"), 200),
+            (format!("{part} Tue, 15 Nov 1994 08:12:31 GMT"), 200),
+            (format!("If-None-Match: {own}"), 304),
+            (format!("If-None-Match: \"old\", W/{own}\r\nRange: bytes=5-"), 304),
+            (format!("If-None-Match: \"old\"\r\nIf-None-Match: {own}"), 304),
+            ("If-None-Match: *".to_owned(), 304),
+            ("If-None-Match: \"a,*,b\"".to_owned(), 200),
+            (format!("If-Match: \"old\", {own}"), 200),
+            ("If-Match: *".to_owned(), 200),
+            (format!("If-Match: W/{own}"), 412),
+            (format!("If-Match: \"old\"\r\nIf-None-Match: {own}"), 412),
+        ] {
+            let reply = exchange(tcp(address), &get, &format!("{authorization}{conditions}\r\n"), b"");
+            assert_eq!(reply.status, status, "{get}\n{conditions}");
+            match status {
+                200 => assert!(reply.body == firmware, "{get}\n{conditions}"),
+                304 => assert!(reply.body.is_empty() && reply.head.contains(&own), "{}", reply.head),
+                _ => assert_eq!(reply.head.contains("immutable"), status == 206, "{}", reply.head),
+            }
+        }
+
+        let mut stream = tcp(address);
+        stream.write_all(format!("{get} HTTP/1.0\r\n{authorization}\r\n").as_bytes()).unwrap();
+        stream.shutdown(Shutdown::Write).unwrap();
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).unwrap();
+        let head = String::from_utf8_lossy(response.strip_suffix(&firmware[..]).expect("the whole file"));
+        for header in [&format!("\nContent-Length: {}\r", firmware.len()), "\nContent-Type: "] {
+            assert!(head.contains(header), "{head}");
+        }
+    }
 }

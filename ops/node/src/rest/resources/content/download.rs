@@ -16,18 +16,20 @@ use twin_core::refusal::Refusal;
 
 use super::{OCTET_STREAM, content_id, contents, segment};
 use crate::rest::RestState;
+use crate::rest::request::conditional::{ConditionalRead, read_condition};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 
 #[utoipa::path(
     get, path = "/api/v1/content/{id}", tag = "content", operation_id = "getContent", summary = "Downloads a content file",
-    description = "Supports HEAD, If-None-Match, and Range with one range of bytes. The media type follows the name's extension.",
+    description = "Supports HEAD, If-Match, If-None-Match, If-Range, and Range with one range of bytes. The media type follows the name's extension.",
     params(("id" = String, Path, description = "The content's SHA-256, in hex")),
     responses(
         (status = 200, description = "The content", content_type = "*/*", body = String),
         (status = 206, description = "The range", content_type = "*/*", body = String),
         (status = 304, description = "Not modified"),
         (status = 404, description = "Content not found"),
+        (status = 412, description = "The `If-Match` precondition failed"),
         (status = 416, description = "The range starts past the end"),
     ),
 )]
@@ -45,6 +47,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
         (status = 206, description = "The range", content_type = "*/*", body = String),
         (status = 304, description = "Not modified"),
         (status = 404, description = "Content not found"),
+        (status = 412, description = "The `If-Match` precondition failed"),
         (status = 416, description = "The range starts past the end"),
     ),
 )]
@@ -93,10 +96,10 @@ async fn respond(
         // Uploaded HTML would otherwise run on the console's origin.
         .insert_header((header::CONTENT_SECURITY_POLICY, "sandbox"))
         .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"));
-    if text(header::IF_NONE_MATCH).is_some_and(|tags| tags == "*" || tags.contains(&etag)) {
+    if read_condition(request, &etag)? == ConditionalRead::NotModified {
         return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
     }
-    let is_current = text(header::IF_RANGE).is_none_or(|tag| tag == etag);
+    let is_current = request.headers().get_all(header::IF_RANGE).all(|tag| *tag == *etag);
     let range = match text(header::RANGE).filter(|_| is_current).and_then(|range| parse_range(range, size)) {
         None => 0..size,
         Some(range) if range.is_empty() => {
@@ -117,7 +120,10 @@ async fn respond(
     let bytes = range.end - range.start;
     // The server would read the body of a HEAD response to its end.
     let stream: ContentStream = if *request.method() == Method::HEAD { empty().boxed() } else { reader.range(range) };
-    Ok(response.body(SizedStream::new(bytes, holding(stream, permit))))
+    let mut response = response.body(SizedStream::new(bytes, holding(stream, permit)));
+    // Firmware updaters compare header names with their case.
+    response.head_mut().set_camel_case_headers(true);
+    Ok(response)
 }
 
 fn permit(downloads: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Refusal> {
