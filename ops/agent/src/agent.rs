@@ -242,7 +242,7 @@ impl Agent {
         let _saving = self.saving.lock().await;
         let (rows, site, is_revoked) = {
             let mut twins = self.twins.lock();
-            let mut ids = std::mem::take(&mut twins.unsaved);
+            let mut ids = twins.take_unsaved();
             if with_reports {
                 ids.extend(twins.unsaved_reports.drain());
             }

@@ -7,7 +7,7 @@ use twin_gateway::{Availability, AvailabilityState, ReportError, Severity, TwinI
 
 use crate::agent::Agent;
 use crate::limits::TICK;
-use crate::twins::LocalTwins;
+use crate::twins::{LocalTwin, LocalTwins};
 
 const SENSOR_ALARM: &str = "sensor-fault";
 
@@ -22,38 +22,61 @@ pub(crate) fn declare(agent: &Agent, id: &TwinId, availability: Availability) ->
     }) {
         return Ok(());
     }
-    let is_offline = availability.state() == Some(AvailabilityState::Offline);
-    let offline = is_offline.then(|| (availability.cause().to_owned(), availability.reason().to_owned()));
-    agent.gateway.declare(id, availability)?;
-    let twin = twins.served(id);
-    let cause = |offline: &Option<(String, String)>| offline.as_ref().map(|(cause, _)| cause.clone());
-    if cause(&twin.offline) != cause(&offline) {
-        if cause(&offline).is_some_and(|cause| cause.is_empty()) {
-            twin.settled.clear();
-        }
-        twin.offline = offline;
+    agent.gateway.declare(id, availability.clone())?;
+    if remember(twins.served(id), &availability) {
         twins.unsaved.insert(id.clone());
     }
     Ok(())
 }
 
-/// Declares the devices offline that were so when the agent stopped.
-pub(crate) fn resume(agent: &Agent) -> Result<(), ReportError> {
-    let twins = agent.twins.lock();
-    for (id, twin) in twins.by_id.iter().filter(|(_, twin)| !twin.is_deleted()) {
-        if let Some((cause, reason)) = &twin.offline {
-            agent.gateway.declare(id, Availability::offline_behind(cause, reason))?;
-        }
+/// Keeps the part of a declaration that outlasts a restart. Returns whether a save is due.
+fn remember(twin: &mut LocalTwin, availability: &Availability) -> bool {
+    let had_lease = std::mem::replace(&mut twin.lease, availability.lease()).is_some();
+    let cause = (availability.state() == Some(AvailabilityState::Offline)).then(|| availability.cause());
+    if twin.offline.as_ref().map(|(cause, _)| cause.as_str()) == cause {
+        return had_lease != twin.lease.is_some();
     }
-    Ok(())
+    if cause == Some("") {
+        twin.settled.clear();
+    }
+    twin.offline = cause.map(|cause| (cause.to_owned(), availability.reason().to_owned()));
+    true
 }
 
-/// Declares unknown values, and raises and clears their alarms. Never returns.
+/// The declaration with which a device starts: offline if it was, and otherwise no evidence until its driver or program has some.
+pub(crate) fn stored(twin: &LocalTwin) -> Availability {
+    match &twin.offline {
+        Some((cause, reason)) => Availability::offline_behind(cause, reason),
+        None => twin.lease.map(Availability::awaiting_poll).unwrap_or_default(),
+    }
+}
+
+/// Declares the devices that were offline or polled when the agent stopped.
+pub(crate) fn resume(agent: &Agent) -> Result<(), ReportError> {
+    let twins = agent.twins.lock();
+    let mut declared = twins.by_id.iter().filter(|(_, twin)| twin.offline.is_some() || twin.lease.is_some());
+    declared.try_for_each(|(id, twin)| if twin.is_deleted() { Ok(()) } else { agent.gateway.declare(id, stored(twin)) })
+}
+
+/// Keeps the devices whose leases have run out offline across a restart.
+fn review_leases(agent: &Agent) {
+    let mut twins = agent.twins.lock();
+    let LocalTwins { by_id, unsaved, .. } = &mut *twins;
+    for (id, twin) in by_id.iter_mut().filter(|(_, twin)| twin.lease.is_some()) {
+        let current = agent.gateway.availability(id);
+        if current.lease().is_none() && remember(twin, &current) {
+            unsaved.insert(id.clone());
+        }
+    }
+}
+
+/// Declares unknown values, raises and clears their alarms, and notes lapsed leases. Never returns.
 pub(crate) async fn watch_faults(agent: Arc<Agent>) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let now = ticks.tick().await;
+        review_leases(&agent);
         for (id, payload) in review_faults(&agent, now) {
             let severity = if payload.is_null() { Severity::Info } else { Severity::Major };
             // A failure is retried at the next tick.

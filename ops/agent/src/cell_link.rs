@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{bail, ensure};
 use tokio::time::{Instant, sleep_until, timeout};
-use twin_automation::limits::{REQUEST_EDITS_MAX, SYNC_TWINS_MAX};
+use twin_automation::limits::SYNC_TWINS_MAX;
 use twin_automation::store::{BoxRequest, BoxResponse, Edit, FEATURE_NAME, SyncResponse, Verdict};
 use twin_gateway::{GatewayName, TwinId, TwinLink};
 
@@ -15,23 +15,37 @@ use crate::agent::Agent;
 use crate::behaviour_code::fetch_assigned;
 use crate::edits::track_revocation;
 use crate::limits::{RULES_TICK, SYNC_EVERY, SYNC_WAIT, TICK};
-use crate::twins::{LocalTwins, twin_value};
+use crate::twins::{LocalTwin, LocalTwins, twin_value};
+
+/// When to sync, and for which twins.
+struct SyncSchedule {
+    poll_at: Instant,
+    /// The last twin of the latest poll's page.
+    cursor: Option<TwinId>,
+    /// Twins that the latest search has found, and that were not synced since.
+    unassigned: Vec<TwinId>,
+    /// The earliest time for the next search, which is a pass over all twins.
+    search_at: Instant,
+}
 
 /// Never returns.
 pub(crate) async fn run(agent: Arc<Agent>) {
-    let (mut session, mut poll_at, mut cursor) = (None, Instant::now(), None);
+    let mut session = None;
+    let now = Instant::now();
+    let mut schedule = SyncSchedule { poll_at: now, cursor: None, unassigned: Vec::new(), search_at: now };
     loop {
         track_revocation(&agent);
-        let current = agent.gateway.status().session;
+        let current = agent.gateway.session();
         agent.twins.lock().site.is_connected = current.is_some();
         if current != session {
             if session.is_some() {
                 went_offline(&agent);
             }
             agent.twins.lock().by_id.values_mut().for_each(|twin| twin.is_assigned = false);
-            (session, poll_at) = (current, Instant::now());
+            session = current;
+            schedule.poll_at = Instant::now();
         }
-        let stepped = if current.is_some() { step(&agent, &mut poll_at, &mut cursor).await } else { Ok(false) };
+        let stepped = if current.is_some() { step(&agent, &mut schedule).await } else { Ok(false) };
         match stepped {
             Ok(true) => {}
             Ok(false) => drop(timeout(RULES_TICK, agent.signals.to_send.notified()).await),
@@ -46,7 +60,7 @@ pub(crate) async fn run(agent: Arc<Agent>) {
 
 /// Syncs at once for somebody who waits, if there is a session. Returns whether the cell has answered in time.
 pub(crate) async fn sync_now(agent: &Agent, ids: Vec<TwinId>) -> bool {
-    agent.gateway.status().connected && matches!(timeout(SYNC_WAIT, sync(agent, ids)).await, Ok(Ok(_)))
+    agent.gateway.session().is_some() && matches!(timeout(SYNC_WAIT, sync(agent, ids)).await, Ok(Ok(_)))
 }
 
 /// Asks which other gateway serves a device. `None`: none does, or the cell has not answered in time.
@@ -59,9 +73,9 @@ pub(crate) async fn other_gateway(agent: &Agent, id: &TwinId) -> Option<GatewayN
 }
 
 /// Sends edits, and then syncs if that is due, so that neither starves the other. Returns whether there was a request.
-async fn step(agent: &Arc<Agent>, poll_at: &mut Instant, cursor: &mut Option<TwinId>) -> anyhow::Result<bool> {
+async fn step(agent: &Arc<Agent>, schedule: &mut SyncSchedule) -> anyhow::Result<bool> {
     let sent = send_edits(agent).await;
-    let synced = sync_if_due(agent, poll_at, cursor).await;
+    let synced = sync_if_due(agent, schedule).await;
     // A failed sync must not pause edits that are being judged.
     if sent? { Ok(true) } else { synced }
 }
@@ -84,18 +98,18 @@ async fn send_edits(agent: &Arc<Agent>) -> anyhow::Result<bool> {
 }
 
 /// Returns whether a sync was due.
-async fn sync_if_due(agent: &Agent, poll_at: &mut Instant, cursor: &mut Option<TwinId>) -> anyhow::Result<bool> {
-    let is_due = Instant::now() >= *poll_at;
+async fn sync_if_due(agent: &Agent, schedule: &mut SyncSchedule) -> anyhow::Result<bool> {
+    let is_due = Instant::now() >= schedule.poll_at;
     if is_due {
-        expire_next_page(agent, cursor);
+        expire_next_page(agent, &mut schedule.cursor);
     }
-    let ids = unassigned(agent);
+    let ids = schedule.next_unassigned(agent, is_due);
     if ids.is_empty() && !is_due {
         return Ok(false);
     }
     let is_done = sync(agent, ids).await?;
     if is_due {
-        *poll_at = Instant::now() + SYNC_EVERY;
+        schedule.poll_at = Instant::now() + SYNC_EVERY;
     }
     ensure!(is_done, "the cluster could not read some of this box's twins");
     Ok(true)
@@ -109,16 +123,10 @@ fn went_offline(agent: &Agent) {
     agent.twins.lock().by_id.values_mut().for_each(|twin| twin.store.queue.went_offline());
 }
 
-/// Twins take turns, so that busy or postponed ones cannot fill every request.
 fn next_edits(agent: &Agent) -> Vec<(TwinId, Edit)> {
-    let (mut twins, now, mut edits) = (agent.twins.lock(), Instant::now(), Vec::new());
-    let mut waiting: Vec<_> = twins.by_id.iter_mut().filter(|(_, twin)| twin.store.queue.next().is_some()).collect();
-    waiting.sort_by_key(|(_, twin)| twin.edit_sent_at);
-    for (id, twin) in waiting.into_iter().take(REQUEST_EDITS_MAX) {
-        twin.edit_sent_at = Some(now);
-        edits.extend(twin.store.queue.next().map(|edit| (id.clone(), edit.clone())));
-    }
-    edits
+    let mut twins = agent.twins.lock();
+    let LocalTwins { by_id, pending, .. } = &mut *twins;
+    pending.next_request(|id| by_id.get(id)?.store.queue.next().cloned())
 }
 
 fn take_verdicts(agent: &Agent, edits: Vec<(TwinId, Edit)>, verdicts: Vec<Option<Verdict>>) {
@@ -147,17 +155,25 @@ fn expire_next_page(agent: &Agent, cursor: &mut Option<TwinId>) {
     }
 }
 
-fn unassigned(agent: &Agent) -> Vec<TwinId> {
-    let twins = agent.twins.lock();
-    if twins.site.terms().revision == 0 {
-        return Vec::new();
+impl SyncSchedule {
+    /// The next page of twins whose assignments must be asked for.
+    fn next_unassigned(&mut self, agent: &Agent, is_poll_due: bool) -> Vec<TwinId> {
+        let twins = agent.twins.lock();
+        if twins.site.terms().revision == 0 {
+            return Vec::new();
+        }
+        let needs_sync = |id: &TwinId, twin: &LocalTwin| {
+            let is_stale = !twin.is_assigned && twin.current_desired().is_some() && *id != agent.own_id;
+            is_stale && matches!(agent.gateway.link(id), TwinLink::Attached(_))
+        };
+        if self.unassigned.is_empty() && (is_poll_due || Instant::now() >= self.search_at) {
+            self.search_at = Instant::now() + RULES_TICK;
+            let found = twins.by_id.iter().filter(|(id, twin)| needs_sync(id, twin));
+            self.unassigned = found.map(|(id, _)| id.clone()).collect();
+        }
+        let found = std::iter::from_fn(|| self.unassigned.pop());
+        found.filter(|id| twins.by_id.get(id).is_some_and(|twin| needs_sync(id, twin))).take(SYNC_TWINS_MAX).collect()
     }
-    let stale = twins
-        .by_id
-        .iter()
-        .filter(|(id, twin)| !twin.is_assigned && twin.current_desired().is_some() && **id != agent.own_id);
-    let attached = stale.map(|(id, _)| id).filter(|id| matches!(agent.gateway.link(id), TwinLink::Attached(_)));
-    attached.take(SYNC_TWINS_MAX).cloned().collect()
 }
 
 /// Returns whether the cell has answered for all twins.
@@ -178,7 +194,8 @@ fn take_sync(agent: &Agent, SyncResponse { terms, assignments, definitions }: Sy
     let mut twins = agent.twins.lock();
     let LocalTwins { by_id, site, unsaved, is_site_unsaved, .. } = &mut *twins;
     let (is_new, is_unused) = (terms.revision != site.terms().revision, terms.revision == 0);
-    *is_site_unsaved |= site.update(terms, definitions);
+    let mut has_changed = site.update(terms, definitions);
+    *is_site_unsaved |= has_changed;
     if is_new {
         for (id, twin) in &mut *by_id {
             twin.is_assigned = false;
@@ -194,10 +211,14 @@ fn take_sync(agent: &Agent, SyncResponse { terms, assignments, definitions }: Sy
             let reported = twin_value(&twin.live_reported());
             twin.store.hear_earlier(site, &reported);
             unsaved.insert(id);
+            has_changed = true;
         }
     }
-    let assigned: HashSet<u64> = by_id.values().flat_map(|twin| twin.store.assigned()).collect();
-    *is_site_unsaved |= site.retain_definitions(|revision| assigned.contains(&revision));
+    // Each edit is preceded by a sync, which mostly changes nothing.
+    if has_changed && !site.known().is_empty() {
+        let assigned: HashSet<u64> = by_id.values().flat_map(|twin| twin.store.assigned()).collect();
+        *is_site_unsaved |= site.retain_definitions(|revision| assigned.contains(&revision));
+    }
     match site.failure() {
         Some(refusal) => agent.health.set("store rules", Err(format!("upgrade the agent: {refusal}"))),
         None => agent.health.forget("store rules"),

@@ -47,9 +47,8 @@ impl EditSignals {
 pub(crate) fn track_revocation(agent: &Agent) -> bool {
     let mut twins = agent.twins.lock();
     // Read under the lock, so that an older status never overrides a newer one.
-    let status = agent.gateway.status();
-    let is_revoked =
-        !status.connected && (twins.is_revoked || status.refusal.is_some_and(|(code, _)| code == "revoked"));
+    let is_revoked = agent.gateway.session().is_none()
+        && (twins.is_revoked || agent.gateway.session_refusal().is_some_and(|(code, _)| code == "revoked"));
     if twins.is_revoked != is_revoked {
         twins.is_revoked = is_revoked;
         twins.is_site_unsaved = true;
@@ -79,6 +78,7 @@ pub(crate) fn show_saved(agent: &Agent, ids: impl Iterator<Item = TwinId>) {
             if refresh(&agent.gateway, &id, twin) {
                 agent.subscriptions.notify(&id);
             }
+            twins.pending.offer(&id);
         }
     }
     if has_news {

@@ -12,6 +12,8 @@ pub(crate) const CONNECTIONS_MAX: usize = 64;
 pub(crate) const STREAMS_MAX: usize = 32;
 /// Interval of comments on an idle event stream, by which both sides notice a dead peer.
 pub(crate) const STREAM_PING: Duration = Duration::from_secs(15);
+/// Longest lease of a polled device: a program that has hung vouches for its devices this long.
+pub(crate) const LEASE_SECONDS_MAX: u64 = 3600;
 /// Patterns in a list of twins.
 pub(crate) const PATTERNS_MAX: usize = 256;
 

@@ -11,6 +11,7 @@ use crate::cli::TryArgs;
 use crate::health::shortened;
 use crate::limits::MAPS_BYTES_MAX;
 use crate::maps::Maps;
+use crate::maps_file::as_desired;
 use crate::modbus::{Link, Unit};
 use crate::mqtt::{Broker, Connection, Rule};
 use crate::twins::Object;
@@ -37,10 +38,8 @@ fn read_maps(args: &TryArgs) -> anyhow::Result<Maps> {
     let mut text = String::new();
     std::fs::File::open(&args.file)?.take(MAPS_BYTES_MAX + 1).read_to_string(&mut text)?;
     ensure!(text.len() as u64 <= MAPS_BYTES_MAX, "the file has more than {MAPS_BYTES_MAX} bytes");
-    let body: Object = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
-    // The same file serves as a patch of the box's twin.
-    let desired = body.get("desired").and_then(Value::as_object).unwrap_or(&body);
-    let maps = Maps::parse(desired, &args.site).map_err(|error| anyhow!(error))?;
+    let desired = as_desired(text.trim_start_matches('\u{feff}')).context("a node would refuse the file")?;
+    let maps = Maps::parse(&desired, &args.site).map_err(|error| anyhow!(error))?;
     ensure!(!(maps.buses.is_empty() && maps.rules.is_empty()), "the file has neither Modbus units nor MQTT maps");
     Ok(maps)
 }

@@ -20,8 +20,12 @@ impl TwinReader {
     /// Takes the stored twins, shows their pending edits, and adds the box's own twin.
     pub(crate) fn new(own_id: TwinId, mut twins: LocalTwins) -> Self {
         twins.served(&own_id);
-        for twin in twins.by_id.values_mut() {
+        for (id, twin) in &mut twins.by_id {
             twin.refresh();
+            twins.pending.count(id, twin.store.queue.pending());
+            if twin.store.queue.next().is_some() {
+                twins.pending.offer(id);
+            }
         }
         Self { own_id, twins: Arc::new(Mutex::new(twins)), subscriptions: Arc::default() }
     }

@@ -1,6 +1,7 @@
 //! The local copies of the twins that this box serves.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -10,6 +11,7 @@ use twin_gateway::{Path, ReportOrigin, TwinId, WallTime};
 
 use crate::faults::{Faults, lookup};
 use crate::limits::REPORTED_BYTES_MAX;
+use crate::pending_edits::PendingEdits;
 use crate::settled::Settled;
 
 /// A JSON object.
@@ -96,6 +98,9 @@ pub(crate) struct LocalTwin {
     /// The cause and the reason, while the device is declared offline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) offline: Option<(String, String)>,
+    /// The lease, while the device is declared polled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lease: Option<Duration>,
     /// Boxed, as most devices have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) faults: Option<Box<Faults>>,
@@ -105,9 +110,6 @@ pub(crate) struct LocalTwin {
     /// The assignment in `store` need not be asked for.
     #[serde(skip)]
     pub(crate) is_assigned: bool,
-    /// When an edit of this twin was last sent to the cell.
-    #[serde(skip)]
-    pub(crate) edit_sent_at: Option<Instant>,
     /// Has the device reported since the agent started?
     #[serde(skip)]
     pub(crate) is_heard: bool,
@@ -183,6 +185,8 @@ pub(crate) struct LocalTwins {
     pub(crate) unsaved: HashSet<TwinId>,
     /// Twins whose `reported` is saved at the next interval.
     pub(crate) unsaved_reports: HashSet<TwinId>,
+    /// **Invariant:** the counts are current for all twins but those in `unsaved`.
+    pub(crate) pending: PendingEdits,
     /// The site's terms and definitions, which are saved with the twins that refer to them.
     pub(crate) site: StoreSite,
     pub(crate) is_site_unsaved: bool,
@@ -200,8 +204,21 @@ impl LocalTwins {
     }
 
     /// The number of edits without a verdict.
-    pub(crate) fn pending_edits(&self) -> usize {
-        self.by_id.values().map(|twin| twin.store.queue.pending()).sum()
+    pub(crate) fn pending_edits(&mut self) -> usize {
+        self.count_unsaved_edits();
+        self.pending.total()
+    }
+
+    /// Empties `unsaved`.
+    pub(crate) fn take_unsaved(&mut self) -> HashSet<TwinId> {
+        self.count_unsaved_edits();
+        std::mem::take(&mut self.unsaved)
+    }
+
+    fn count_unsaved_edits(&mut self) {
+        for id in &self.unsaved {
+            self.pending.count(id, self.by_id.get(id).map_or(0, |twin| twin.store.queue.pending()));
+        }
     }
 
     /// Notes that a device has taken or rejected a desired value.

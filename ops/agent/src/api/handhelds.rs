@@ -118,6 +118,7 @@ async fn serve_one(agent: Arc<Agent>, acceptor: TlsAcceptor, stream: TcpStream) 
     });
     let connection = http1::Builder::new()
         .header_read_timeout(None)
+        .half_close(true)
         .keep_alive(false)
         .max_buf_size(HANDHELD_HEAD_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
@@ -134,7 +135,7 @@ async fn handle(agent: &Arc<Agent>, request: Request<Incoming>) -> Result<Respon
         ("GET", ["handheld.js"]) => file("text/javascript", include_str!("handheld.js")),
         ("GET", ["v1", "twins", id]) => {
             authenticate(agent, &head.headers).await?;
-            Ok(ok(&edits::local_twin(&agent.reader, &device(agent, id).await?, agent.gateway.status().connected)?))
+            Ok(ok(&edits::local_twin(&agent.reader, &device(agent, id).await?, agent.gateway.session().is_some())?))
         }
         ("PATCH", ["v1", "twins", id, "desired"]) => {
             let author = authenticate(agent, &head.headers).await?;

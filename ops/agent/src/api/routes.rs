@@ -16,8 +16,8 @@ use twin_automation::store::{DeviceAnswer, EditAuthor};
 use twin_core::time_text::parse_time;
 use twin_gateway::{MethodAnswer, Path, Severity, SourcePosition, TwinId, TwinLink};
 
-use super::edits;
 use super::problem::{Problem, Response, empty, ok, response};
+use super::{availability, edits};
 use crate::agent::Agent;
 use crate::edits::{send_answer, take_answer};
 use crate::limits::{BODY_BYTES_MAX, PATTERNS_MAX, REQUEST_TIMEOUT, STREAMS_MAX};
@@ -135,6 +135,13 @@ impl Api {
             ("PATCH", ["v1", "twins", id, "desired"]) => {
                 return edits::patch(agent, &self.device(id)?, EditAuthor::Program, &head.headers, body).await;
             }
+            (method @ ("PUT" | "DELETE"), ["v1", "twins", id, "availability"]) => {
+                return availability::set(agent, &self.device(id)?, (method == "PUT").then_some(body)).await;
+            }
+            ("POST", ["v1", "twins", id, "unknown"]) => {
+                return availability::mark(agent, &self.device(id)?, body).await;
+            }
+            ("DELETE", ["v1", "twins", id, "unknown"]) => return availability::unmark(agent, &self.device(id)?).await,
             (method @ ("PUT" | "DELETE"), ["v1", "blocked-tokens", name]) => {
                 return block_token(agent, name, method == "PUT").await;
             }
@@ -211,7 +218,7 @@ impl Api {
     }
 
     async fn read_twin(&self, id: &TwinId, is_fresh: bool) -> Result<Response, Problem> {
-        let (online, link) = (self.agent.get().filter(|agent| agent.gateway.status().connected), self.link(id));
+        let (online, link) = (self.agent.get().filter(|agent| agent.gateway.session().is_some()), self.link(id));
         let mut twin = if is_fresh {
             let view = online.ok_or(twin_gateway::GetError::NotConnected)?.gateway.get(id).await?;
             let parts = || Ok((json!(view.desired()?), view.desired_version()?.get(), json!(view.reported()?)));
@@ -220,7 +227,9 @@ impl Api {
             })?;
             json!({"desired": desired, "version": version, "revision": version, "reported": reported, "stale": false, "connected": true})
         } else {
-            edits::local_twin(&self.reader, id, online.is_some())?
+            let mut twin = edits::local_twin(&self.reader, id, online.is_some())?;
+            twin["availability"] = availability::shown(&self.reader, self.agent.get().map(AsRef::as_ref), id);
+            twin
         };
         twin["link"] = link.into();
         Ok(ok(&twin))
@@ -334,7 +343,7 @@ fn source_position(query: &Query) -> Result<Option<SourcePosition>, Problem> {
 }
 
 /// Reads a JSON body, whatever its content type.
-async fn read<T: DeserializeOwned>(body: Incoming) -> Result<T, Problem> {
+pub(super) async fn read<T: DeserializeOwned>(body: Incoming) -> Result<T, Problem> {
     let bytes = timeout(REQUEST_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await;
     let bytes = bytes.map_err(|_| {
         Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", "timed out reading the request body")

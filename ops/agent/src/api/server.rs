@@ -3,19 +3,23 @@
 use std::convert::Infallible;
 use std::fs::Permissions;
 use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
+use hyper::StatusCode;
+use hyper::body::Body as _;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use tokio::net::UnixListener;
-use tokio::sync::{Semaphore, SetOnce};
+use tokio::io::Interest;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{Notify, Semaphore, SetOnce};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::problem::Problem;
+use super::problem::{Problem, empty};
 use super::routes::Api;
 use crate::agent::Agent;
 use crate::limits::{CONNECTIONS_MAX, STREAMS_MAX, TICK};
@@ -49,26 +53,52 @@ pub(crate) async fn serve(reader: TwinReader, agent: Arc<SetOnce<Arc<Agent>>>, l
                 continue;
             }
         };
-        let api = Arc::clone(&api);
-        let service = service_fn(move |request| {
-            let api = Arc::clone(&api);
-            // In a task of its own, so that a report reaches the outbox and the cache together even if the program disconnects.
-            let handled = tokio::spawn(async move { api.handle(request).await.unwrap_or_else(Problem::into_response) });
-            async {
-                Ok::<_, Infallible>(
-                    handled.await.unwrap_or_else(|_| super::problem::empty(hyper::StatusCode::INTERNAL_SERVER_ERROR)),
-                )
-            }
-        });
-        connections
-            .spawn(http1::Builder::new().header_read_timeout(None).serve_connection(TokioIo::new(stream), service));
+        connections.spawn(serve_connection(Arc::clone(&api), stream));
     }
+}
+
+/// Serves a program, also after it has shut down its sending side.
+async fn serve_connection(api: Arc<Api>, stream: UnixStream) {
+    let socket = stream.as_fd().try_clone_to_owned();
+    let is_streaming = &Notify::new();
+    let service = service_fn(move |request| {
+        let api = Arc::clone(&api);
+        // In a task of its own, so that a report reaches the outbox and the cache together even if the program disconnects.
+        let handled = tokio::spawn(async move { api.handle(request).await.unwrap_or_else(Problem::into_response) });
+        async move {
+            let response = handled.await.unwrap_or_else(|_| empty(StatusCode::INTERNAL_SERVER_ERROR));
+            if response.size_hint().exact().is_none() {
+                is_streaming.notify_one();
+            }
+            Ok::<_, Infallible>(response)
+        }
+    });
+    let mut builder = http1::Builder::new();
+    let connection = builder.header_read_timeout(None).half_close(true).serve_connection(TokioIo::new(stream), service);
+    // The stream of a program that has gone would keep its place, and take method calls, until its next write.
+    let is_abandoned = async {
+        is_streaming.notified().await;
+        until_closed(socket?).await
+    };
+    tokio::select! {
+        _ = connection => {}
+        Ok(()) = is_abandoned => {}
+    }
+}
+
+/// Waits until the peer has closed both directions of a Unix socket.
+async fn until_closed(socket: OwnedFd) -> io::Result<()> {
+    let socket = UnixStream::from_std(socket.into())?;
+    while !socket.ready(Interest::WRITABLE).await?.is_write_closed() {
+        // Clears the readiness, so that the next wait lasts until the socket's state changes.
+        drop(socket.try_io::<()>(Interest::WRITABLE, || Err(io::ErrorKind::WouldBlock.into())));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-    use tokio::net::UnixStream;
     use twin_gateway::TwinId;
 
     use super::*;

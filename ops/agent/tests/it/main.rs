@@ -2,6 +2,7 @@
 
 mod api;
 mod content;
+mod declaring;
 mod examples;
 mod fleet;
 mod modbus;
@@ -10,3 +11,4 @@ mod mqtt_availability;
 mod offline;
 mod store;
 mod times;
+mod trial;

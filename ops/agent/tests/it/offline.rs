@@ -93,8 +93,13 @@ fn a_handheld_edits_prices_offline_and_the_cluster_judges_them_on_return() {
     assert_eq!(handheld(&store, (address, "wrong"), "GET /v1/twins/label-7", "").0, 401);
     assert_eq!(handheld(&store, manager, &format!("GET /v1/twins/{BOX}"), "").0, 404);
     assert_eq!(handheld(&store, (address, ""), "GET /", "").0, 200);
+    for request in ["PUT /v1/twins/label-7/availability", "POST /v1/twins/label-7/unknown"] {
+        assert_eq!(handheld(&store, manager, request, "{}").1["code"], "no-route");
+    }
     assert_eq!(store.ask("DELETE /v1/twins/label-7", "").1["code"], "edits-pending");
+    assert_eq!(store.ask("GET /v1/status", "").1["pendingEdits"], 2);
     store.restart_agent();
+    assert_eq!(store.ask("GET /v1/status", "").1["pendingEdits"], 2);
     assert_eq!(handheld(&store, manager, "GET /v1/twins/label-8", "").1["desired"]["price"], 1.49);
     let blocked =
         Command::new(AGENT).args(["token", "block", "manager", "--socket"]).arg(store.socket()).output().unwrap();

@@ -31,6 +31,12 @@ impl Availability {
         Self { declared: DeviceAvailability::new(Some(AvailabilityState::Polled), "", ""), lease: Some(lease) }
     }
 
+    /// Declares nothing yet, but the device is offline unless another declaration follows within `lease`. Use this after a restart, for a
+    /// device that was polled before it.
+    pub fn awaiting_poll(lease: Duration) -> Self {
+        Self { declared: DeviceAvailability::default(), lease: Some(lease) }
+    }
+
     /// The device is reachable, which says nothing about its values.
     pub fn online() -> Self {
         Self { declared: DeviceAvailability::new(Some(AvailabilityState::Online), "", ""), lease: None }
@@ -50,6 +56,11 @@ impl Availability {
     /// The declared state.
     pub fn state(&self) -> Option<AvailabilityState> {
         self.declared.state
+    }
+
+    /// The time after which the device is offline, unless it is declared again.
+    pub fn lease(&self) -> Option<Duration> {
+        self.lease
     }
 
     /// The failed part that an offline device shares with others; empty if there is none.
@@ -73,6 +84,12 @@ impl Gateway {
     pub fn declare(&self, twin: &TwinId, availability: Availability) -> Result<(), ReportError> {
         let Availability { declared, lease } = availability;
         self.change_declaration(twin, !declared.is_empty(), |tracker, now| tracker.declare(twin, declared, lease, now))
+    }
+
+    /// Returns the latest declaration about a device with the rest of its lease, or offline once that has run out.
+    pub fn availability(&self, twin: &TwinId) -> Availability {
+        let shared = self.shared();
+        shared.availability.lock().current(twin, shared.clock.monotonic())
     }
 
     /// Declares all reported properties for which the device gives no valid value, in place of those declared before. Remove each of them

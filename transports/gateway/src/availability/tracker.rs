@@ -7,6 +7,7 @@ use twin_core::availability::{AvailabilityState, Declaration, DeviceAvailability
 use twin_core::ids::TwinId;
 use twin_core::numbers::AttachmentNo;
 
+use super::Availability;
 use crate::core::attaching::TwinLink;
 use crate::limits::{AVAILABILITY_CHANGES_MAX, FLAPPING_HOLD, FLAPPING_OUTAGES, FLAPPING_QUIET};
 
@@ -103,6 +104,14 @@ impl Tracker {
         device.lease_until = lease.map(|lease| now.saturating_add(lease));
         device.want(state, now);
         device.step(&mut self.last_number, now)
+    }
+
+    /// A device's latest state, without damping.
+    pub(super) fn current(&mut self, twin: &TwinId, now: Duration) -> Availability {
+        let Some(device) = self.devices.get_mut(twin) else { return Availability::default() };
+        device.step(&mut self.last_number, now);
+        let declared = DeviceAvailability::new(device.wanted.state, &device.wanted.cause, &device.wanted.reason);
+        Availability { declared, lease: device.lease_until.map(|until| until.saturating_sub(now)) }
     }
 
     /// Takes a device's unknown values. Returns whether there is a change to send.
