@@ -15,6 +15,16 @@ const SENSOR_ALARM: &str = "sensor-fault";
 ///
 /// A device that is offline by a fault of its own may come back with other values, so its desired values are compared again.
 pub(crate) fn declare(agent: &Agent, id: &TwinId, availability: Availability) -> Result<(), ReportError> {
+    declare_with(agent, id, availability, true)
+}
+
+/// Like [`declare`]. Without `unsettles`, the caller says which values are compared again, as it must if several devices fill the twin.
+pub(crate) fn declare_with(
+    agent: &Agent,
+    id: &TwinId,
+    availability: Availability,
+    unsettles: bool,
+) -> Result<(), ReportError> {
     let mut twins = agent.twins.lock();
     // Only a report or a PUT brings a deleted twin back.
     if twins.by_id.get(id).map_or(availability.state().is_none(), |twin| {
@@ -23,20 +33,20 @@ pub(crate) fn declare(agent: &Agent, id: &TwinId, availability: Availability) ->
         return Ok(());
     }
     agent.gateway.declare(id, availability.clone())?;
-    if remember(twins.served(id), &availability) {
+    if remember(twins.served(id), &availability, unsettles) {
         twins.unsaved.insert(id.clone());
     }
     Ok(())
 }
 
 /// Keeps the part of a declaration that outlasts a restart. Returns whether a save is due.
-fn remember(twin: &mut LocalTwin, availability: &Availability) -> bool {
+fn remember(twin: &mut LocalTwin, availability: &Availability, unsettles: bool) -> bool {
     let had_lease = std::mem::replace(&mut twin.lease, availability.lease()).is_some();
     let cause = (availability.state() == Some(AvailabilityState::Offline)).then(|| availability.cause());
     if twin.offline.as_ref().map(|(cause, _)| cause.as_str()) == cause {
         return had_lease != twin.lease.is_some();
     }
-    if cause == Some("") {
+    if unsettles && cause == Some("") {
         twin.settled.clear();
     }
     twin.offline = cause.map(|cause| (cause.to_owned(), availability.reason().to_owned()));
@@ -64,7 +74,7 @@ fn review_leases(agent: &Agent) {
     let LocalTwins { by_id, unsaved, .. } = &mut *twins;
     for (id, twin) in by_id.iter_mut().filter(|(_, twin)| twin.lease.is_some()) {
         let current = agent.gateway.availability(id);
-        if current.lease().is_none() && remember(twin, &current) {
+        if current.lease().is_none() && remember(twin, &current, false) {
             unsaved.insert(id.clone());
         }
     }

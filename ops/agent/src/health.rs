@@ -63,6 +63,17 @@ impl Health {
         state.of_devices.retain(|check| !check.starts_with(prefix));
     }
 
+    /// Makes these the only checks with the prefix. New ones are undecided, and the others keep their results.
+    pub(crate) fn expect_only(&self, prefix: &str, checks: BTreeSet<String>) {
+        let mut state = self.0.lock();
+        let is_kept = |check: &String| !check.starts_with(prefix) || checks.contains(check);
+        state.checks.retain(|check, _| is_kept(check));
+        state.of_devices.retain(is_kept);
+        for check in checks {
+            state.checks.entry(check).or_default();
+        }
+    }
+
     /// Counts a payload or register that gave no value. A source is logged when it is new among the latest.
     pub(crate) fn unreadable(&self, source: &str, reason: &str) {
         let (source, reason) = (shortened(source), shortened(reason));

@@ -119,9 +119,25 @@ pub(crate) const TUNNEL_ABANDONED_AFTER: Duration = Duration::from_secs(60);
 pub(crate) const MODBUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Default interval of polls.
 pub(crate) const MODBUS_EVERY: Duration = Duration::from_secs(10);
-/// Longest wait before a silent unit is tried again.
+/// Longest wait before an offline unit or a failed write is retried.
 pub(crate) const MODBUS_BACKOFF_MAX: Duration = Duration::from_secs(60);
-/// Longest time without a report of a unit that answers, so that it does not look silent.
+/// Unanswered requests in a row after which a unit is offline: three polls, each with one retry.
+pub(crate) const MODBUS_MISSES_MAX: u32 = 6;
+/// Longest wait after a failed poll, so that a dead unit with a long interval is noticed as fast as others.
+pub(crate) const MODBUS_RETRY_MAX: Duration = Duration::from_secs(5);
+/// Time for which a unit may answer "busy" before its values are unknown. Saving settings or restarting takes a few seconds.
+pub(crate) const MODBUS_BUSY_MAX: Duration = Duration::from_secs(30);
+/// Interval at which a refused or ignored register is retried.
+pub(crate) const MODBUS_BAD_REGISTER_EVERY: Duration = Duration::from_secs(60);
+/// Time after which split blocks are joined again, so that passing faults do not slow a bus for good.
+pub(crate) const MODBUS_REJOIN_AFTER: Duration = Duration::from_secs(3600);
+/// Wait after opening an RTU line, for responses that a bridge has kept or that are still under way.
+pub(crate) const MODBUS_SETTLE: Duration = Duration::from_millis(100);
+/// Variation of a unit's response time, including the 16 ms for which common USB adapters buffer input.
+pub(crate) const MODBUS_JITTER: Duration = Duration::from_millis(30);
+/// Unprocessed input of a bus that is kept: eight of the largest frames.
+pub(crate) const MODBUS_INPUT_BYTES_MAX: usize = 2080;
+/// Interval at which unchanged values are reported again, for series, sinks and nodes of earlier releases.
 pub(crate) const MODBUS_HEARTBEAT: Duration = Duration::from_secs(300);
 
 /// Largest MQTT packet that is read. Zigbee2MQTT's device list may be larger, and is skipped.

@@ -39,6 +39,13 @@ struct MapsBody {
 impl Maps {
     /// Checks maps. The error names the place of the first mistake.
     pub(crate) fn parse(desired: &Object, site: &str) -> Result<Self, String> {
+        let maps = Self::parse_stored(desired, site)?;
+        modbus::check_twins(&maps.buses)?;
+        Ok(maps)
+    }
+
+    /// Like [`Self::parse`], without the checks that maps accepted by an earlier release may fail.
+    pub(crate) fn parse_stored(desired: &Object, site: &str) -> Result<Self, String> {
         let body: MapsBody = member("maps", desired.clone().into())?;
         let rules = body
             .mqtt

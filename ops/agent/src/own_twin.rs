@@ -26,6 +26,7 @@ pub(crate) struct Drivers {
     permissions: LocalPermissions,
     broker: Option<Broker>,
     maps: Object,
+    modbus: modbus::ServedTwins,
     tasks: JoinSet<()>,
 }
 
@@ -37,8 +38,9 @@ impl Drivers {
         broker: Option<Broker>,
     ) -> anyhow::Result<Self> {
         let stored = agent.file.maps()?;
-        let mut drivers = Self { agent, permissions, broker, maps: Object::new(), tasks: JoinSet::new() };
-        let applied = drivers.apply(stored).await;
+        let modbus = modbus::ServedTwins::default();
+        let mut drivers = Self { agent, permissions, broker, maps: Object::new(), modbus, tasks: JoinSet::new() };
+        let applied = drivers.apply(stored, Maps::parse_stored).await;
         drivers.agent.health.set("maps", applied.map(drop));
         Ok(drivers)
     }
@@ -57,7 +59,7 @@ impl Drivers {
                 self.report_maps().await;
                 continue;
             }
-            let (id, version, applied) = (&agent.own_id, Version::new(version), self.apply(maps).await);
+            let (id, version, applied) = (&agent.own_id, Version::new(version), self.apply(maps, Maps::parse).await);
             let answered = match &applied {
                 Ok(is_new) => {
                     if *is_new && let Err(error) = tokio::task::block_in_place(|| agent.file.save_maps(&self.maps)) {
@@ -92,20 +94,24 @@ impl Drivers {
     }
 
     /// Restarts the drivers with new maps, and returns whether they were new. After an error the old ones keep running.
-    async fn apply(&mut self, desired: Object) -> Result<bool, String> {
+    async fn apply(
+        &mut self,
+        desired: Object,
+        parse: fn(&Object, &str) -> Result<Maps, String>,
+    ) -> Result<bool, String> {
         if desired == self.maps {
             return Ok(false);
         }
-        let maps = Maps::parse(&desired, self.agent.site.as_str())?;
+        let maps = parse(&desired, self.agent.site.as_str())?;
         maps.check_permitted(&self.permissions)?;
         self.tasks.shutdown().await;
-        self.agent.health.forget("modbus ");
+        self.modbus.follow(&self.agent, &maps.buses);
         self.agent.health.forget("mqtt ");
         mqtt::follow_rules(&self.agent, &maps.rules);
         let polled = maps.buses.iter().flat_map(|bus| &bus.units).map(|unit| unit.twin.clone()).collect();
         tracing::info!(buses = maps.buses.len(), topics = maps.rules.len(), "starting the Modbus and MQTT drivers");
         for bus in maps.buses {
-            let driver = modbus::drive(Arc::clone(&self.agent), bus);
+            let driver = modbus::drive(Arc::clone(&self.agent), self.modbus.clone(), bus);
             self.tasks.spawn(self.agent.watchdog.clone().watch("the Modbus driver", driver));
         }
         if let Some(broker) = self.broker.clone().filter(|_| !maps.rules.is_empty()) {

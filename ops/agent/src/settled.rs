@@ -50,6 +50,11 @@ impl Settled {
         self.boot.clone_from(&BOOT_ID);
     }
 
+    /// Has one desired value compared with the device again. Returns whether it was settled.
+    pub(crate) fn remove(&mut self, property: &str) -> bool {
+        self.values.remove(property).is_some()
+    }
+
     /// Has all desired values compared with the device again. Returns whether any was settled.
     pub(crate) fn clear(&mut self) -> bool {
         !std::mem::take(self).values.is_empty()

@@ -12,7 +12,7 @@ use crate::health::shortened;
 use crate::limits::MAPS_BYTES_MAX;
 use crate::maps::Maps;
 use crate::maps_file::as_desired;
-use crate::modbus::{Link, Unit};
+use crate::modbus::{Link, Unit, read_once};
 use crate::mqtt::{Broker, Connection, Rule};
 use crate::twins::Object;
 
@@ -46,16 +46,14 @@ fn read_maps(args: &TryArgs) -> anyhow::Result<Maps> {
 
 async fn try_unit(link: &mut Link, unit: &Unit) -> bool {
     let (mut reported, mut is_well) = (Object::new(), true);
-    for block in &unit.blocks {
-        let values = match link.read_block(unit.address, block).await {
-            Ok(values) => values,
-            Err(error) => return failed(&unit.name, &error),
-        };
-        for (register, value) in block.registers.iter().zip(values) {
-            match value {
-                Ok(value) => drop(reported.insert(register.property.clone(), value)),
-                Err(error) => is_well = failed(&format!("{}.{}", unit.name, register.property), &error),
-            }
+    let readings = match read_once(link, unit).await {
+        Ok(readings) => readings,
+        Err(error) => return failed(&unit.name, &error),
+    };
+    for (property, reading) in readings {
+        match reading {
+            Ok(value) => drop(reported.insert(property, value)),
+            Err(error) => is_well = failed(&format!("{}.{property}", unit.name), &error),
         }
     }
     println!("{} {}", unit.twin, Value::from(reported));

@@ -1,161 +1,211 @@
-//! Schedules the requests of one bus: writes first, then the poll that is due longest.
-//!
-//! A unit that is silent or slow is polled less often, so that it takes at most a tenth of the time of a bus that it shares.
+//! Runs one bus: sends the requests that `schedule` and `writes` choose, and passes the results to the twins.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
+use twin_gateway::Path;
 
+use super::block::Reading;
+use super::frame::Failure;
 use super::link::Link;
 use super::map::{Bus, Unit};
-use super::unit::{UnitValues, WriteStep};
+use super::polls::{BlockResult, Polls, Read};
+use super::register::Register;
+use super::schedule::{Reach, Schedule};
+use super::served::{ServedTwins, check_name};
+use super::values::UnitValues;
+use super::writes::{Desired, WriteStep, Writes};
 use crate::agent::Agent;
-use crate::limits::{MODBUS_BACKOFF_MAX, MODBUS_HEARTBEAT, TICK};
+use crate::limits::{MODBUS_HEARTBEAT, MODBUS_MISSES_MAX, TICK};
 use crate::subscriptions::{Notice, TwinPatterns};
 use crate::twins::{Object, ReportPatch};
 
-/// A silent or slow unit rests for this many times as long as its request took.
-const REST_TIMES: u32 = 10;
-/// A response that takes longer than this share of the timeout counts as slow.
-const SLOW_DIVISOR: u32 = 4;
-
-struct PolledUnit {
-    unit: Unit,
-    /// The name of its check in the self-test.
-    check: String,
+struct DrivenUnit {
+    unit: Arc<Unit>,
     values: UnitValues,
-    /// When each block is read next.
-    due: Vec<Instant>,
-    /// The wait after the latest timeout; zero while the unit answers.
-    backoff: Duration,
+    writes: Writes,
     heartbeat_at: Instant,
-    /// May a write or a rejection be due?
-    has_writes: bool,
+}
+
+struct Driver {
+    agent: Arc<Agent>,
+    served: ServedTwins,
+    bus: String,
+    link: Link,
+    schedule: Schedule,
+    units: Vec<DrivenUnit>,
+    /// Earlier than all due times, so a read that is due then goes first.
+    started: Instant,
 }
 
 /// Never returns.
-pub(crate) fn drive(agent: Arc<Agent>, bus: Bus) -> impl Future<Output = ()> {
-    let now = Instant::now();
-    let polled = |unit: Unit| {
-        let check = format!("modbus unit {}", unit.name);
-        agent.health.expect(&check);
-        let (values, due) = (UnitValues::default(), vec![now; unit.blocks.len()]);
-        PolledUnit { unit, check, values, due, backoff: Duration::ZERO, heartbeat_at: now, has_writes: false }
-    };
-    let units = bus.units.into_iter().map(polled).collect();
-    run(agent, Link::new(bus.link), units)
-}
-
-async fn run(agent: Arc<Agent>, mut link: Link, mut units: Vec<PolledUnit>) {
+pub(crate) async fn drive(agent: Arc<Agent>, served: ServedTwins, bus: Bus) {
+    let started = Instant::now();
+    let schedule = Schedule::new(&bus, |index| served.known_reach(&agent, &bus.units[index]), started);
     let subscriber =
-        agent.reader.subscribe(TwinPatterns(units.iter().map(|polled| polled.unit.twin.to_string()).collect()), false);
-    let is_shared = units.len() > 1;
+        agent.reader.subscribe(TwinPatterns(bus.units.iter().map(|unit| unit.twin.to_string()).collect()), false);
+    let driven = |unit: Unit| DrivenUnit {
+        values: UnitValues::new(unit.registers()),
+        unit: Arc::new(unit),
+        writes: Writes::default(),
+        heartbeat_at: started,
+    };
+    let units = bus.units.into_iter().map(driven).collect();
+    let mut driver = Driver { agent, served, bus: bus.name, link: Link::new(bus.link), schedule, units, started };
     loop {
-        let Some((due, unit, block)) = next_poll(&units) else { return std::future::pending().await };
+        let Some((due, index, read)) = driver.schedule.next() else { return std::future::pending().await };
         tokio::select! {
             biased;
             notice = subscriber.next() => {
                 let Notice::Desired(twin) = notice else { continue };
-                let (desired, version) = agent.reader.desired(&twin).unwrap_or_default();
-                for PolledUnit { unit, values, has_writes, .. } in units.iter_mut().filter(|polled| polled.unit.twin == twin) {
-                    values.desire(unit.blocks.iter().flat_map(|block| &block.registers), &desired, version);
-                    *has_writes = true;
-                }
-            }
-            () = sleep_until(due) => units[unit].poll(&agent, &mut link, block, is_shared).await,
-        }
-        for polled in &mut units {
-            while std::mem::take(&mut polled.has_writes) {
-                polled.write(&agent, &mut link, is_shared).await;
-            }
-        }
-    }
-}
-
-/// The earliest due time, with the indices of its unit and block.
-fn next_poll(units: &[PolledUnit]) -> Option<(Instant, usize, usize)> {
-    let blocks = units
-        .iter()
-        .enumerate()
-        .flat_map(|(unit, polled)| polled.due.iter().enumerate().map(move |(block, due)| (*due, unit, block)));
-    blocks.min()
-}
-
-impl PolledUnit {
-    async fn poll(&mut self, agent: &Agent, link: &mut Link, index: usize, is_shared: bool) {
-        let (begun, block) = (Instant::now(), &self.unit.blocks[index]);
-        let values = match link.read_block(self.unit.address, block).await {
-            Ok(values) => values,
-            Err(error) => return self.back_off(agent, begun, error),
-        };
-        let (now, mut patch) = (Instant::now(), Object::new());
-        // A late poll does not shift the following ones, and missed ones are not made up for.
-        self.due[index] = (self.due[index] + block.every).max(now);
-        if is_shared && now - begun > link.settings.timeout / SLOW_DIVISOR {
-            self.due[index] = self.due[index].max(now + (now - begun) * REST_TIMES);
-        }
-        if now >= self.heartbeat_at {
-            self.values.forget_reports();
-            self.heartbeat_at = now + MODBUS_HEARTBEAT;
-        }
-        for (register, value) in block.registers.iter().zip(values) {
-            match value {
-                Ok(value) if self.values.observe(register, &value) => {
-                    drop(patch.insert(register.property.clone(), value));
-                }
-                Ok(_) => {}
-                Err(error) => agent.health.unreadable(&format!("{}.{}", self.check, register.property), &error),
-            }
-        }
-        agent.health.set(&self.check, Ok(()));
-        if !patch.is_empty() {
-            agent.report_soon(&self.unit.twin, ReportPatch::live(patch));
-        }
-        (self.backoff, self.has_writes) = (Duration::ZERO, block.registers.iter().any(|register| register.is_writable));
-    }
-
-    /// Takes the next step for one desired value. A write is read back at once.
-    async fn write(&mut self, agent: &Agent, link: &mut Link, is_shared: bool) {
-        let next = self.unit.blocks.iter().enumerate().find_map(|(index, block)| {
-            block
-                .registers
-                .iter()
-                .find_map(|register| self.values.next_step(register).map(|step| (index, register.clone(), step)))
-        });
-        let Some((block, register, step)) = next else { return };
-        let begun = Instant::now();
-        match step {
-            WriteStep::Reject { version, reason } => {
-                agent.reject(&self.unit.twin, &register.property, version, &reason);
-            }
-            WriteStep::Write(words) => match link.write(self.unit.address, &register, words).await {
-                Ok(response) => {
-                    self.values.written(
-                        &register,
-                        response.err().map(|exception| format!("the device returned a Modbus exception: {exception}")),
-                    );
-                    // Some devices take a moment to show a written value, so only the first read-back is immediate.
-                    if self.values.is_first_attempt(&register) {
-                        let due = self.due[block];
-                        self.poll(agent, link, block, is_shared).await;
-                        if self.backoff.is_zero() {
-                            self.due[block] = due;
-                        }
+                for index in 0..driver.units.len() {
+                    if driver.units[index].unit.twin == twin {
+                        driver.follow_desired(index).await;
                     }
-                    self.due[block] = self.due[block].min(Instant::now() + self.backoff.max(TICK));
                 }
-                Err(error) => self.back_off(agent, begun, error),
-            },
+            }
+            () = sleep_until(due) => driver.poll(index, read).await,
         }
-        self.has_writes = true;
+    }
+}
+
+impl Driver {
+    async fn follow_desired(&mut self, index: usize) {
+        let unit = Arc::clone(&self.units[index].unit);
+        for register in unit.registers().filter(|register| register.is_writable) {
+            let desired = self.desired(&unit, register);
+            let step = self.units[index].writes.desire(register, desired.as_ref(), self.started);
+            if let Some((desired, step)) = desired.zip(step) {
+                self.take_step(index, register, &desired, step).await;
+            }
+        }
     }
 
-    fn back_off(&mut self, agent: &Agent, begun: Instant, error: String) {
-        let now = Instant::now();
-        self.backoff = (self.backoff * 2).max((now - begun) * REST_TIMES).clamp(TICK, MODBUS_BACKOFF_MAX);
-        self.due.fill(now + self.backoff);
-        self.values.lost();
-        agent.health.set(&self.check, Err(error));
+    async fn poll(&mut self, index: usize, read: Read) {
+        let result = self.link.read(self.units[index].unit.address, read.span).await;
+        let noted = self.schedule.note((index, read), result, self.link.latency, Instant::now());
+        for (index, reach) in noted.declared {
+            self.declare(index, reach);
+        }
+        if let Some(block) = noted.block {
+            self.report(index, &block);
+            self.compare(index, &block).await;
+        }
     }
+
+    fn declare(&mut self, index: usize, reach: Reach) {
+        let DrivenUnit { unit, values, writes, .. } = &mut self.units[index];
+        if let Reach::Dead(reason) | Reach::BehindDeadBus(reason) = &reach {
+            values.lost();
+            writes.lost();
+            self.agent.health.set_for_devices(&check_name(unit), Err(reason.clone()));
+        }
+        self.served.declare(&self.agent, (&self.bus, unit), reach, self.schedule.lease(index));
+    }
+
+    fn report(&mut self, index: usize, (block, words): &BlockResult) {
+        let unit = Arc::clone(&self.units[index].unit);
+        let now = Instant::now();
+        if now >= self.units[index].heartbeat_at {
+            self.units[index].values.forget_reports();
+            self.units[index].heartbeat_at = now + MODBUS_HEARTBEAT;
+        }
+        let check = check_name(&unit);
+        let mut patch = ReportPatch::live(Object::new());
+        for (register, reading) in block.readings(words) {
+            let desired = self.desired(&unit, register).map(|desired| desired.value);
+            let is_new = self.units[index].values.observe(register, &reading, desired.as_ref());
+            match reading {
+                Ok(value) if is_new => drop(patch.values.insert(register.property.clone(), value)),
+                Ok(_) => {}
+                Err(reason) => {
+                    self.agent.health.unreadable(&format!("{check}.{}", register.property), &reason);
+                    if is_new {
+                        patch.set_unknown(Path::from_keys([register.property.as_str()]), reason);
+                    }
+                }
+            }
+        }
+        if let Some(result) = self.units[index].values.check() {
+            self.agent.health.set_for_devices(&check, result);
+        }
+        if !patch.values.is_empty() {
+            self.agent.report_soon(&unit.twin, patch);
+        }
+    }
+
+    /// Compares the fresh values of a block with the desired ones.
+    async fn compare(&mut self, index: usize, (block, words): &BlockResult) {
+        let unit = Arc::clone(&self.units[index].unit);
+        for (register, held) in block.readings(words).filter(|(register, _)| register.is_writable && words.is_ok()) {
+            if let Some(desired) = self.desired(&unit, register)
+                && let Some(step) = self.units[index].writes.compare(register, &desired, &held, Instant::now())
+                && !self.take_step(index, register, &desired, step).await
+            {
+                // The other values follow the next reading, so that a unit that has just died costs one timeout.
+                return;
+            }
+        }
+    }
+
+    /// Returns `false` if the unit did not answer a write.
+    async fn take_step(&mut self, index: usize, register: &Register, desired: &Desired, step: WriteStep) -> bool {
+        let DrivenUnit { unit, writes, .. } = &mut self.units[index];
+        let property = &register.property;
+        match step {
+            WriteStep::Write(words) => {
+                let result = self.link.write(unit.address, register, &words).await;
+                writes.written(register, &result, Instant::now());
+                if let Err(failure) = &result {
+                    tracing::warn!(twin = %unit.twin, property, reason = failure.reason(), "failed to write a Modbus register");
+                }
+                self.schedule.polls(index).read_by(property, self.started);
+                return !matches!(result, Err(Failure::NoBus(_) | Failure::NoResponse(_)));
+            }
+            WriteStep::ReadBy(at) => self.schedule.polls(index).read_by(property, at),
+            WriteStep::Settle => self.agent.twins.lock().settle(&unit.twin, property, &desired.value),
+            WriteStep::Refused(reason) => {
+                self.agent.reject(&unit.twin, property, desired.revision, &reason);
+                self.agent.twins.lock().settle(&unit.twin, property, &desired.value);
+            }
+            WriteStep::Invalid(reason) => self.agent.reject(&unit.twin, property, desired.revision, &reason),
+        }
+        true
+    }
+
+    fn desired(&self, unit: &Unit, register: &Register) -> Option<Desired> {
+        if !register.is_writable {
+            return None;
+        }
+        let twins = self.agent.twins.lock();
+        let twin = twins.by_id.get(&unit.twin)?;
+        let value = twin.current_desired()?.get(&register.property)?;
+        Some(Desired {
+            value: value.clone(),
+            revision: twin.revision(),
+            is_settled: twin.settled.has(&register.property, value),
+        })
+    }
+}
+
+/// Reads each register of a unit as the driver would, but without its waits. The error means that the unit is offline.
+pub(crate) async fn read_once(link: &mut Link, unit: &Unit) -> Result<BTreeMap<String, Reading>, String> {
+    let started = Instant::now();
+    let mut polls = Polls::new(unit.blocks.clone(), started);
+    let mut readings = BTreeMap::new();
+    while readings.len() < unit.registers().count() {
+        sleep_until(polls.due(started).min(Instant::now() + TICK / 10)).await;
+        let read = polls.next(started);
+        let result = link.read(unit.address, read.span).await;
+        let failure = result.as_ref().err().cloned();
+        if let (_, Some((block, words))) = polls.note(read, result, Instant::now()) {
+            readings.extend(block.readings(&words).map(|(register, reading)| (register.property.clone(), reading)));
+            polls.rest(block.span, Instant::now() + MODBUS_HEARTBEAT);
+        }
+        if let Some(failure) = failure.filter(|_| polls.misses >= MODBUS_MISSES_MAX) {
+            return Err(failure.reason().to_owned());
+        }
+    }
+    Ok(readings)
 }

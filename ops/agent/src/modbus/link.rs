@@ -1,201 +1,273 @@
 //! The connection to a bus. It carries one request at a time.
 //!
-//! **Invariant:** after a timeout or a protocol error the connection is dropped, so that a late response is never taken for another's.
+//! **Invariant:** a late, repeated or foreign frame is never taken for the response.
+//!
+//! Over TCP, the transaction id ensures that. An RTU response names neither its request nor its addresses, so the link discards waiting
+//! input before each request, and waits for silence after a timeout or a surplus frame. A stray frame can still arrive between a request and
+//! its response. So a response that differs from the last one counts only if a second read agrees, and no other response follows. Where values
+//! change with every read, the outlier of three responses is dropped. Only strays that replace two lost responses in a row can pass.
 
+use std::collections::HashMap;
 use std::io;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
-use tokio_modbus::client::{Client as _, Context, rtu, tcp};
-use tokio_modbus::slave::SlaveContext as _;
-use tokio_modbus::{ExceptionCode, Request, Response, Slave};
 
-use super::map::Block;
-use super::register::{Register, Table};
-use super::serial::{SerialPort, SerialSettings};
-use crate::limits::MODBUS_TIMEOUT;
-use crate::maps::duration;
+use super::block::Span;
+use super::frame::{Failure, Request, words};
+use super::line::Line;
+use super::register::Register;
+use super::settings::{LinkSettings, Transport};
+use crate::limits::{MODBUS_JITTER, MODBUS_SETTLE};
 
-#[derive(Clone, Debug)]
-enum Transport {
-    Tcp(String),
-    RtuOverTcp(String),
-    Serial(String, SerialSettings),
-}
+/// Fewer stray bytes are noise, which many RS-485 drivers cause when they switch on or off.
+const FRAME_BYTES_MIN: usize = 4;
 
-/// A bus's URL: `tcp://HOST:PORT`, `rtu+tcp://HOST:PORT` or `rtu:DEVICE`, with options behind `?`.
-#[derive(Clone, Debug)]
-pub(crate) struct LinkSettings {
-    /// The URL without its options.
-    pub(crate) address: String,
-    transport: Transport,
-    pub(super) timeout: Duration,
-    /// The least time between two requests, and after connecting.
-    pause: Duration,
-}
+/// Further reads for one changed response: one that is contradicted, and three to compare.
+const CONFIRMATIONS_MAX: usize = 4;
 
-impl LinkSettings {
-    pub(crate) fn parse(url: &str) -> Result<Self, String> {
-        let (address, options) = url.split_once('?').unwrap_or((url, ""));
-        let with_port = |host: &str| {
-            if host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {
-                host.to_owned()
-            } else {
-                format!("{host}:502")
-            }
-        };
-        // The defaults of the Modbus specification.
-        let serial = SerialSettings { baud: 19_200, is_odd: Some(false), has_two_stop_bits: false };
-        let mut transport = match address.split_once(':') {
-            Some(("tcp", host)) if host.len() > 2 && host.starts_with("//") => Transport::Tcp(with_port(&host[2..])),
-            Some(("rtu+tcp", host)) if host.len() > 2 && host.starts_with("//") => {
-                Transport::RtuOverTcp(with_port(&host[2..]))
-            }
-            Some(("rtu", path)) if path.starts_with('/') => Transport::Serial(path.to_owned(), serial),
-            Some(("rtu", device)) if !device.is_empty() => Transport::Serial(format!("/dev/{device}"), serial),
-            _ => return Err("expected tcp://HOST:PORT, rtu+tcp://HOST:PORT or rtu:DEVICE".to_owned()),
-        };
-        let (mut timeout, mut pause) = (MODBUS_TIMEOUT, Duration::ZERO);
-        for (name, value) in url::form_urlencoded::parse(options.as_bytes()) {
-            match (&*name, &*value, &mut transport) {
-                ("timeout", value, _) => timeout = duration(value)?,
-                ("pause", value, _) => pause = duration(value)?,
-                ("baud", value, Transport::Serial(_, line)) => {
-                    line.baud =
-                        value.parse().ok().filter(|baud| *baud >= 300).ok_or("baud must be a number such as 9600")?;
-                }
-                ("parity", "none" | "even" | "odd", Transport::Serial(_, line)) => {
-                    line.is_odd = (value != "none").then(|| value == "odd");
-                }
-                ("stop", "1" | "2", Transport::Serial(_, line)) => line.has_two_stop_bits = value == "2",
-                _ => {
-                    return Err(format!(
-                        "invalid option {name}={value}: valid options are timeout and pause, and for rtu also baud, parity=none|even|odd \
-                         and stop=1|2"
-                    ));
-                }
-            }
-        }
-        if let Transport::Serial(_, line) = &transport {
-            // Frames are separated by 3.5 characters of 11 bits, and at least 1.75 ms.
-            pause = pause.max(Duration::from_micros((38_500_000 / u64::from(line.baud)).max(1750)));
-        }
-        Ok(Self { address: address.to_owned(), transport, timeout, pause })
-    }
+/// Shared by all links, so that ids do not begin again with a new connection or new maps.
+static NEXT_TRANSACTION: AtomicU16 = AtomicU16::new(1);
 
-    pub(super) fn is_rtu(&self) -> bool {
-        !matches!(self.transport, Transport::Tcp(_))
-    }
+#[derive(Default)]
+struct UnitHistory {
+    /// The longest recent response time.
+    latency: Duration,
+    /// Responses to earlier requests may still come, and several of them could agree.
+    owes_responses: bool,
 }
 
 pub(crate) struct Link {
     pub(super) settings: LinkSettings,
-    context: Option<Context>,
+    line: Option<Line>,
     /// The earliest time for the next request.
     free_at: Instant,
+    /// The adapter returns what is sent. Assumed until a read shows otherwise.
+    has_echo: bool,
+    /// The last confirmed response to each RTU read.
+    confirmed: HashMap<Request, Vec<u8>>,
+    units: HashMap<u8, UnitHistory>,
+    /// The time from the latest request to its response or timeout.
+    pub(super) latency: Duration,
+    /// Takes the far end of each new connection, in place of the transport.
+    #[cfg(test)]
+    pub(super) simulated: Option<tokio::sync::mpsc::UnboundedSender<tokio::io::DuplexStream>>,
 }
 
 impl Link {
     pub(crate) fn new(settings: LinkSettings) -> Self {
-        Self { settings, context: None, free_at: Instant::now() }
+        Self {
+            settings,
+            line: None,
+            free_at: Instant::now(),
+            has_echo: true,
+            confirmed: HashMap::new(),
+            units: HashMap::new(),
+            latency: Duration::ZERO,
+            #[cfg(test)]
+            simulated: None,
+        }
     }
 
-    /// Reads the value of each register of a block. The outer error means that the unit did not answer.
-    pub(crate) async fn read_block(&mut self, unit: u8, block: &Block) -> Result<Vec<Result<Value, String>>, String> {
-        let &Block { first, width, .. } = block;
-        let request = match block.table {
-            Table::Coil => Request::ReadCoils(first, width),
-            Table::Discrete => Request::ReadDiscreteInputs(first, width),
-            Table::Holding => Request::ReadHoldingRegisters(first, width),
-            Table::Input => Request::ReadInputRegisters(first, width),
-        };
-        let words: Result<Vec<u16>, String> = match self.call(unit, request).await? {
-            // Bits come in whole bytes.
-            Ok(Response::ReadCoils(bits) | Response::ReadDiscreteInputs(bits)) if bits.len() >= width.into() => {
-                Ok(bits.into_iter().map(u16::from).collect())
+    /// Reads one word for each address.
+    pub(super) async fn read(&mut self, unit: u8, span: Span) -> Result<Vec<u16>, Failure> {
+        let request = Request::read(unit, span);
+        let mut response = self.call(&request).await?;
+        if self.settings.is_rtu() {
+            response = self.confirm(&request, response).await?;
+        }
+        Ok(words(span, request.data(&response)?))
+    }
+
+    /// Writes a register. Only reading it back shows that the write took effect.
+    pub(super) async fn write(&mut self, unit: u8, register: &Register, words: &[u16]) -> Result<(), Failure> {
+        let request = Request::write(unit, register, words);
+        request.data(&self.call(&request).await?).map(drop)
+    }
+
+    async fn confirm(&mut self, request: &Request, first: Vec<u8>) -> Result<Vec<u8>, Failure> {
+        let is_known = self.confirmed.get(request).is_some_and(|known| *known == first || !self.settings.confirms);
+        if is_known && !self.history(request).owes_responses {
+            return Ok(first);
+        }
+        let mut responses = vec![first];
+        for _ in 0..CONFIRMATIONS_MAX {
+            let response = self.call(request).await?;
+            if self.is_contradicted(request, &response).await {
+                responses.clear();
+                continue;
             }
-            Ok(Response::ReadHoldingRegisters(words) | Response::ReadInputRegisters(words))
-                if words.len() == usize::from(width) =>
-            {
-                Ok(words)
+            let agrees = responses.contains(&response);
+            responses.push(response);
+            if agrees || responses.len() == 3 {
+                let response = most_typical(&responses);
+                self.confirmed.insert(request.clone(), response.clone());
+                return Ok(response);
             }
-            Ok(_) => Err("the Modbus response has the wrong length".to_owned()),
-            Err(exception) => Err(format!("{exception} (reading {width} from address {first})")),
-        };
-        let value = |register: &Register| {
-            register.decode(&words.as_ref()?[(register.address - first).into()..][..register.width.into()])
-        };
-        Ok(block.registers.iter().map(value).collect())
+        }
+        Err(Failure::NoResponse("conflicting responses: check for a second master or a duplicate unit id".to_owned()))
     }
 
-    /// Writes a register. The outer error means that the unit did not answer.
-    pub(super) async fn write(
-        &mut self,
-        unit: u8,
-        register: &Register,
-        words: Vec<u16>,
-    ) -> Result<Result<(), ExceptionCode>, String> {
-        let request = match (register.table, &words[..], register.writes_multiple) {
-            (Table::Coil, &[bit], false) => Request::WriteSingleCoil(register.address, bit == 1),
-            (Table::Coil, &[bit], true) => Request::WriteMultipleCoils(register.address, vec![bit == 1].into()),
-            (_, &[word], false) => Request::WriteSingleRegister(register.address, word),
-            _ => Request::WriteMultipleRegisters(register.address, words.into()),
-        };
-        Ok(self.call(unit, request).await?.map(drop))
+    /// Listens for another response, which follows if a stray frame has taken the place of the true one.
+    async fn is_contradicted(&mut self, request: &Request, response: &[u8]) -> bool {
+        let timeout = self.settings.timeout;
+        let history = self.history(request);
+        let wait = if history.owes_responses { timeout } else { timeout.min(history.latency + MODBUS_JITTER) };
+        self.keep_quiet(wait);
+        let Some(mut line) = self.line.take() else { return true };
+        let is_open = self.wait_for_silence(&mut line).await.is_ok();
+        let surplus = std::mem::take(&mut line.input);
+        self.line = is_open.then_some(line);
+        self.history(request).owes_responses = false;
+        request.find_rtu(&surplus).any(|(_, other)| other != response)
     }
 
-    async fn call(&mut self, unit: u8, request: Request<'static>) -> Result<Result<Response, ExceptionCode>, String> {
+    /// Returns the response's PDU.
+    async fn call(&mut self, request: &Request) -> Result<Vec<u8>, Failure> {
         // A device may have closed an idle connection. Reads and these writes can be repeated without harm.
-        let mut may_reconnect = self.context.is_some();
+        let mut may_reconnect = self.line.is_some();
         loop {
-            match self.call_once(unit, request.clone()).await {
-                Err(error) if error.kind() != io::ErrorKind::TimedOut && std::mem::take(&mut may_reconnect) => {}
-                Err(error) => return Err(error.to_string()),
-                Ok(Err(exception @ (ExceptionCode::GatewayTargetDevice | ExceptionCode::GatewayPathUnavailable))) => {
-                    return Err(exception.to_string());
+            let mut line = match self.line.take() {
+                Some(line) => line,
+                None => self.open().await?,
+            };
+            let response = if self.settings.is_rtu() {
+                self.call_rtu(&mut line, request).await
+            } else {
+                self.call_tcp(&mut line, request).await
+            };
+            self.keep_quiet(self.settings.pause);
+            match response {
+                Ok(Some(response)) => {
+                    self.line = Some(line);
+                    return Ok(response);
                 }
-                Ok(response) => return Ok(response),
+                Ok(None) => {
+                    // A connection is dropped, because its peer may have vanished.
+                    self.line = matches!(self.settings.transport, Transport::Serial(..)).then_some(line);
+                    return Err(Failure::NoResponse(format!("no response within {} ms", self.timeout_ms())));
+                }
+                Err(_) if std::mem::take(&mut may_reconnect) => {}
+                Err(error) => return Err(Failure::NoResponse(error.to_string())),
             }
         }
     }
 
-    async fn call_once(&mut self, unit: u8, request: Request<'static>) -> io::Result<Result<Response, ExceptionCode>> {
-        let limit = self.settings.timeout;
-        let timed_out =
-            |what: &str| io::Error::new(io::ErrorKind::TimedOut, format!("{what} within {} ms", limit.as_millis()));
-        let mut context = if let Some(context) = self.context.take() {
-            context
-        } else {
-            let context =
-                timeout(limit, connect(&self.settings.transport)).await.map_err(|_| timed_out("no connection"))??;
-            self.free_at = Instant::now() + self.settings.pause;
-            context
-        };
+    async fn open(&mut self) -> Result<Line, Failure> {
+        let started = Instant::now();
+        let opening = Line::open(&self.settings.transport);
+        #[cfg(test)]
+        let opening = super::tests::open_simulated(self.simulated.clone(), opening);
+        let opened = timeout(self.settings.timeout, opening).await;
+        self.latency = started.elapsed();
+        let line = opened
+            .unwrap_or_else(|_| Err(io::Error::other(format!("no connection within {} ms", self.timeout_ms()))))
+            .map_err(|error| Failure::NoBus(format!("cannot open {}: {error}", self.settings.address)))?;
+        self.keep_quiet(self.settings.pause);
+        if self.settings.is_rtu() {
+            self.keep_quiet(MODBUS_SETTLE);
+        }
+        Ok(line)
+    }
+
+    /// `None`: timeout.
+    async fn call_tcp(&mut self, line: &mut Line, request: &Request) -> io::Result<Option<Vec<u8>>> {
         if !self.settings.pause.is_zero() {
             sleep_until(self.free_at).await;
         }
-        context.set_slave(Slave(unit));
-        let response = timeout(limit, context.call(request))
-            .await
-            .map_err(|_| timed_out("no response"))?
-            .map_err(io::Error::other)?;
-        (self.context, self.free_at) = (Some(context), Instant::now() + self.settings.pause);
+        let transaction = NEXT_TRANSACTION.fetch_add(1, Ordering::Relaxed);
+        let sent_at = Instant::now();
+        let deadline = sent_at + self.settings.timeout;
+        line.send(&request.to_tcp(transaction), deadline).await?;
+        let mut response = None;
+        while response.is_none() && Instant::now() < deadline && line.receive(deadline).await? {
+            response = request.take_tcp(transaction, &mut line.input).map_err(io::Error::other)?;
+        }
+        self.latency = sent_at.elapsed();
         Ok(response)
+    }
+
+    /// `None`: timeout.
+    async fn call_rtu(&mut self, line: &mut Line, request: &Request) -> io::Result<Option<Vec<u8>>> {
+        self.wait_for_silence(line).await?;
+        line.input.clear();
+        let sent_at = Instant::now();
+        let response = self.exchange_rtu(line, request, sent_at + self.settings.timeout).await;
+        self.latency = sent_at.elapsed();
+        let history = self.units.entry(request.unit).or_default();
+        if let Ok(Some(_)) = response {
+            history.latency = self.latency.max(history.latency * 7 / 8);
+        } else {
+            history.owes_responses = true;
+        }
+        if let Ok(None) = response {
+            self.keep_quiet(self.settings.timeout);
+        }
+        response
+    }
+
+    async fn exchange_rtu(
+        &mut self,
+        line: &mut Line,
+        request: &Request,
+        deadline: Instant,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let sent = request.to_rtu();
+        line.send(&sent, deadline).await?;
+        // The response to a single write equals its request.
+        let mut may_echo = self.has_echo || request.is_read();
+        while Instant::now() < deadline && line.receive(deadline).await? {
+            if may_echo && let Some(at) = line.input.windows(sent.len()).position(|bytes| bytes == sent) {
+                line.input.drain(at..at + sent.len());
+                may_echo = false;
+            }
+            // The beginning of an echo can pass for a whole response.
+            if may_echo && self.has_echo && sent.starts_with(&line.input) {
+                continue;
+            }
+            let Some((range, pdu)) = request.find_rtu(&line.input).next() else { continue };
+            let response = pdu.to_vec();
+            line.input.drain(range);
+            if request.is_read() {
+                self.has_echo = !may_echo;
+            }
+            return Ok(Some(response));
+        }
+        Ok(None)
+    }
+
+    /// Collects input until `free_at`, and after a surplus frame until the line has been silent for a timeout.
+    async fn wait_for_silence(&mut self, line: &mut Line) -> io::Result<()> {
+        // A line with another master is never silent.
+        let deadline = self.free_at.max(Instant::now()) + self.settings.timeout * 2;
+        loop {
+            if line.input.len() >= FRAME_BYTES_MIN {
+                self.keep_quiet(self.settings.timeout);
+            }
+            if Instant::now() >= deadline || !line.receive(self.free_at.min(deadline)).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    fn keep_quiet(&mut self, time: Duration) {
+        self.free_at = self.free_at.max(Instant::now() + time);
+    }
+
+    fn history(&mut self, request: &Request) -> &mut UnitHistory {
+        self.units.entry(request.unit).or_default()
+    }
+
+    fn timeout_ms(&self) -> u128 {
+        self.settings.timeout.as_millis()
     }
 }
 
-async fn connect(transport: &Transport) -> io::Result<Context> {
-    let stream = async |host: &str| {
-        let stream = TcpStream::connect(host).await?;
-        stream.set_nodelay(true).map(|()| stream)
-    };
-    Ok(match transport {
-        Transport::Tcp(host) => tcp::attach(stream(host).await?),
-        Transport::RtuOverTcp(host) => rtu::attach(stream(host).await?),
-        Transport::Serial(path, line) => {
-            rtu::attach(SerialPort::open(path, *line).map_err(|error| io::Error::other(format!("{path}: {error}")))?)
-        }
-    })
+/// The response that differs least from the others, and of those the latest.
+fn most_typical(responses: &[Vec<u8>]) -> Vec<u8> {
+    // The low bytes of measurements are noise, so an equal byte weighs more than its bits.
+    let distance = |(one, other): (&u8, &u8)| if one == other { 0 } else { 8 + (one ^ other).count_ones() };
+    let total = |one: &&Vec<u8>| responses.iter().flat_map(|other| one.iter().zip(other)).map(distance).sum::<u32>();
+    responses.iter().rev().min_by_key(total).cloned().unwrap_or_default()
 }

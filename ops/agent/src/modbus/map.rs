@@ -1,20 +1,20 @@
 //! The `modbus` part of the maps: buses, models of devices, and units.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, HashMap};
 
 use serde::Deserialize;
 use serde_json::Value;
 use twin_gateway::TwinId;
 
-use super::link::LinkSettings;
-use super::register::{Register, Table};
+use super::block::{Block, blocks};
+use super::register::Register;
+use super::settings::LinkSettings;
 use crate::limits::MODBUS_EVERY;
 use crate::maps::{duration, member};
 use crate::twins::Object;
 
 /// The most registers that Modbus reads in one request.
-const BLOCK_WIDTH_MAX: u32 = 125;
+const BLOCK_WIDTH_MAX: u16 = 125;
 
 /// A bus that has units.
 #[derive(Debug)]
@@ -29,17 +29,13 @@ pub(crate) struct Unit {
     pub(crate) name: String,
     pub(crate) twin: TwinId,
     pub(crate) address: u8,
-    pub(crate) blocks: Vec<Block>,
+    pub(super) blocks: Vec<Block>,
 }
 
-/// Adjacent registers, which are read in one request. Gaps are never read, since many devices refuse them.
-#[derive(Debug)]
-pub(crate) struct Block {
-    pub(super) table: Table,
-    pub(super) first: u16,
-    pub(super) width: u16,
-    pub(super) every: Duration,
-    pub(crate) registers: Vec<Register>,
+impl Unit {
+    pub(super) fn registers(&self) -> impl Iterator<Item = &Register> {
+        self.blocks.iter().flat_map(|block| &block.registers)
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -58,6 +54,8 @@ struct UnitBody {
     unit: u8,
     model: String,
     every: Option<String>,
+    #[serde(rename = "maxRegisters")]
+    width_max: Option<u16>,
 }
 
 pub(crate) fn parse_maps(body: Object, site: &str) -> Result<Vec<Bus>, String> {
@@ -93,52 +91,63 @@ pub(crate) fn parse_maps(body: Object, site: &str) -> Result<Vec<Bus>, String> {
         let twin = TwinId::new(&unit.twin.replace("{site}", site).replace("{name}", &name))
             .map_err(|error| invalid(error.to_string()))?;
         let every = unit.every.as_deref().map_or(Ok(MODBUS_EVERY), duration).map_err(invalid)?;
-        bus.units.push(Unit { name, twin, address: unit.unit, blocks: blocks(model.clone(), every) });
+        let width_max = unit.width_max.unwrap_or(BLOCK_WIDTH_MAX);
+        let widest = model.iter().map(|register| register.width).max().unwrap_or(1);
+        if !(widest..=BLOCK_WIDTH_MAX).contains(&width_max) {
+            return Err(invalid(format!("maxRegisters must be from {widest} to {BLOCK_WIDTH_MAX}, not {width_max}")));
+        }
+        bus.units.push(Unit { name, twin, address: unit.unit, blocks: blocks(model.clone(), every, width_max) });
     }
     buses.retain(|bus| !bus.units.is_empty());
     Ok(buses)
 }
 
-fn blocks(mut registers: Vec<Register>, default_every: Duration) -> Vec<Block> {
-    let every = |register: &Register| register.every.unwrap_or(default_every);
-    registers.sort_by_key(|register| (register.table, every(register), register.address));
-    let mut blocks: Vec<Block> = Vec::new();
-    for register in registers {
-        let width_with = |block: &Block| u32::from(register.address - block.first) + u32::from(register.width);
-        let fits = |block: &&mut Block| {
-            (block.table, block.every) == (register.table, every(&register))
-                && register.address - block.first <= block.width
-                && width_with(block) <= BLOCK_WIDTH_MAX
-        };
-        if let Some(block) = blocks.last_mut().filter(fits) {
-            block.width = block.width.max(width_with(block) as u16);
-            block.registers.push(register);
-        } else {
-            blocks.push(Block {
-                table: register.table,
-                first: register.address,
-                width: register.width,
-                every: every(&register),
-                registers: vec![register],
-            });
+/// Refuses units that report the same property of one twin, where their values would take turns.
+pub(crate) fn check_twins(buses: &[Bus]) -> Result<(), String> {
+    let mut sources = HashMap::new();
+    for unit in buses.iter().flat_map(|bus| &bus.units) {
+        for Register { property, .. } in unit.registers() {
+            if let Some(other) = sources.insert((&unit.twin, property), &unit.name) {
+                return Err(format!(
+                    "modbus.units.{} and {other} both report {property} of the twin {}: give each unit its own twin",
+                    unit.name, unit.twin
+                ));
+            }
         }
     }
-    blocks
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use serde_json::{Value, json};
+
+    use crate::maps::Maps;
+
+    fn maps(second: &Value) -> crate::twins::Object {
+        let maps = json!({"modbus": {
+            "buses": {"a": "tcp://a", "b": "tcp://b"},
+            "models": {"fridge": {"temperature": "input 0 i16"}, "meter": {"power": "input 0 u32"}},
+            "units": {"first": {"twin": "first", "bus": "a", "unit": 1, "model": "fridge"}, "second": second},
+        }});
+        serde_json::from_value(maps).unwrap()
+    }
 
     #[test]
-    fn only_adjacent_registers_of_one_table_and_interval_share_a_request() {
-        let lines =
-            ["input 0 u32", "input 2 i16", "input 2 bit=1", "input 4 i16", "holding 5 i16", "input 3 i16 every=1m"];
-        let many: Vec<_> = (0..126).map(|address| format!("holding {} u16", 1000 + address)).collect();
-        let registers =
-            lines.into_iter().chain(many.iter().map(String::as_str)).map(|line| Register::parse("x", line).unwrap());
-        let blocks: Vec<_> =
-            blocks(registers.collect(), MODBUS_EVERY).iter().map(|block| (block.first, block.width)).collect();
-        assert_eq!(blocks, [(5, 1), (1000, 125), (1125, 1), (0, 3), (4, 1), (3, 1)]);
+    fn units_share_a_twin_only_with_different_properties() {
+        let second = |model| maps(&json!({"twin": "first", "bus": "b", "unit": 2, "model": model}));
+        assert!(Maps::parse(&second("meter"), "s").is_ok());
+        let error = Maps::parse(&second("fridge"), "s").unwrap_err();
+        assert!(error.contains("second and first both report temperature of the twin first"), "{error}");
+        assert!(Maps::parse_stored(&second("fridge"), "s").is_ok(), "an upgrade must not stop all drivers");
+    }
+
+    #[test]
+    fn the_largest_request_holds_the_widest_value() {
+        let is_valid = |width_max: u16| {
+            let second = json!({"twin": "x", "bus": "b", "unit": 2, "model": "meter", "maxRegisters": width_max});
+            Maps::parse(&maps(&second), "s").is_ok()
+        };
+        assert_eq!([1, 2, 125, 126].map(is_valid), [false, true, true, false]);
     }
 }

@@ -1,16 +1,32 @@
 //! The Modbus driver: polls units by a register map, and writes desired values.
 //!
-//! `map` and `register` parse the map, and `decimal` scales values exactly. `link` is the connection to a bus, over TCP or `serial`.
-//! `driver` schedules one bus, and `unit` decides what to report and to write.
+//! - `map`, `settings` and `register` parse the map. `decimal` scales values exactly, and `validity` tells readings from fault codes;
+//! - `link` matches responses to requests, whose bytes are in `frame`, on a `line` over TCP or `serial`;
+//! - without I/O, `polls` chooses the next `block` of a unit, `schedule` shares a bus and finds what is offline, `values` decides what to
+//!   report, and `writes` what to write;
+//! - `driver` runs one bus, and `served` declares the availability of the twins.
 
+mod block;
 mod decimal;
 mod driver;
+mod frame;
+mod line;
 mod link;
 mod map;
+mod polls;
 mod register;
+mod schedule;
 mod serial;
-mod unit;
+mod served;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod validity;
+mod values;
+mod writes;
 
-pub(crate) use driver::drive;
-pub(crate) use link::{Link, LinkSettings};
-pub(crate) use map::{Bus, Unit, parse_maps};
+pub(crate) use driver::{drive, read_once};
+pub(crate) use link::Link;
+pub(crate) use map::{Bus, Unit, check_twins, parse_maps};
+pub(crate) use served::ServedTwins;
+pub(crate) use settings::LinkSettings;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::decimal::Decimal;
+use super::validity::{Validity, parse_range};
 use crate::maps::duration;
 
 /// The largest integer that a twin holds. Larger ones are reported as strings.
@@ -18,8 +19,31 @@ pub(crate) enum Table {
     Input,
 }
 
+impl Table {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Coil => "coil",
+            Self::Discrete => "discrete",
+            Self::Holding => "holding",
+            Self::Input => "input",
+        }
+    }
+
+    /// The address that a data sheet means by a number such as 40001, whose first digit names the table and whose rest counts from 1.
+    pub(super) fn data_sheet_address(self, number: u32) -> Option<u32> {
+        let digit = match self {
+            Self::Coil => return None,
+            Self::Discrete => 1,
+            Self::Input => 3,
+            Self::Holding => 4,
+        };
+        let address = |base: u32, count: u32| number.checked_sub(digit * base + 1).filter(|address| *address < count);
+        address(10_000, 9999).or_else(|| address(100_000, 65_536))
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Format {
+pub(super) enum Format {
     /// A coil, a discrete input, or this bit of a register.
     Bit(u8),
     Signed,
@@ -42,6 +66,9 @@ pub(crate) struct Register {
     pub(super) is_writable: bool,
     /// Write with function 16 even a single register, as some devices require.
     pub(super) writes_multiple: bool,
+    /// Write the desired value whenever the device has another, also after a change at its panel.
+    pub(super) is_enforced: bool,
+    validity: Validity,
     format: Format,
     swaps_words: bool,
     swaps_bytes: bool,
@@ -61,10 +88,7 @@ impl Register {
             Some("input") => Table::Input,
             _ => return Err("expected coil, discrete, holding or input".to_owned()),
         };
-        let address = words.next().and_then(|text| {
-            text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| u16::from_str_radix(hex, 16)).ok()
-        });
-        let address: u16 = address.ok_or("expected an address from 0 to 65535")?;
+        let address = parse_address(table, words.next().unwrap_or_default())?;
         let (format, width) = match if table <= Table::Discrete { Some("bit=0") } else { words.next() } {
             Some("i16") => (Format::Signed, 1),
             Some("i32") => (Format::Signed, 2),
@@ -94,6 +118,8 @@ impl Register {
             deadband: 0.0,
             is_writable: false,
             writes_multiple: false,
+            is_enforced: false,
+            validity: Validity::default(),
             format,
             swaps_words: false,
             swaps_bytes: false,
@@ -111,6 +137,12 @@ impl Register {
             return Err("scale must not be 0".to_owned());
         } else if register.min > register.max {
             return Err("min must not be above max".to_owned());
+        } else if register.is_enforced && !register.is_writable {
+            return Err("enforce needs write".to_owned());
+        }
+        // Without desired values, `min` and `max` can only mean readings.
+        if !register.is_writable && (register.min, register.max) != (f64::MIN, f64::MAX) {
+            register.validity.range.get_or_insert(register.min..=register.max);
         }
         Ok(register)
     }
@@ -120,6 +152,7 @@ impl Register {
         let number = || value.parse::<Decimal>().map_err(|_| format!("{name} needs a number such as 0.1"));
         match (name, value) {
             ("write", "" | "multiple") => (self.is_writable, self.writes_multiple) = (true, !value.is_empty()),
+            ("enforce", "") => self.is_enforced = true,
             ("every", _) => self.every = Some(duration(value)?),
             _ if matches!(self.format, Format::Bit(_)) => {
                 return Err(format!("option {option:?} does not apply to a single bit"));
@@ -127,7 +160,12 @@ impl Register {
             ("order", "ABCD" | "CDAB" | "BADC" | "DCBA") => {
                 (self.swaps_words, self.swaps_bytes) = (value.starts_with(['C', 'D']), value.starts_with(['B', 'D']));
             }
-            ("scale", _) => self.scale = number()?,
+            ("scale", _) => {
+                self.scale = number()?;
+                self.validity.has_scale = true;
+            }
+            ("invalid", _) => self.validity.add_invalid(value, self.format, self.width)?,
+            ("valid", _) => self.validity.range = Some(parse_range(value)?),
             ("offset", _) => self.offset = number()?,
             ("deadband", _) => self.deadband = number()?.to_f64(),
             ("min", _) => self.min = number()?.to_f64(),
@@ -135,16 +173,26 @@ impl Register {
             _ => {
                 return Err(format!(
                     "unknown option {option:?}: valid options are scale, offset, order=ABCD|CDAB|BADC|DCBA, deadband, every, write, \
-                     min and max"
+                     enforce, min, max, valid and invalid"
                 ));
             }
         }
         Ok(())
     }
 
-    /// Converts `width` registers to a value.
+    /// Converts `width` registers to a value. The error says why they hold no valid one.
     pub(super) fn decode(&self, words: &[u16]) -> Result<Value, String> {
-        let bits = self.reordered(words.to_vec()).into_iter().fold(0_u64, |bits, word| bits << 16 | u64::from(word));
+        let value = self.convert(words)?;
+        self.validity.check(self.bits(words), &value, self.format, self.width)?;
+        Ok(value)
+    }
+
+    fn bits(&self, words: &[u16]) -> u64 {
+        self.reordered(words.to_vec()).into_iter().fold(0, |bits, word| bits << 16 | u64::from(word))
+    }
+
+    fn convert(&self, words: &[u16]) -> Result<Value, String> {
+        let bits = self.bits(words);
         let unused = 64 - 16 * u32::from(self.width);
         let raw = match self.format {
             Format::Bit(bit) => return Ok((bits >> bit & 1 == 1).into()),
@@ -159,7 +207,7 @@ impl Register {
                 };
                 text.parse().map_err(|_| {
                     format!(
-                        "{:e} is not a plausible measurement: check the register's type and byte order",
+                        "{:e} is not a plausible measurement: check the sensor, and the register's type and byte order",
                         text.parse().unwrap_or(f64::NAN)
                     )
                 })?
@@ -202,10 +250,11 @@ impl Register {
         };
         let words = bits
             .map(|bits: u64| self.reordered((0..self.width).rev().map(|word| (bits >> (16 * word)) as u16).collect()));
-        let is_exact = |words: &Vec<u16>| self.decode(words).is_ok_and(|back| crate::twins::is_same(&back, value));
-        words
+        let is_exact = |words: &Vec<u16>| self.convert(words).is_ok_and(|back| crate::twins::is_same(&back, value));
+        let words = words
             .filter(is_exact)
-            .ok_or_else(|| format!("the register cannot hold {value} exactly (its scale is {})", self.scale))
+            .ok_or_else(|| format!("the register cannot hold {value} exactly (its scale is {})", self.scale))?;
+        self.decode(&words).map(|_| words)
     }
 
     fn is_unscaled(&self) -> bool {
@@ -224,6 +273,14 @@ impl Register {
         }
         words
     }
+}
+
+fn parse_address(table: Table, text: &str) -> Result<u16, String> {
+    let address = text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| u16::from_str_radix(hex, 16));
+    address.map_err(|_| match text.parse().ok().and_then(|number| table.data_sheet_address(number)) {
+        Some(address) => format!("addresses count from 0: a data sheet's {text} is \"{} {address}\"", table.name()),
+        None => "expected an address from 0 to 65535".to_owned(),
+    })
 }
 
 #[cfg(test)]
@@ -268,6 +325,8 @@ mod tests {
             ("i16 min=-25", json!(-26)),
             ("f32", json!(0.123_456_789)),
             ("u32", json!(1e300)),
+            ("i16", json!(32_767)),
+            ("i16 valid=0..8", json!(9)),
         ] {
             assert!(register(line).encode(&value).is_err(), "{line}: {value}");
         }
@@ -286,8 +345,18 @@ mod tests {
             "input 1 i16 scale=0",
             "input 1 i16 scale=0,1",
             "input 1 f32 order=AB",
+            "holding 1 i16 enforce",
+            "input 1 i16 invalid=",
+            "input 1 i16 invalid=65536",
+            "input 1 i16 invalid=-999.9",
+            "input 1 u16 invalid=-1",
+            "input 1 i16 valid=8..2",
+            "input 1 i16 valid=1...5",
+            "input 1 i16 valid=..",
         ] {
             assert!(Register::parse("x", line).is_err(), "{line}");
         }
+        let error = Register::parse("x", "holding 400108 i16").unwrap_err();
+        assert!(error.ends_with(r#"400108 is "holding 107""#), "{error}");
     }
 }

@@ -6,6 +6,7 @@ mod declaring;
 mod examples;
 mod fleet;
 mod modbus;
+mod modbus_health;
 mod mqtt;
 mod mqtt_availability;
 mod offline;

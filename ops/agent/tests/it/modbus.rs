@@ -10,14 +10,14 @@ use twin_visible_skip::skipped;
 
 use crate::store::{AGENT, BOX, Process, Store};
 
-struct Server {
+pub(crate) struct Server {
     _process: Process,
-    port: String,
+    pub(crate) port: String,
     serial: String,
 }
 
 impl Server {
-    fn start() -> Option<Self> {
+    pub(crate) fn start() -> Option<Self> {
         let python =
             std::env::var_os("TWINMESH_MODBUS_PYTHON").filter(|_| Command::new("mbpoll").arg("-V").output().is_ok());
         let Some(python) = python else {
@@ -31,7 +31,7 @@ impl Server {
     }
 
     /// Reads one value with mbpoll, or writes the value behind its options.
-    fn mbpoll(&self, options: &str) -> Value {
+    pub(crate) fn mbpoll(&self, options: &str) -> Value {
         let mut command = Command::new("mbpoll");
         let output = command
             .args(["-1", "-0", "-q", "-o", "10", "-a", "3", "-p", &self.port, "127.0.0.1"])

@@ -1,0 +1,56 @@
+//! The byte stream of a bus.
+
+use std::io;
+
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
+
+use super::serial::SerialPort;
+use super::settings::Transport;
+use crate::limits::MODBUS_INPUT_BYTES_MAX;
+
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+pub(super) struct Line {
+    stream: Box<dyn Stream>,
+    /// The bytes that were received and not processed yet.
+    pub(super) input: Vec<u8>,
+}
+
+impl Line {
+    pub(super) async fn open(transport: &Transport) -> io::Result<Self> {
+        let stream: Box<dyn Stream> = match transport {
+            Transport::Tcp(host) | Transport::RtuOverTcp(host) => {
+                let stream = TcpStream::connect(host).await?;
+                stream.set_nodelay(true)?;
+                Box::new(stream)
+            }
+            Transport::Serial(path, settings) => Box::new(SerialPort::open(path, *settings)?),
+        };
+        Ok(Self::new(stream))
+    }
+
+    pub(super) fn new(stream: Box<dyn Stream>) -> Self {
+        Self { stream, input: Vec::new() }
+    }
+
+    pub(super) async fn send(&mut self, frame: &[u8], deadline: Instant) -> io::Result<()> {
+        timeout_at(deadline, self.stream.write_all(frame)).await?
+    }
+
+    /// Adds to `input`, and returns whether anything came. Bytes that are waiting count even after the deadline.
+    pub(super) async fn receive(&mut self, deadline: Instant) -> io::Result<bool> {
+        let mut chunk = [0; 512];
+        let Ok(received) = timeout_at(deadline, self.stream.read(&mut chunk)).await else { return Ok(false) };
+        let bytes = received?;
+        if bytes == 0 {
+            return Err(io::Error::other("the connection was closed"));
+        }
+        self.input.extend(&chunk[..bytes]);
+        self.input.drain(..self.input.len().saturating_sub(MODBUS_INPUT_BYTES_MAX));
+        Ok(true)
+    }
+}
