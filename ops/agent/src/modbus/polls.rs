@@ -137,8 +137,10 @@ impl Polls {
                 let unknown = self.busy(index, &reason, now);
                 (if unknown.is_some() { Contact::Answered } else { Contact::Busy }, unknown)
             }
-            (None, Err(Failure::Busy(_))) => (Contact::Busy, None),
-            (None, _) => (Contact::Answered, suspect.and_then(|index| self.strike(index, now))),
+            (None, result) => {
+                let contact = if let Err(Failure::Busy(_)) = result { Contact::Busy } else { Contact::Answered };
+                (contact, suspect.and_then(|index| self.strike(index, now)))
+            }
             (Some(index), Err(refusal)) => (Contact::Answered, self.refused(index, refusal.reason(), now)),
             (Some(index), Ok(words)) => (Contact::Answered, Some(self.answered(index, words, now))),
         };

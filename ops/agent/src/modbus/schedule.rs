@@ -175,7 +175,8 @@ impl Schedule {
         }
         if !is_lone_fault && silence >= TICK * 2 && self.is_silent() {
             let reason = if is_sent { format!("no unit answers: {reason}") } else { reason };
-            let units = self.units.iter().enumerate().filter(|(_, unit)| !unit.is_dead());
+            let units = self.units.iter().enumerate();
+            let units = units.filter(|(_, unit)| matches!(unit.reach, None | Some(Reach::Answers)));
             return units.map(|(index, _)| (index, Reach::BehindDeadBus(reason.clone()))).collect();
         }
         if misses >= MODBUS_MISSES_MAX - 2 && misses.is_multiple_of(2) {
