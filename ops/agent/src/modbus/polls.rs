@@ -68,7 +68,7 @@ pub(super) type BlockResult = (Arc<Block>, Result<Vec<u16>, String>);
 #[derive(Debug)]
 pub(super) struct Polls {
     planned: Vec<Block>,
-    polls: Vec<Poll>,
+    entries: Vec<Poll>,
     /// Unanswered requests in a row. Each two are a failed poll.
     pub(super) misses: u32,
     /// When the next request is due after a miss.
@@ -83,8 +83,8 @@ pub(super) struct Polls {
 
 impl Polls {
     pub(super) fn new(planned: Vec<Block>, due: Instant) -> Self {
-        let polls = planned.iter().map(|block| Poll::new(block.clone(), due, 0)).collect();
-        Self { planned, polls, misses: 0, retry_at: due, suspect: None, witness: None, probes: 0, split_at: None }
+        let entries = planned.iter().map(|block| Poll::new(block.clone(), due, 0)).collect();
+        Self { planned, entries, misses: 0, retry_at: due, suspect: None, witness: None, probes: 0, split_at: None }
     }
 
     /// When the next request is due. Ignored registers wait until `spare_at`.
@@ -94,13 +94,13 @@ impl Polls {
 
     pub(super) fn next(&self, spare_at: Instant) -> Read {
         let index = self.earliest(spare_at).1;
-        let probe = self.suspect.and_then(|suspect| self.probe(self.polls[suspect].block.span));
-        probe.map_or(Read { span: self.polls[index].block.span, poll: Some(index) }, |span| Read { span, poll: None })
+        let probe = self.suspect.and_then(|suspect| self.probe(self.entries[suspect].block.span));
+        probe.map_or(Read { span: self.entries[index].block.span, poll: Some(index) }, |span| Read { span, poll: None })
     }
 
     fn earliest(&self, spare_at: Instant) -> (Instant, usize) {
         let due = |poll: &Poll| if poll.is_ignored() { poll.due.max(spare_at) } else { poll.due };
-        let polls = self.polls.iter().enumerate();
+        let polls = self.entries.iter().enumerate();
         let earliest = polls.min_by_key(|(_, poll)| (self.misses > 0 && poll.is_ignored(), due(poll)));
         earliest.map_or((spare_at, 0), |(index, poll)| (due(poll), index))
     }
@@ -109,7 +109,7 @@ impl Polls {
         if let Some(witness) = self.witness.filter(|witness| self.misses == 1 && *witness != suspect) {
             return Some(witness);
         }
-        let registers = self.polls.iter().filter(|poll| !poll.is_ignored()).flat_map(|poll| &poll.block.registers);
+        let registers = self.entries.iter().filter(|poll| !poll.is_ignored()).flat_map(|poll| &poll.block.registers);
         let mut spans: Vec<Span> = registers.map(Span::of).filter(|span| *span != suspect).collect();
         spans.dedup();
         // Steps of the golden ratio spread the probes, since missing registers are often adjacent.
@@ -144,7 +144,7 @@ impl Polls {
             (Some(index), Err(refusal)) => (Contact::Answered, self.refused(index, refusal.reason(), now)),
             (Some(index), Ok(words)) => (Contact::Answered, Some(self.answered(index, words, now))),
         };
-        if self.polls.iter().all(|poll| poll.fault.is_none())
+        if self.entries.iter().all(|poll| poll.fault.is_none())
             && self.split_at.take_if(|at| now >= *at + MODBUS_REJOIN_AFTER).is_some()
         {
             *self = Self::new(std::mem::take(&mut self.planned), now);
@@ -154,8 +154,8 @@ impl Polls {
 
     fn miss(&mut self, read: Read, failure: &Failure, now: Instant) -> Contact {
         let is_sent = matches!(failure, Failure::NoResponse(_));
-        let has_others = self.polls.iter().any(|poll| !poll.is_ignored());
-        match read.poll.map(|index| &mut self.polls[index]) {
+        let has_others = self.entries.iter().any(|poll| !poll.is_ignored());
+        match read.poll.map(|index| &mut self.entries[index]) {
             Some(poll) if poll.is_ignored() && is_sent && has_others => {
                 poll.due = now + MODBUS_BAD_REGISTER_EVERY;
                 return Contact::StillIgnored;
@@ -170,7 +170,7 @@ impl Polls {
     }
 
     fn answered(&mut self, index: usize, words: Vec<u16>, now: Instant) -> BlockResult {
-        let poll = &mut self.polls[index];
+        let poll = &mut self.entries[index];
         // A late poll does not shift the following ones, and missed ones are not made up for.
         let due = Some(poll.due + poll.block.every).filter(|due| *due > now).unwrap_or(now + poll.block.every);
         *poll = Poll { block: Arc::clone(&poll.block), due, strikes: 0, fault: None, busy_since: None };
@@ -178,7 +178,7 @@ impl Polls {
     }
 
     fn busy(&mut self, index: usize, reason: &str, now: Instant) -> Option<BlockResult> {
-        let poll = &mut self.polls[index];
+        let poll = &mut self.entries[index];
         let lasted = now - *poll.busy_since.get_or_insert(now);
         poll.due = now + lasted.clamp(TICK, MODBUS_RETRY_MAX);
         (lasted >= MODBUS_BUSY_MAX).then(|| (Arc::clone(&poll.block), Err(format!("the unit stays busy: {reason}"))))
@@ -189,8 +189,8 @@ impl Polls {
     }
 
     fn strike(&mut self, index: usize, now: Instant) -> Option<BlockResult> {
-        let strikes = self.polls[index].strikes.saturating_add(1);
-        self.polls[index].strikes = strikes;
+        let strikes = self.entries[index].strikes.saturating_add(1);
+        self.entries[index].strikes = strikes;
         if strikes >= IGNORED_STRIKES {
             return Some(self.give_up(
                 index,
@@ -199,21 +199,21 @@ impl Polls {
                 now,
             ));
         } else if strikes >= SPLIT_STRIKES && !self.split(index, now) {
-            self.polls[index].due = now + self.retry_wait();
+            self.entries[index].due = now + self.retry_wait();
         }
         None
     }
 
     /// Returns whether the block could be split.
     fn split(&mut self, index: usize, now: Instant) -> bool {
-        let Some(halves) = self.polls[index].block.halves() else { return false };
-        self.polls.splice(index..=index, halves.into_iter().map(|half| Poll::new(half, now, SPLIT_STRIKES - 1)));
+        let Some(halves) = self.entries[index].block.halves() else { return false };
+        self.entries.splice(index..=index, halves.into_iter().map(|half| Poll::new(half, now, SPLIT_STRIKES - 1)));
         self.split_at = Some(now);
         true
     }
 
     fn give_up(&mut self, index: usize, fault: Fault, reason: &str, now: Instant) -> BlockResult {
-        let poll = &mut self.polls[index];
+        let poll = &mut self.entries[index];
         poll.fault = Some(fault);
         poll.busy_since = None;
         poll.due = now + MODBUS_BAD_REGISTER_EVERY;
@@ -227,7 +227,7 @@ impl Polls {
     /// The longest time between two answers of a working unit on an idle bus.
     pub(super) fn interval(&self) -> Duration {
         let every = |poll: &Poll| if poll.fault.is_some() { MODBUS_BAD_REGISTER_EVERY } else { poll.block.every };
-        self.polls.iter().filter(|poll| !poll.is_ignored()).map(every).min().unwrap_or(MODBUS_BAD_REGISTER_EVERY)
+        self.entries.iter().filter(|poll| !poll.is_ignored()).map(every).min().unwrap_or(MODBUS_BAD_REGISTER_EVERY)
     }
 
     /// The wait after a failed poll.
@@ -237,20 +237,20 @@ impl Polls {
 
     /// The number of requests for all registers.
     pub(super) fn len(&self) -> usize {
-        self.polls.len()
+        self.entries.len()
     }
 
     /// Has a property read by this time, unless its register is refused or ignored.
     pub(super) fn read_by(&mut self, property: &str, at: Instant) {
         let has_it = |poll: &&mut Poll| poll.block.registers.iter().any(|register| register.property == property);
-        if let Some(poll) = self.polls.iter_mut().filter(|poll| poll.fault.is_none()).find(has_it) {
+        if let Some(poll) = self.entries.iter_mut().filter(|poll| poll.fault.is_none()).find(has_it) {
             poll.due = poll.due.min(at);
         }
     }
 
     /// Has the block with this span read no sooner than this time.
     pub(super) fn rest(&mut self, span: Span, until: Instant) {
-        for poll in self.polls.iter_mut().filter(|poll| poll.block.span == span) {
+        for poll in self.entries.iter_mut().filter(|poll| poll.block.span == span) {
             poll.due = poll.due.max(until);
         }
     }
@@ -259,7 +259,7 @@ impl Polls {
     pub(super) fn restart(&mut self, now: Instant) {
         self.misses = 0;
         self.suspect = None;
-        for poll in self.polls.iter_mut().filter(|poll| !poll.is_ignored()) {
+        for poll in self.entries.iter_mut().filter(|poll| !poll.is_ignored()) {
             poll.due = poll.due.min(now);
             poll.strikes = 0;
         }
@@ -267,7 +267,7 @@ impl Polls {
 
     /// Has one request sent now, to learn whether the unit answers.
     pub(super) fn wake(&mut self, now: Instant) {
-        if let Some(poll) = self.polls.iter_mut().filter(|poll| !poll.is_ignored()).min_by_key(|poll| poll.due) {
+        if let Some(poll) = self.entries.iter_mut().filter(|poll| !poll.is_ignored()).min_by_key(|poll| poll.due) {
             poll.due = poll.due.min(now);
         }
     }

@@ -41,7 +41,9 @@ struct NoisyBus {
     /// The bytes to send, by time and order.
     queue: BTreeMap<(Instant, u32), Vec<u8>>,
     queued: u32,
-    /// A stalled unit answers in order, and not before this.
+    /// A stalled bridge sends nothing before this.
+    held_until: Instant,
+    /// Until this, it works off the requests that have queued up, in order.
     stalled_until: Instant,
     /// No master can tell strays from responses if they replace two in a row, so losses and delays keep a distance.
     requests_since_loss: u32,
@@ -60,6 +62,7 @@ impl NoisyBus {
             low_byte: 0,
             queue: BTreeMap::new(),
             queued: 0,
+            held_until: Instant::now(),
             stalled_until: Instant::now(),
             requests_since_loss: 0,
         }
@@ -81,7 +84,7 @@ impl NoisyBus {
                 let is_open = tokio::select! {
                     biased;
                     bytes = stream.read(&mut request) => bytes.is_ok_and(|bytes| bytes > 0 && self.answer(&request[..bytes])),
-                    () = sleep_until(due) => stream.write_all(&self.queue.pop_first().unwrap().1).await.is_ok(),
+                    () = sleep_until(due.max(self.held_until)) => stream.write_all(&self.queue.pop_first().unwrap().1).await.is_ok(),
                 };
                 if !is_open {
                     break;
@@ -150,6 +153,7 @@ impl NoisyBus {
             Some(6) => at += ms(self.rng.random_range(900..6000)),
             Some(7) => {
                 at += ms(self.rng.random_range(900..6000));
+                self.held_until = at;
                 self.stalled_until = at;
             }
             Some(8) if self.is_rtu => response[3] ^= 0x40,
