@@ -64,6 +64,7 @@ impl RawGatewaySession {
             credit: false,
             by_certificate: false,
             lan: None,
+            follows_outage: false,
         };
         writer.put(&Open { class: StreamClass::Control }.into())?;
         writer.put(&hello.clone().into())?;

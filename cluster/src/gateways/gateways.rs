@@ -299,9 +299,9 @@ impl CellGateways {
             writing.confirm().await.map_err(plain)?;
             return Err((Refusal::CredentialInUse { gateway: hello.gateway.to_string() }, standing));
         }
-        let is_returning = verdict != HelloKind::NewOutbox;
+        let follows_outage = verdict != HelloKind::NewOutbox || hello.follows_outage;
         match commit_hello(&writing, hello, row, verdict).await {
-            Ok(()) => Ok(CommittedHello { standing, is_returning, _writing: writing }),
+            Ok(()) => Ok(CommittedHello { standing, follows_outage, _writing: writing }),
             Err(refusal) => Err((refusal, standing)),
         }
     }
@@ -343,8 +343,8 @@ pub(super) async fn put(writing: &WriteGuard<'_>, gateway: &GatewayId, row: &Gat
 pub(crate) struct CommittedHello<'a> {
     /// The origin of an open session of another outbox, which is about to be closed.
     pub standing: Option<String>,
-    /// The gateway's outbox has had a session before.
-    pub is_returning: bool,
+    /// The gateway's outbox has had a session before, or has had to wait for its first.
+    pub follows_outage: bool,
     _writing: WriteGuard<'a>,
 }
 
@@ -443,6 +443,7 @@ mod tests {
             peer: String::new(),
             way: LinkRoute::Direct,
             lan: None,
+            follows_outage: false,
             key: GatewayKey::Secret([0; 32]),
             ends_at: None,
         }

@@ -11,7 +11,7 @@ use twin_core::limits::TAKEOVER_AFTER;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OutageRecovery {
     opened: Duration,
-    /// When the gateway's previous session ended; `None`: its outbox is new, so this session follows no outage.
+    /// When the gateway's previous session ended, or zero; `None`: its outbox is new, and it connected at once.
     offline_since: Option<Duration>,
     /// The time and the backlog of the last heartbeat.
     heartbeat: Option<(Duration, u64)>,
@@ -23,6 +23,8 @@ pub(super) struct OutageRecovery {
 pub(super) enum Holder {
     Connected(OutageRecovery),
     OfflineSince(Duration),
+    /// The gateway has had no session with this node.
+    Unseen,
 }
 
 impl OutageRecovery {
@@ -42,6 +44,9 @@ impl OutageRecovery {
         let heard_at = match holder {
             Holder::Connected(holder) => holder.heartbeat.map_or(holder.opened, |(at, _)| at),
             Holder::OfflineSince(ended) => ended.max(since),
+            // Even a gateway that has just started waits until the others have had time to find a new leader.
+            Holder::Unseen if now < since + TAKEOVER_AFTER => return true,
+            Holder::Unseen => since,
         };
         if matches!(holder, Holder::Connected(holder) if holder.is_draining) {
             return now < heard_at + TAKEOVER_AFTER;
@@ -77,10 +82,21 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_waits_for_gateways_that_it_has_not_seen_but_not_for_a_replaced_box() {
-        let unseen = Holder::OfflineSince(at(0));
-        assert!(OutageRecovery::new(at(5000), Some(at(0))).waits_for(unseen, at(4990), at(5001)));
-        assert!(!OutageRecovery::new(at(5000), None).waits_for(unseen, at(4990), at(5001)));
+    fn a_new_leader_waits_a_minute_for_gateways_that_it_has_not_seen() {
+        let waits = |offline_since, now| {
+            OutageRecovery::new(at(5000), offline_since).waits_for(Holder::Unseen, at(4990), at(now))
+        };
+        assert_eq!([5001, 5059, 5060].map(|now| waits(Some(at(0)), now)), [true, true, false]);
+        assert_eq!([5001, 5049, 5050].map(|now| waits(None, now)), [true, true, false], "a new box");
+    }
+
+    #[test]
+    fn a_new_box_waits_for_an_offline_gateway_only_if_it_started_during_an_outage() {
+        let waits = |offline_since| {
+            OutageRecovery::new(at(5000), offline_since).waits_for(Holder::OfflineSince(at(1000)), at(0), at(5001))
+        };
+        assert!(waits(Some(at(0))));
+        assert!(!waits(None));
     }
 
     #[test]

@@ -120,13 +120,13 @@ impl GatewaySessions {
     }
 
     /// Puts a session in place. An older one of the same gateway is closed as replaced. One that began in an earlier generation ends at once.
-    /// `is_returning`: the gateway's outbox has had a session before.
+    /// `follows_outage`: the gateway's outbox has had a session before, or has had to wait for its first.
     pub(crate) fn open(
         &self,
         (number, generation): (u64, u64),
         hello: VerifiedHello,
         downlink: Arc<dyn Downlink>,
-        is_returning: bool,
+        follows_outage: bool,
         now: WallTime,
     ) {
         let (gateway, outbox, peer) = (hello.gateway.clone(), hello.outbox, hello.peer.clone());
@@ -145,7 +145,7 @@ impl GatewaySessions {
                 let (way, opened) = (hello.way.clone(), self.clock.monotonic());
                 let ended = table.heard.get(&gateway).map(|heard| heard.ended).unwrap_or_default();
                 let ended = if table.open.contains_key(&gateway) { opened } else { ended };
-                let recovery = OutageRecovery::new(opened, is_returning.then_some(ended));
+                let recovery = OutageRecovery::new(opened, follows_outage.then_some(ended));
                 let deleted = Mutex::new(Some(Vec::new()));
                 let old = table.open.insert(
                     gateway.clone(),
@@ -468,7 +468,7 @@ impl ConnectedGateways for GatewaySessions {
         }
         let holder = self.look(holder, |session, heard| match session {
             Some(session) => Holder::Connected(session.recovery),
-            None => Holder::OfflineSince(heard.map_or(since, |heard| heard.ended)),
+            None => heard.map_or(Holder::Unseen, |heard| Holder::OfflineSince(heard.ended)),
         });
         let taker = self.look(taker, |session, _| session.map(|session| session.recovery));
         taker.is_some_and(|taker| taker.waits_for(holder, since, self.clock.monotonic()))

@@ -297,7 +297,7 @@ impl SessionBackend for GatewayBackend {
             (number, generation),
             hello,
             downlink,
-            welcomed.is_returning,
+            welcomed.follows_outage,
             self.cell.node.clock.wall(),
         );
         drop(welcomed);

@@ -55,6 +55,7 @@ fn hello(gateway: &GatewayId, outbox: u8, boot: u64, nonce: u8) -> VerifiedHello
         peer: String::new(),
         way: LinkRoute::Direct,
         lan: None,
+        follows_outage: false,
         key: GatewayKey::Secret([0; 32]),
         ends_at: None,
     }

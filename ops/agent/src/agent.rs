@@ -18,11 +18,12 @@ use crate::behaviours::Behaviours;
 use crate::contents::Contents;
 use crate::edits::{self, EditSignals};
 use crate::health::{Health, shortened};
-use crate::limits::{SAVE_REPORTED_EVERY, TICK, UNREGISTERED_MAX};
+use crate::limits::{SAVE_REPORTED_EVERY, TICK, UNREGISTERED_REPORT_BYTES_MAX};
 use crate::subscriptions::Subscriptions;
 use crate::twin_file::TwinFile;
 use crate::twin_reader::TwinReader;
 use crate::twins::{LocalTwins, Object, ReportPatch, twin_value};
+use crate::unregistered::{self, Unregistered};
 use crate::watchdog::Watchdog;
 
 /// Desired changes that are stored in one commit.
@@ -41,6 +42,7 @@ pub(crate) struct Agent {
     pub(crate) behaviours: Behaviours,
     pub(crate) subscriptions: Arc<Subscriptions>,
     pub(crate) health: Health,
+    pub(crate) unregistered: Unregistered,
     pub(crate) watchdog: Watchdog,
     pub(crate) signals: EditSignals,
     /// Held while twins are saved, so that an older state never overwrites a newer one.
@@ -85,6 +87,7 @@ impl Agent {
             file: Arc::new(file),
             subscriptions,
             health,
+            unregistered: Unregistered::default(),
             watchdog: Watchdog::default(),
             signals: EditSignals::new(),
             saving,
@@ -96,7 +99,11 @@ impl Agent {
     /// Serves a device, also after restarts.
     pub(crate) fn serve(&self, id: &TwinId) -> Result<(), ReportError> {
         self.gateway.attach(id)?;
-        self.twins.lock().served(id);
+        self.unregistered.stop_ignoring(id);
+        let mut twins = self.twins.lock();
+        if !std::mem::replace(&mut twins.served(id).is_requested, true) {
+            twins.unsaved.insert(id.clone());
+        }
         Ok(())
     }
 
@@ -111,6 +118,10 @@ impl Agent {
         self.contents.cache.forget(id);
         twins.by_id.remove(id);
         twins.unsaved.insert(id.clone());
+        twins.unsaved_reports.remove(id);
+        for origin in [ReportOrigin::Device, ReportOrigin::Retained, ReportOrigin::Notice] {
+            self.queued.lock().remove(&(id.clone(), origin));
+        }
         true
     }
 
@@ -173,21 +184,16 @@ impl Agent {
     /// # Errors
     /// The outbox cannot take reports at present. Some may have been taken, which a retry repeats without harm.
     pub(crate) async fn report_from_driver(&self, mut reports: Vec<(TwinId, ReportPatch)>) -> Result<(), ReportError> {
-        reports.retain(|(id, patch)| match self.gateway.link(id) {
-            // The outbox would keep every report until the twin is registered.
-            TwinLink::NotRegistered => {
-                self.queued.lock().entry((id.clone(), patch.origin)).or_default().merge(patch.clone());
-                false
+        reports.retain(|(id, patch)| {
+            if self.unregistered.ignores(id) {
+                self.health.unreadable(id.as_str(), unregistered::TOO_MANY);
+                return false;
             }
-            TwinLink::NotServed if self.gateway.status().unregistered >= UNREGISTERED_MAX => {
-                self.health.unreadable(
-                    id.as_str(),
-                    "this box already serves too many devices that are not registered in the cluster: \
-                    register them, or set the site's enrolment to open",
-                );
-                false
+            let waits = self.gateway.link(id) == TwinLink::NotRegistered;
+            if waits {
+                self.queue_until_registered(id, patch);
             }
-            _ => true,
+            !waits
         });
         // What waits for a twin is older than this.
         for (id, patch) in &mut reports {
@@ -207,6 +213,21 @@ impl Agent {
             }
         }
         Ok(())
+    }
+
+    /// Keeps the latest values of an unregistered device, which would soon use up its budget in the outbox.
+    fn queue_until_registered(&self, id: &TwinId, patch: &ReportPatch) {
+        let mut queued = self.queued.lock();
+        let key = (id.clone(), patch.origin);
+        let merged = queued.entry(key.clone()).or_default();
+        merged.merge(patch.clone());
+        if serde_json::to_vec(&merged.values).is_ok_and(|json| json.len() > UNREGISTERED_REPORT_BYTES_MAX) {
+            queued.remove(&key);
+            self.health.unreadable(
+                id.as_str(),
+                "the device is not registered, and its values are too large to keep until it is",
+            );
+        }
     }
 
     /// Reports soon, without waiting. Until then, later values of the twin replace earlier ones.
@@ -343,6 +364,7 @@ impl Agent {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
+            unregistered::review(&self);
             self.review_links().iter().for_each(|id| self.subscriptions.notify(id));
             let with_reports = reports_saved_at.elapsed() >= SAVE_REPORTED_EVERY;
             if self.save(with_reports).await.is_ok() && with_reports {

@@ -25,6 +25,9 @@ pub(crate) fn declare_with(
     availability: Availability,
     unsettles: bool,
 ) -> Result<(), ReportError> {
+    if agent.unregistered.ignores(id) {
+        return Ok(());
+    }
     let mut twins = agent.twins.lock();
     // Only a report or a PUT brings a deleted twin back.
     if twins.by_id.get(id).map_or(availability.state().is_none(), |twin| {

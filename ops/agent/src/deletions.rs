@@ -70,6 +70,9 @@ impl SessionPolls {
     /// Withholds the deleted twins, and selects the twins to check.
     fn take_deletions(&mut self, agent: &Agent, deleted: Option<Vec<TwinId>>, creations: u64, had_gap: bool) {
         let (mut twins, before) = (agent.twins.lock(), self.creations.replace(creations));
+        if before != Some(creations) {
+            agent.unregistered.retry_ignored();
+        }
         let has_gap = had_gap || deleted.is_none();
         for id in deleted.into_iter().flatten().filter(|id| *id != agent.own_id) {
             withhold(agent, &mut twins, &id);

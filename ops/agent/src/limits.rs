@@ -21,8 +21,14 @@ pub(crate) const PATTERNS_MAX: usize = 256;
 pub(crate) const REPORTED_BYTES_MAX: usize = 64 << 10;
 /// Interval at which `reported` is saved. It is only a cache, and flash wears out.
 pub(crate) const SAVE_REPORTED_EVERY: Duration = Duration::from_secs(600);
-/// Devices unknown to the node that drivers keep track of: a radio receiver also hears the neighbours.
-pub(crate) const UNREGISTERED_MAX: u64 = 256;
+/// Devices that the node has refused and the box keeps track of: a radio receiver also hears the neighbours.
+pub(crate) const UNREGISTERED_MAX: usize = 256;
+/// Largest merged report that waits for a device's registration, as JSON: 2 MiB for all such devices.
+pub(crate) const UNREGISTERED_REPORT_BYTES_MAX: usize = 8 << 10;
+/// Further refused devices that the box remembers to ignore, at 8 bytes each. Beyond that it starts over.
+pub(crate) const IGNORED_MAX: usize = 65_536;
+/// Time after which ignored devices are tried again, even if the site has no new twin. Each attempt costs a dead letter.
+pub(crate) const IGNORED_FOR: Duration = Duration::from_secs(600);
 /// Interval of the checks that run in the background.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
 /// Time after which a disk write or a blocked driver counts as hung. Worn flash can stall for several seconds.

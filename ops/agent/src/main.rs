@@ -42,6 +42,7 @@ mod tunnels;
 mod twin_file;
 mod twin_reader;
 mod twins;
+mod unregistered;
 mod watchdog;
 
 use std::process::ExitCode;

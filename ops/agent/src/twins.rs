@@ -71,6 +71,7 @@ fn compose(earlier: &mut Object, later: Object) {
 /// The local copy of a twin.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts about a twin")]
 pub(crate) struct LocalTwin {
     /// The version of `desired`; 0: the node has not sent it yet.
     pub(crate) version: u64,
@@ -79,6 +80,9 @@ pub(crate) struct LocalTwin {
     pub(crate) is_withheld: bool,
     /// Lower versions of `desired` belong to a deleted twin. [`Self::DELETED`] until the twin is created again.
     pub(crate) valid_from: u64,
+    /// A program or a map has named the device, so it is kept however many devices the node refuses.
+    #[serde(default = "requested_before_upgrade")]
+    pub(crate) is_requested: bool,
     /// A cache of what was reported through this box.
     pub(crate) reported: Object,
     /// For each MQTT topic pattern, the placeholders under which the device was heard.
@@ -116,6 +120,11 @@ pub(crate) struct LocalTwin {
     /// Members of `reported` whose age is unknown, in whole or in part.
     #[serde(skip)]
     stale_members: BTreeSet<String>,
+}
+
+/// Earlier releases did not record how a twin came to be served.
+const fn requested_before_upgrade() -> bool {
+    true
 }
 
 impl LocalTwin {

@@ -35,7 +35,8 @@ pub enum OpenError {
 /// Why a message was not accepted. Nothing has changed, except possibly after [`ReportError::NotDurable`].
 #[derive(Debug, thiserror::Error)]
 pub enum ReportError {
-    /// The message violates a rule for documents, names or payloads, so the node would refuse it.
+    /// The node would refuse the message: it violates a rule for documents, names or payloads, or its device is
+    /// [refused](crate::Gateway::refusal) and may queue no more.
     #[error(transparent)]
     Invalid(#[from] Refusal),
     /// The outbox did not accept the message.

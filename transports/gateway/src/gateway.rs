@@ -13,6 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::ids::TwinId;
+use twin_core::refusal::Refusal;
 use twin_transports::entropy::{Entropy, SystemEntropy};
 use twin_transports::frames::health::{Health, HealthError};
 
@@ -176,7 +177,7 @@ impl Gateway {
         Ok(self.shared.with(|core, now| core.attach(twin, now))?)
     }
 
-    /// Stops serving a device. Its messages in the outbox are still sent.
+    /// Stops serving a device. Its messages in the outbox are still sent; those of a [refused](Gateway::refusal) device become dead letters.
     pub fn detach(&self, twin: &TwinId) {
         self.shared.with(|core, now| core.detach(twin, now));
     }
@@ -194,6 +195,15 @@ impl Gateway {
     /// Returns a device's attachment state.
     pub fn link(&self, twin: &TwinId) -> TwinLink {
         self.shared.core.lock().link(twin)
+    }
+
+    /// Returns why the node refuses a device: it is not registered, or belongs to another site. The gateway keeps asking for it.
+    ///
+    /// Refused devices share a sixteenth of the outbox. Beyond that, a call that has only their messages fails with
+    /// [`ReportError::Invalid`], and their oldest messages become dead letters. Beyond 1,024 refused devices, the gateway forgets further
+    /// ones until their next message. It forgets those of [`Gateway::attach`] only to make room for a new device.
+    pub fn refusal(&self, twin: &TwinId) -> Option<Refusal> {
+        self.shared.core.lock().twin(twin)?.registration.refusal().cloned()
     }
 
     /// Sets the handler for a method, for all devices. Each call is handled at most once.

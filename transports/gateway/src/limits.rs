@@ -197,6 +197,17 @@ pub const DISPLACED_SETTLED_PAUSES: u32 = 4;
 pub const CREDENTIALS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between attempts to attach an unregistered device, which may be registered at any time.
 pub const UNREGISTERED_RETRY: Duration = Duration::from_secs(5);
+/// Devices that the node has refused share 1/N of the outbox size limit: by default 4 MiB, or thousands of reports.
+pub(crate) const REFUSED_PART: u64 = 16;
+/// Refused devices that the gateway remembers, unless the application has attached them. Each costs a kilobyte, and an attach every
+/// [`UNREGISTERED_RETRY`].
+pub(crate) const REFUSED_DEVICES_MAX: usize = 1024;
+/// Backlog from which a device that the node has never accepted leaves the last [`REFUSED_PART`] of the outbox to others: a few reports.
+pub(crate) const UNCONFIRMED_BYTES_MAX: u64 = 4096;
+/// Placeholders for lost events that are sent in one round trip: a full batch.
+pub(crate) const LOST_EVENTS_AT_ONCE: u64 = 256;
+/// A new gateway that has failed to connect for this long has started during an outage. Longer than the fallback to TCP.
+pub(crate) const OUTAGE_MIN: Duration = Duration::from_secs(3);
 /// Delay before attaching again after the node has lost the attachment twice.
 pub const REATTACH_AFTER: Duration = Duration::from_millis(200);
 /// A device whose last message is older than this when an outage ends is not taken over until it is heard again: another gateway may have

@@ -5,19 +5,32 @@ use std::sync::Arc;
 use twin_core::numbers::{Seq, Stay};
 use twin_core::refusal::Refusal;
 
-use crate::core::TwinIndex;
+use crate::core::GatewayCore;
 use crate::core::append::MessageStamp;
-use crate::outbox::format::Class;
+use crate::core::twin::AckReceiver;
 use crate::shared::GatewayShared;
 
 /// A handle for awaiting the outcome of one message. It costs nothing if unused.
 #[derive(Clone)]
 pub struct Receipt {
     pub(crate) shared: Arc<GatewayShared>,
-    pub(crate) twin: TwinIndex,
-    pub(crate) class: Class,
-    pub(crate) stay: Stay,
-    pub(crate) number: Seq,
+    pub(crate) stamp: MessageStamp,
+}
+
+impl MessageStamp {
+    /// The message's outcome; `None` while it is pending.
+    fn fate(&self, core: &GatewayCore) -> Option<Result<(), NotAcked>> {
+        let twin = &core.twins[self.twin as usize];
+        if twin.generation != self.generation {
+            return Some(Err(NotAcked::Forgotten));
+        }
+        twin.fate(self.class, self.stay, self.number)
+    }
+
+    /// Resolves with the outcome of a pending message.
+    fn promise(&self, core: &mut GatewayCore) -> AckReceiver {
+        core.twin_mut(self.twin).promise(self.class, self.stay, self.number)
+    }
 }
 
 /// Why a message was not acknowledged.
@@ -42,28 +55,27 @@ impl Receipt {
     pub async fn acked(&self) -> Result<(), NotAcked> {
         let receiver = {
             let mut core = self.shared.core.lock();
-            let twin = core.twin_mut(self.twin);
-            if let Some(fate) = twin.fate(self.class, self.stay, self.number) {
+            if let Some(fate) = self.stamp.fate(&core) {
                 return fate;
             }
-            twin.promise(self.class, self.stay, self.number)
+            self.stamp.promise(&mut core)
         };
         self.shared.told(receiver).await
     }
 
     /// Returns the message's outcome without waiting, or `None` while it is still in the outbox.
     pub fn fate(&self) -> Option<Result<(), NotAcked>> {
-        self.shared.core.lock().twin_mut(self.twin).fate(self.class, self.stay, self.number)
+        self.stamp.fate(&self.shared.core.lock())
     }
 
     /// Returns the stay in which the message was numbered.
     pub fn stay(&self) -> Stay {
-        self.stay
+        self.stamp.stay
     }
 
     /// Returns the message's sequence number within its stay.
     pub fn number(&self) -> Seq {
-        self.number
+        self.stamp.number
     }
 }
 
@@ -85,10 +97,9 @@ impl Receipts {
                 let mut core = self.shared.core.lock();
                 loop {
                     let Some(next) = self.stamped.get(settled) else { return Ok(()) };
-                    let twin = core.twin_mut(next.twin);
-                    match twin.fate(next.class, next.stay, next.number) {
+                    match next.fate(&core) {
                         Some(fate) => fate?,
-                        None => break twin.promise(next.class, next.stay, next.number),
+                        None => break next.promise(&mut core),
                     }
                     settled += 1;
                 }
@@ -115,13 +126,7 @@ impl IntoIterator for Receipts {
 
     /// Yields a receipt for each message, in the order of the reports.
     fn into_iter(self) -> Self::IntoIter {
-        let receipt = |stamped: MessageStamp| Receipt {
-            shared: Arc::clone(&self.shared),
-            twin: stamped.twin,
-            class: stamped.class,
-            stay: stamped.stay,
-            number: stamped.number,
-        };
+        let receipt = |stamp| Receipt { shared: Arc::clone(&self.shared), stamp };
         self.stamped.iter().copied().map(receipt).collect::<Vec<_>>().into_iter()
     }
 }
@@ -134,6 +139,9 @@ impl std::fmt::Debug for Receipts {
 
 impl std::fmt::Debug for Receipt {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Receipt").field("stay", &self.stay).field("number", &self.number).finish_non_exhaustive()
+        f.debug_struct("Receipt")
+            .field("stay", &self.stamp.stay)
+            .field("number", &self.stamp.number)
+            .finish_non_exhaustive()
     }
 }

@@ -202,6 +202,11 @@ impl DeviceStays {
         self.current.map(|(stay, _)| stay)
     }
 
+    /// Has no stay been opened in this boot?
+    pub(crate) fn is_unused(&self) -> bool {
+        self.opened == 0
+    }
+
     /// Number of the last attachment that was ours.
     pub(crate) fn saw(&self) -> AttachmentNo {
         self.saw
@@ -325,7 +330,7 @@ impl DeviceStays {
         StayOutcome::Abandon(stay, refusal)
     }
 
-    /// A session begins, and is not the first of this boot.
+    /// A session begins.
     pub(crate) fn reconnected(&mut self, now: Duration) {
         self.contest.reconnected(now);
     }

@@ -287,6 +287,7 @@ impl<B: SessionBackend> SiteGateways<B> {
             ends_at: None,
             way: LinkRoute::Direct,
             lan: None,
+            follows_outage: false,
         };
         let site = Arc::new(SiteGateway::new(gateway, outbox, self.room.clone()));
         let grant = self.backend.open_session(hello, site.clone()).await?;

@@ -114,7 +114,9 @@ impl Frame {
     fn check_counts(&self) -> Result<(), FrameError> {
         let (what, count, max) = match self {
             Self::Attach(Attach { items, .. }) => ("attach items", items.len(), ATTACH_ITEMS_MAX),
-            Self::AttachResults(AttachResults { results, .. }) => ("attach results", results.len(), ATTACH_ITEMS_MAX),
+            Self::AttachResults(AttachResults { results, reading_ages, .. }) => {
+                ("attach results", results.len().max(reading_ages.len()), ATTACH_ITEMS_MAX)
+            }
             Self::Detach(Detach { items, .. }) => ("detach items", items.len(), ATTACH_ITEMS_MAX),
             Self::DetachResults(DetachResults { results, .. }) => ("detach results", results.len(), ATTACH_ITEMS_MAX),
             Self::Roamed(Roamed { items }) => ("roamed items", items.len(), ATTACH_ITEMS_MAX),

@@ -44,6 +44,8 @@ record! {
         pub request: u64,
         /// The results, in the order of the items.
         pub results: Vec<Result<AttachmentNo, Refusal>>,
+        /// For each device that was taken from another gateway: the item's index, and the age of the twin's latest reading in milliseconds.
+        pub reading_ages: Vec<(u32, u64)> = Vec::new(),
     }
 }
 

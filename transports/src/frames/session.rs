@@ -67,6 +67,8 @@ record! {
         pub by_certificate: bool = false,
         /// The `host:port` at which other gateways of the site reach this one; `None` if they cannot go through it.
         pub lan: Option<String> = None,
+        /// The gateway has been trying to connect for a while, so other gateways of its site may have a backlog.
+        pub follows_outage: bool = false,
     }
 }
 

@@ -38,7 +38,7 @@ pub enum PushError {
 /// A message's twin, stay and numbers.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchMessageStamp<'a> {
-    /// The sender's own number for the twin: small, dense, the same for as long as the stream lives.
+    /// The sender's own number for the twin: small and dense. It may pass to another twin.
     pub slot: u32,
     /// The twin.
     pub twin: &'a TwinId,
@@ -58,8 +58,8 @@ pub struct BatchEncoder {
     count: usize,
     /// The batch's messages, encoded.
     messages: Vec<u8>,
-    /// Index + 1 of a slot's twin in the stream's table.
-    slots: Vec<u32>,
+    /// Each slot's twin, and its index in the stream's table.
+    slots: Vec<Option<(TwinId, u32)>>,
     twins: usize,
     /// How much of the dictionary the stream's table of paths begins with.
     defined: usize,
@@ -196,7 +196,8 @@ impl BatchEncoder {
         dictionary: &[Path],
         extra: &[&Path],
     ) -> Option<InternAdditions> {
-        let new_twin = self.slots.get(stamp.slot as usize).is_none_or(|index| *index == 0);
+        let new_twin =
+            self.slots.get(stamp.slot as usize).and_then(Option::as_ref).is_none_or(|(twin, _)| twin != stamp.twin);
         let mut weight_bytes = if new_twin { twin_weight_bytes(stamp.twin) } else { 0 };
         let new_paths = dictionary.get(self.defined..).unwrap_or_default();
         if !new_paths.is_empty() && !self.extra.is_empty() {
@@ -216,10 +217,10 @@ impl BatchEncoder {
         if additions.new_twin {
             let slot = stamp.slot as usize;
             if self.slots.len() <= slot {
-                self.slots.resize(slot + 1, 0);
+                self.slots.resize(slot + 1, None);
             }
+            self.slots[slot] = Some((stamp.twin.clone(), self.twins as u32));
             self.twins += 1;
-            self.slots[slot] = self.twins as u32;
             self.added_twins.push(stamp.twin.clone());
         }
         if let Some(new @ [_, ..]) = dictionary.get(self.defined..) {
@@ -235,7 +236,7 @@ impl BatchEncoder {
         let elements = elements(self.provenance);
         let used = elements.iter().rposition(|element| *element != 0).map_or(0, |last| last + 1);
         pack::array(out, 5 + used);
-        pack::uint(out, u64::from(self.slots[stamp.slot as usize] - 1));
+        pack::uint(out, self.slots[stamp.slot as usize].as_ref().map_or(u64::MAX, |(_, index)| u64::from(*index)));
         if self.class == StreamClass::Telemetry {
             pack::uint(out, stamp.stay.boot.get());
             pack::uint(out, stamp.first.get());

@@ -58,6 +58,8 @@ pub struct VerifiedHello {
     pub way: LinkRoute,
     /// The LAN address that the gateway announces for other gateways of its site.
     pub lan: Option<String>,
+    /// The gateway says that it has been trying to connect for a while.
+    pub follows_outage: bool,
     /// The key that its proof was made with.
     pub key: GatewayKey,
     /// When the certificate ends that it showed, if it did and that has an end.

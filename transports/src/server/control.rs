@@ -134,8 +134,8 @@ fn unexpected(answer: &CommandAnswer) -> Refusal {
 /// Outcomes in the order of the items, and the request's permit, until the last outcome is in.
 type PendingOutcomes<T> = Mutex<(Vec<T>, Option<OwnedSemaphorePermit>)>;
 
-/// Number and version of `desired`, and whose the device is if it is another gateway's.
-type AttachOutcome = (Result<(AttachmentNo, Version), Refusal>, Option<Box<LatestAttachment>>);
+/// Number, version of `desired` and age of the latest reading, and whose the device is if it is another gateway's.
+type AttachOutcome = (Result<(AttachmentNo, Version, Option<u64>), Refusal>, Option<Box<LatestAttachment>>);
 
 struct AttachAnswerSink {
     request: u64,
@@ -147,8 +147,8 @@ struct AttachAnswerSink {
 impl AnswerSink for AttachAnswerSink {
     fn settle(&self, index: usize, result: Result<CommandAnswer, Refusal>) {
         let outcome = match result {
-            Ok(CommandAnswer::Attached { attachment, desired_version, lost_to }) => {
-                (Ok((attachment, desired_version)), lost_to)
+            Ok(CommandAnswer::Attached { attachment, desired_version, lost_to, reading_age_ms }) => {
+                (Ok((attachment, desired_version, reading_age_ms)), lost_to)
             }
             Ok(CommandAnswer::Held(held)) => (Err(Refusal::Conflict { last: held.last }), Some(held)),
             Ok(other) => (Err(unexpected(&other)), None),
@@ -178,13 +178,15 @@ impl AnswerSink for AttachAnswerSink {
             })
             .collect();
         let results = settled.iter().map(|item| item.3.0.as_ref().map(|ok| ok.0).map_err(Clone::clone)).collect();
+        let reading_ages =
+            (0..).zip(&settled).filter_map(|(index, item)| Some((index, item.3.0.as_ref().ok()?.2?))).collect();
         // Before the deltas: a gateway hears that a device is attached before it hears what the device should be like.
-        self.downlink.out.send(AttachResults { request: self.request, results }, permit);
+        self.downlink.out.send(AttachResults { request: self.request, results, reading_ages }, permit);
         let mut twins = self.downlink.twins.lock();
         let mut due = false;
         for (twin, stay, knows, outcome) in &settled {
             due |= match outcome {
-                (Ok((_, current)), None) => twins.attached(twin, *stay, *knows, *current),
+                (Ok((_, current, _)), None) => twins.attached(twin, *stay, *knows, *current),
                 _ => twins.attach_refused(twin),
             };
         }

@@ -123,6 +123,7 @@ impl ProofVerifier {
             peer: link.remote_address().to_string(),
             way: link.way(),
             lan: hello.lan,
+            follows_outage: hello.follows_outage,
             key,
             ends_at,
         };

@@ -160,6 +160,7 @@ impl Recorder {
                     attachment: AttachmentNo::new(1),
                     desired_version: Version::new(current),
                     lost_to: None,
+                    reading_age_ms: None,
                 }),
                 other => other,
             },

@@ -49,6 +49,7 @@ async fn whose_a_device_is_follows_the_answer_to_an_attach_that_does_not_get_it(
             attachment: AttachmentNo::new(4),
             desired_version: Version::new(3),
             lost_to: Some(Box::new(held(8))),
+            reading_age_ms: None,
         }),
         _ => Ok(CommandAnswer::Done),
     });

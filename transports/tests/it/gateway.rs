@@ -40,6 +40,7 @@ pub(crate) fn hello(credentials: &Credentials) -> Hello {
         credit: false,
         by_certificate: false,
         lan: None,
+        follows_outage: false,
     }
 }
 

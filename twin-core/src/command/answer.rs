@@ -66,6 +66,8 @@ pub enum CommandAnswer {
         desired_version: Version,
         /// The stay has lost the device since, to this one.
         lost_to: Option<Box<LatestAttachment>>,
+        /// In a takeover, the age of the twin's latest reading, in milliseconds. The new stay's older reports are outdated.
+        reading_age_ms: Option<u64>,
     },
     /// Not attached: another gateway serves the device. Gateways get [`Refusal::Conflict`](crate::refusal::Refusal::Conflict).
     Held(Box<LatestAttachment>),

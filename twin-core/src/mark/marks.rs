@@ -3,6 +3,7 @@
 use super::HighWaterMark;
 use crate::ids::GatewayId;
 use crate::limits::MARKS_MAX;
+use crate::numbers::AttachmentNo;
 use crate::recovery::CounterRaise;
 
 crate::record! {
@@ -20,6 +21,11 @@ impl HighWaterMarks {
     /// The gateway's mark, if it is kept here.
     pub fn get(&self, gateway: &GatewayId) -> Option<&HighWaterMark> {
         self.others.iter().find(|mark| mark.gateway == *gateway)
+    }
+
+    /// Did one of these gateways have the attachment just before this one?
+    pub(crate) fn precede(&self, attachment: AttachmentNo) -> bool {
+        self.others.iter().any(|mark| mark.attachment.get() > 0 && mark.attachment.next() == attachment)
     }
 
     pub(crate) fn get_mut(&mut self, gateway: &GatewayId) -> Option<&mut HighWaterMark> {

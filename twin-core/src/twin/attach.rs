@@ -13,7 +13,7 @@ use crate::command::{CommandAnswer, LatestAttachment, MessageSender};
 use crate::event::TwinEventKind;
 use crate::ids::GatewayId;
 use crate::mark::{HighWaterMark, StayRelation};
-use crate::numbers::{AttachmentNo, Seq};
+use crate::numbers::{AttachmentNo, Seq, WallTime};
 use crate::recovery::carried_over;
 use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
@@ -72,7 +72,7 @@ impl ExistingTwin {
         if let Some(mark) = self.mark_of(sender) {
             match mark.stay_of(sender) {
                 StayRelation::Older => return Err(Refusal::Superseded),
-                StayRelation::Marked => return Ok(self.attach_again(mark.attachment)),
+                StayRelation::Marked => return Ok(self.attach_again(mark.attachment, context.now)),
                 StayRelation::Unknown => {}
             }
         }
@@ -87,6 +87,9 @@ impl ExistingTwin {
         let attachment = ahead.unwrap_or(last).next();
         let mut changed = ChangedRows::from(RowKind::Hot);
         let before = self.gateway().filter(|gateway| **gateway != sender.gateway).cloned();
+        let is_takeover =
+            self.hot.mark.as_ref().is_some_and(|mark| mark.gateway != sender.gateway && mark.attachment.get() > 0);
+        let heard_at = self.heard_at();
         let is_restart = self.hot.mark.as_ref().is_some_and(|mark| mark.gateway == sender.gateway);
         self.reset_availability(is_restart, &mut changed);
         let mut mark = match self.hot.mark.take() {
@@ -108,7 +111,17 @@ impl ExistingTwin {
         self.hot.attachment = attachment;
         self.hot.attached = true;
         let event = TwinEventKind::Attached { gateway: sender.gateway.clone(), attachment, before };
-        Ok(CommandEffect { answer: self.attached(attachment), ..CommandEffect::done(changed) }.event(event))
+        let reading_age_ms = self.reading_age_ms(heard_at, context.now).filter(|_| is_takeover);
+        Ok(CommandEffect { answer: self.attached(attachment, reading_age_ms), ..CommandEffect::done(changed) }
+            .event(event))
+    }
+
+    /// The age of the latest reading, for the gateway of the current mark. `None`: there is none, or the clock has been set back.
+    fn reading_age_ms(&self, heard_at: WallTime, now: WallTime) -> Option<u64> {
+        // Events need no attachment, so the gateway that takes over may itself have heard the device last.
+        let has_sent_events = self.hot.mark.as_ref()?.event_boot.get() > 0;
+        let read_at = if has_sent_events { heard_at.min(self.reported_at()) } else { heard_at };
+        u64::try_from(now.get().checked_sub(read_at.get())?).ok().filter(|_| read_at.get() > 0)
     }
 
     /// The latest attachment, if there was one.
@@ -130,8 +143,11 @@ impl ExistingTwin {
 
     /// A known stay gets its number again: the answer to its attach was lost. If it has been superseded since, its next
     /// message says so.
-    fn attach_again(&mut self, attachment: AttachmentNo) -> CommandEffect {
-        let mut answer = self.attached(attachment);
+    fn attach_again(&mut self, attachment: AttachmentNo, now: WallTime) -> CommandEffect {
+        let is_unused =
+            self.hot.mark.as_ref().is_some_and(|mark| mark.attachment == attachment && mark.state.get() == 0);
+        let is_takeover = is_unused && self.marks.precede(attachment);
+        let mut answer = self.attached(attachment, self.reading_age_ms(self.heard_at(), now).filter(|_| is_takeover));
         if let CommandAnswer::Attached { lost_to, .. } = &mut answer {
             *lost_to = self.held().filter(|held| held.last != attachment).map(Box::new);
         }
@@ -142,8 +158,9 @@ impl ExistingTwin {
         CommandEffect::unchanged(answer)
     }
 
-    fn attached(&self, attachment: AttachmentNo) -> CommandAnswer {
-        CommandAnswer::Attached { attachment, desired_version: self.desired.section().version(), lost_to: None }
+    fn attached(&self, attachment: AttachmentNo, reading_age_ms: Option<u64>) -> CommandAnswer {
+        let desired_version = self.desired.section().version();
+        CommandAnswer::Attached { attachment, desired_version, lost_to: None, reading_age_ms }
     }
 
     pub(super) fn detach(&mut self, sender: &MessageSender) -> Result<CommandEffect, Refusal> {

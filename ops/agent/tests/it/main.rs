@@ -13,3 +13,4 @@ mod offline;
 mod store;
 mod times;
 mod trial;
+mod unregistered;

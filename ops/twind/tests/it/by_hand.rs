@@ -107,6 +107,7 @@ pub fn hello(credentials: &Credentials, outbox: u8) -> Hello {
         credit: false,
         by_certificate: false,
         lan: None,
+        follows_outage: false,
     }
 }
 

@@ -117,7 +117,7 @@ impl Gateway {
             if !attaches {
                 return Ok(());
             }
-            self.attach(twin)?;
+            self.shared().with(|core, now| core.serve(twin, now))?;
         }
         let shared = self.shared();
         if change(&mut shared.availability.lock(), shared.clock.monotonic()) {

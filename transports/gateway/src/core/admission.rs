@@ -126,6 +126,7 @@ impl GatewayCore {
         }
         // Before anything that reads the file: its writer may be stuck.
         self.admit_write(drafts, size_bytes, now)?;
+        let cap_bytes = self.cap_for(drafts, size_bytes, cap_bytes);
         // What is done and still in the file takes room, too; it is the first to go.
         if self.chunks.garbage_bytes() > cap_bytes / GARBAGE_PART {
             self.rewrite(false);
@@ -138,7 +139,7 @@ impl GatewayCore {
         }
         // Counted too high where a new one occurs twice: refused a little early, never late.
         let new_twins = drafts.items.iter().filter(|draft| draft.index().is_none()).count();
-        if self.twins.len() + new_twins > TWINS_MAX && new_twins > 0 {
+        if new_twins > 0 && !self.make_room(new_twins, &drafts.items) {
             return Err(AppendError::TooManyTwins { max: TWINS_MAX });
         }
         let mut last_of_list: Option<(&Arc<str>, u64)> = None;
@@ -167,7 +168,7 @@ impl GatewayCore {
         if let Some(index) = self.by_id.get(id) {
             return Ok(*index);
         }
-        if self.twins.len() >= TWINS_MAX {
+        if !self.make_room(1, &[]) {
             return Err(AppendError::TooManyTwins { max: TWINS_MAX });
         }
         Ok(self.add_twin(DeviceState::new(id.clone())))
@@ -185,7 +186,7 @@ impl GatewayCore {
     }
 
     /// Bytes counted against the cap: pending messages, plus settled ones that still occupy rows.
-    fn held_bytes(&self) -> u64 {
+    pub(super) fn held_bytes(&self) -> u64 {
         self.used_bytes + self.chunks.garbage_bytes()
     }
 

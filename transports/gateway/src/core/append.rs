@@ -107,6 +107,8 @@ impl MessageDrafts {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MessageStamp {
     pub(crate) twin: TwinIndex,
+    /// See [`DeviceState::generation`].
+    pub(crate) generation: u32,
     pub(crate) class: Class,
     pub(crate) stay: Stay,
     pub(crate) number: Seq,
@@ -153,9 +155,7 @@ impl GatewayCore {
         mut drafts: MessageDrafts,
         now: Duration,
     ) -> Result<AppendedMessages, (AppendError, MessageDrafts)> {
-        for draft in &mut drafts.items {
-            draft.index = self.by_id.get(&draft.twin).copied();
-        }
+        self.find_devices(&mut drafts);
         if let Err(error) = self.admit(&drafts, now) {
             self.heard(&drafts, now);
             return Err((error, drafts));
@@ -201,7 +201,15 @@ impl GatewayCore {
         }
         self.wakes.writer = true;
         self.announce_gaps(merged, now);
+        self.charge_refused(&appended.stamped, now);
         Ok(appended)
+    }
+
+    /// Notes each draft's device, if the gateway knows it.
+    pub(super) fn find_devices(&self, drafts: &mut MessageDrafts) {
+        for draft in &mut drafts.items {
+            draft.index = self.by_id.get(&draft.twin).copied();
+        }
     }
 
     /// How long a new row may wait for the node's ack instead of being written: see [`crate::outbox::queue`]. Not at all where
@@ -227,7 +235,7 @@ impl GatewayCore {
 
     /// A device whose message is refused was heard all the same. At the cap this matters: its older messages, which take the
     /// room, may be waiting for just that.
-    fn heard(&mut self, drafts: &MessageDrafts, now: Duration) {
+    pub(super) fn heard(&mut self, drafts: &MessageDrafts, now: Duration) {
         if drafts.replayed {
             return;
         }
@@ -305,6 +313,7 @@ impl GatewayCore {
             batch: 0,
             sent: false,
             hold,
+            appended_ms: now.as_millis() as u64,
             stand_in: None,
         };
         self.used_bytes += pending.weight();
@@ -315,6 +324,7 @@ impl GatewayCore {
         if class == Class::Alarm {
             self.expedite(index);
         }
-        (MessageStamp { twin: index, class, stay, number }, laid.chunk)
+        let generation = self.twins[index as usize].generation;
+        (MessageStamp { twin: index, generation, class, stay, number }, laid.chunk)
     }
 }

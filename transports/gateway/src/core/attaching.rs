@@ -9,6 +9,7 @@ use twin_transports::frames::device::{Attach, AttachItem, Detach};
 use twin_transports::limits::ATTACH_ITEMS_MAX;
 
 use crate::core::admission::AppendError;
+use crate::core::unregistered::Interest;
 use crate::core::{GatewayCore, PendingAttach, TwinIndex};
 use crate::limits::ATTACHES_IN_FLIGHT_MAX;
 use crate::outbox::format::encode_record;
@@ -32,13 +33,20 @@ pub enum TwinLink {
         last: AttachmentNo,
     },
     /// The twin does not exist, and the site's enrolment does not allow creating it. The gateway retries every few
-    /// seconds, and the device's messages wait.
+    /// seconds, and the device's messages wait, within the [budget of refused devices](crate::Gateway::refusal).
     NotRegistered,
 }
 
 impl GatewayCore {
     /// The application serves the device.
     pub(crate) fn attach(&mut self, id: &TwinId, now: Duration) -> Result<(), AppendError> {
+        let index = self.serve(id, now)?;
+        self.twin_mut(index).registration.interest = Interest::Attached;
+        Ok(())
+    }
+
+    /// Starts serving a device that the application has only mentioned.
+    pub(crate) fn serve(&mut self, id: &TwinId, now: Duration) -> Result<TwinIndex, AppendError> {
         if self.closing {
             return Err(AppendError::ShutDown);
         }
@@ -50,16 +58,19 @@ impl GatewayCore {
         twin.stays.claimed(now);
         twin.stays.open(boot);
         self.refresh(index, now);
-        Ok(())
+        Ok(index)
     }
 
     /// The application serves the device no more. What is in the outbox still goes; then the detach.
     pub(crate) fn detach(&mut self, id: &TwinId, now: Duration) {
         let Some(index) = self.by_id.get(id).copied() else { return };
+        let next_key = self.next_key;
         let twin = self.twin_mut(index);
+        twin.registration.interest = Interest::Released { next_key };
         twin.serving = false;
         twin.wait = None;
         twin.detaching = twin.stays.retire().or(twin.detaching);
+        self.enforce_budget(index, now);
         self.refresh(index, now);
     }
 
@@ -134,15 +145,18 @@ impl GatewayCore {
                 Ok(number) => {
                     twin.stays.attach_accepted(stay, number);
                     twin.wait = None;
+                    self.confirm_registered(index);
                     self.confirm_received(index);
+                    self.remember(index, &before);
                 }
                 Err(refusal) => {
                     twin.waits_for(&refusal, now);
                     let outcome = twin.stays.attach_refused(stay, &refusal, now);
                     self.settle_stay(index, outcome, now);
+                    self.remember(index, &before);
+                    self.device_refused(index, &refusal, now);
                 }
             }
-            self.remember(index, &before);
             self.refresh(index, now);
         }
         self.wakes.control = true;
@@ -179,6 +193,8 @@ impl GatewayCore {
                 AttachState::Attached(_) => attached += 1,
                 AttachState::Conflict { .. } => conflicts += 1,
                 AttachState::Waiting { unregistered: true, .. } => unregistered += 1,
+                // A device that only sends events is never attached.
+                _ if matches!(twin.registration.refusal(), Some(Refusal::NotFound { .. })) => unregistered += 1,
                 _ => {}
             }
         }

@@ -4,6 +4,7 @@
 //! their answers, [`refusals`] decides what becomes of what was refused, [`dead_letters`] what its owner does with it, [`desired`] keeps the way down. [`twin`] is one device;
 //! [`ready`] says what may happen to it next, [`unwritten`] what is taken while nothing can be written, [`waits`] why something takes long, [`window`] how much an alarm
 //! waits for. [`ages`] and [`boots`] date the messages, and [`merging`] makes room.
+//! [`unregistered`] bounds the devices that the node has refused, and [`takeover`] keeps a twin from going back.
 
 pub(crate) mod admission;
 pub(crate) mod ages;
@@ -19,9 +20,11 @@ pub(crate) mod ready;
 pub(crate) mod refusals;
 pub(crate) mod report_status;
 pub(crate) mod sending;
+pub(crate) mod takeover;
 #[cfg(test)]
 mod tests;
 pub(crate) mod twin;
+pub(crate) mod unregistered;
 pub(crate) mod unwritten;
 pub(crate) mod waits;
 pub(crate) mod window;
@@ -48,6 +51,7 @@ use crate::core::merging::ReadingsGap;
 use crate::core::refusals::stand_in;
 use crate::core::sending::{AckLatency, InFlightBatch};
 use crate::core::twin::DeviceState;
+use crate::core::unregistered::RefusedDevices;
 use crate::core::window::SendWindow;
 use crate::health::GatewayHealth;
 use crate::outbox::chunks::{OutboxChunks, RemovalReason, lost_code};
@@ -104,6 +108,9 @@ pub(crate) struct GatewayCore {
     /// The devices by id, with a quick hash: the ids come from the application in this process, and there are at most
     /// [`TWINS_MAX`](crate::limits::TWINS_MAX) of them, so nobody gains by making them collide.
     pub(crate) by_id: HashMap<TwinId, TwinIndex, RandomState>,
+    /// The places in `twins` of forgotten devices, oldest first.
+    vacant: VecDeque<TwinIndex>,
+    refused: RefusedDevices,
     /// The outbox's paths by number. Taken after this state's own lock, never the other way round.
     pub(crate) dictionary: Arc<RwLock<PathDictionary>>,
     /// The number of paths that are in the file, or on their way there.
@@ -198,6 +205,8 @@ impl GatewayCore {
             boot: opened.boot,
             twins: Vec::new(),
             by_id: HashMap::default(),
+            vacant: VecDeque::new(),
+            refused: RefusedDevices::default(),
             paths_filed: opened.content.dictionary.paths().len(),
             dictionary: Arc::new(RwLock::new(opened.content.dictionary)),
             chunks: OutboxChunks::default(),
@@ -289,6 +298,7 @@ impl GatewayCore {
                 // It may have been sent before the restart.
                 sent: true,
                 hold: 0,
+                appended_ms: 0,
                 stand_in: lost_code(note.as_ref(), laid.place).map(|code| stand_in(header.class, &code)),
             };
             self.ages.load_message(
@@ -308,10 +318,16 @@ impl GatewayCore {
         self.chunks.loaded(chunk, &mut self.writes);
     }
 
-    fn add_twin(&mut self, twin: DeviceState) -> TwinIndex {
-        let index = self.twins.len() as TwinIndex;
+    fn add_twin(&mut self, mut twin: DeviceState) -> TwinIndex {
+        let index = self.vacant.pop_front().unwrap_or(self.twins.len() as TwinIndex);
         self.by_id.insert(twin.id.clone(), index);
-        self.twins.push(twin);
+        match self.twins.get_mut(index as usize) {
+            Some(forgotten) => {
+                twin.generation = forgotten.generation.wrapping_add(1);
+                *forgotten = twin;
+            }
+            None => self.twins.push(twin),
+        }
         index
     }
 

@@ -11,7 +11,9 @@ use twin_core::refusal::Refusal;
 use crate::backoff::jittered;
 use crate::core::sending::InFlightMessage;
 use crate::core::{CLASSES, GatewayCore, TwinIndex, lane_of};
-use crate::limits::{REATTACH_AFTER, RETRY_AFTER_MAX, UNREGISTERED_RETRY};
+use crate::limits::{
+    DEAD_LETTERS_BYTES_MAX, DEAD_LETTERS_MAX, LOST_EVENTS_AT_ONCE, REATTACH_AFTER, RETRY_AFTER_MAX, UNREGISTERED_RETRY,
+};
 use crate::outbox::body::{Body, decode_body, encode_body};
 use crate::outbox::chunks::RemovalReason;
 use crate::outbox::dead_letters::{DeadLetter, DeadLetterId, encode_letter};
@@ -49,9 +51,12 @@ impl GatewayCore {
             twin.not_before[lane_of(class)] = until;
         } else {
             match class {
-                Class::State => self.state_refused(message, stay, refusal, now),
-                Class::Event => self.event_refused(message, refusal, now),
-                Class::Alarm => self.alarm_refused(message, stay, refusal, now),
+                Class::State => self.state_refused(message, stay, refusal.clone(), now),
+                Class::Event => self.event_refused(message, refusal.clone(), now),
+                Class::Alarm => self.alarm_refused(message, stay, refusal.clone(), now),
+            }
+            if !self.twins[message.twin as usize].expects_attach() {
+                self.device_refused(message.twin, &refusal, now);
             }
         }
     }
@@ -103,7 +108,7 @@ impl GatewayCore {
 
     fn event_refused(&mut self, message: InFlightMessage, refusal: Refusal, now: Duration) {
         match refusal {
-            // It may be registered at any time; the cap bounds what waits.
+            // It may be registered at any time; the budget of refused devices bounds what waits.
             Refusal::NotFound { .. } => {
                 let twin = self.twin_mut(message.twin);
                 twin.waits_for(&refusal, now);
@@ -173,15 +178,23 @@ impl GatewayCore {
                 // after is still good: the numbers are declared lost, so that it is not held up.
                 let last = match class {
                     Class::State | Class::Alarm => Seq::new(first.get() - 1),
-                    // Each event has one number.
-                    Class::Event => next,
+                    Class::Event => Seq::new((first.get() - 1).min(next.get() + LOST_EVENTS_AT_ONCE - 1)),
                 };
                 let lost = last.get() - next.get() + 1;
                 tracing::warn!(twin = %self.twins[index as usize].id, ?stay, from = %next, to = %last, "the node is missing messages that \
-                     it may have acknowledged (the twin was deleted, or the node was restored from a backup); continuing without them");
+                     the outbox no longer has (they are dead letters, the twin was deleted, or the node was restored from a backup); \
+                     continuing without them");
                 self.counters.numbers_lost += lost;
                 let body = stand_in(class, "gone");
-                self.twin_mut(index).lanes[lane_of(class)].push_gone(stay, next, last, body);
+                let lane = &mut self.twin_mut(index).lanes[lane_of(class)];
+                if class == Class::Event {
+                    // Each event has one number.
+                    for number in (next.get()..=last.get()).rev().map(Seq::new) {
+                        lane.push_gone(stay, number, number, Arc::clone(&body));
+                    }
+                } else {
+                    lane.push_gone(stay, next, last, body);
+                }
             }
             (Some(at), _) if next != refused => lane.rewind(at),
             // A gap right before what the node says is next, or past all we have: it contradicts itself; not at full speed.
@@ -201,6 +214,7 @@ impl GatewayCore {
         pending.body_bytes = stand_in.encoded.len() as u32;
         pending.stand_in = Some(stand_in);
         self.bury(message.twin, class, &original, refusal);
+        self.twin_mut(message.twin).tell_waiters();
         if original.key != 0 {
             self.chunks.lost(original.chunk, original.key, refusal.code(), &self.writes);
             let hold = self.writes.issued();
@@ -228,13 +242,30 @@ impl GatewayCore {
     ) {
         let boot = self.boot;
         let gone = self.twin_mut(index).lanes[lane_of(class)].drain_where(|pending| meant(boot, pending));
-        for pending in gone {
-            if pending.key != 0 {
-                self.bury(index, class, &pending, refusal);
+        // Letters that the later ones would push off the list at once are only counted, which spares reading and writing them.
+        let mut bytes = 0;
+        let fits = |pending: &&PendingMessage| {
+            let has_room = bytes <= DEAD_LETTERS_BYTES_MAX;
+            bytes += pending.body_bytes as usize;
+            has_room
+        };
+        let skipped = gone.len() - gone.iter().rev().take(DEAD_LETTERS_MAX + 1).take_while(fits).count();
+        for (place, pending) in gone.iter().enumerate() {
+            match pending.key {
+                0 => {}
+                _ if place < skipped => {
+                    self.dead.skip(1);
+                    self.count_buried(index, class, pending, refusal);
+                }
+                _ => self.bury(index, class, pending, refusal),
             }
-            self.forget(&pending, RemovalReason::Buried);
+            self.forget(pending, RemovalReason::Buried);
             self.raise_fence(index, pending.stay);
         }
+        if skipped > 0 {
+            self.writes.push(OutboxWrite::DeadLetters { row: encode_record(&self.dead.count()) });
+        }
+        self.twin_mut(index).tell_waiters();
     }
 
     fn bury(&mut self, index: TwinIndex, class: Class, pending: &PendingMessage, refusal: &Refusal) {
@@ -257,8 +288,12 @@ impl GatewayCore {
             self.writes.push(OutboxWrite::DeadLetters { row: encode_record(&self.dead.count()) });
         }
         self.wakes.writer = true;
+        self.count_buried(index, class, pending, refusal);
+    }
+
+    fn count_buried(&mut self, index: TwinIndex, class: Class, pending: &PendingMessage, refusal: &Refusal) {
         self.counters.dead_lettered += 1;
-        self.twin_mut(index).remember_refusal(class, pending.stay, pending.first, pending.last, refusal.clone());
+        self.twin_mut(index).remember_refusal(class, pending.stay, pending.first, pending.last, refusal);
     }
 
     /// Returns a message's body, reading it from disk if necessary.

@@ -32,7 +32,7 @@ impl GatewayCore {
             dead_letters: self.dead.len() as u64,
             dead_letters_dropped: self.dead.dropped(),
             dead_letters_ever: self.dead.ever(),
-            devices: self.twins.len() as u64,
+            devices: self.by_id.len() as u64,
             attached,
             conflicts,
             unregistered,

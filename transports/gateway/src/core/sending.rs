@@ -303,6 +303,7 @@ impl GatewayCore {
     }
 
     fn accepted(&mut self, message: InFlightMessage, class: Class) {
+        self.confirm_registered(message.twin);
         let twin = &mut self.twins[message.twin as usize];
         twin.stays.taken();
         twin.was_taken();
@@ -361,9 +362,7 @@ impl GatewayCore {
         self.owner = session.owner;
         self.counters.sessions += 1;
         for index in 0..self.twins.len() as TwinIndex {
-            if self.counters.sessions > 1 {
-                self.twin_mut(index).stays.reconnected(now);
-            }
+            self.twin_mut(index).stays.reconnected(now);
             self.refresh(index, now);
         }
         self.wakes.control = true;

@@ -11,6 +11,7 @@ use twin_core::refusal::Refusal;
 
 use crate::core::calls::SeenCalls;
 use crate::core::desired::DesiredCopy;
+use crate::core::unregistered::Registration;
 use crate::core::waits::DeviceWait;
 use crate::core::{LANES, lane_of};
 use crate::limits::REFUSALS_REMEMBERED_MAX;
@@ -23,6 +24,9 @@ use crate::stay::DeviceStays;
 #[derive(Debug)]
 pub(crate) struct DeviceState {
     pub(crate) id: TwinId,
+    /// The number of forgotten devices that had this device's index before. Receipts outlive devices.
+    pub(crate) generation: u32,
+    pub(crate) registration: Registration,
     pub(crate) stays: DeviceStays,
     /// The send queues, indexed by [`lane_of`] their class.
     pub(crate) lanes: [SendQueue; LANES],
@@ -90,6 +94,8 @@ impl DeviceState {
     pub(crate) fn load(id: TwinId, row: &TwinRow) -> Self {
         Self {
             id,
+            generation: 0,
+            registration: Registration::default(),
             stays: DeviceStays::load(row.saw, row.attached),
             lanes: Default::default(),
             serving: false,
@@ -226,15 +232,20 @@ impl DeviceState {
         }
     }
 
-    /// Remembers a refusal for receipts that are asked later.
-    pub(crate) fn remember_refusal(&mut self, class: Class, stay: Stay, first: Seq, last: Seq, refusal: Refusal) {
-        self.refusals.push_back(RefusedRange { class, stay, first, last, refusal: Arc::new(refusal) });
+    /// Remembers a refusal for receipts. Call [`Self::tell_waiters`] once all messages that have left their lane are remembered.
+    pub(crate) fn remember_refusal(&mut self, class: Class, stay: Stay, first: Seq, last: Seq, refusal: &Refusal) {
+        if let Some(range) = self.refusals.back_mut()
+            && (range.class, range.stay, range.last.next(), &*range.refusal) == (class, stay, first, refusal)
+        {
+            range.last = last;
+            return;
+        }
+        self.refusals.push_back(RefusedRange { class, stay, first, last, refusal: Arc::new(refusal.clone()) });
         if self.refusals.len() > REFUSALS_REMEMBERED_MAX
             && let Some(oldest) = self.refusals.pop_front()
         {
             let forgotten = &mut self.forgotten[lane_of(oldest.class)];
             *forgotten = (*forgotten).max((oldest.stay, oldest.last));
         }
-        self.tell_waiters();
     }
 }

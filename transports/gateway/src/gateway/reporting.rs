@@ -212,23 +212,26 @@ impl Gateway {
                     return None;
                 }
                 core.ages.read_clock(&*self.shared.clock, now);
+                if let Err(refusal) = core.admit_refused(drafts.as_mut()?, now) {
+                    return Some(Err(ReportError::Invalid(refusal)));
+                }
                 match core.append(drafts.take()?, now) {
                     Ok(appended) => Some(Ok(appended)),
                     Err((error @ AppendError::FlashBudget { .. }, back)) => {
                         drafts = Some(back);
-                        Some(Err(error))
+                        Some(Err(error.into()))
                     }
                     Err((AppendError::Full { .. } | AppendError::NoRoom { .. }, back)) if wait_at_cap => {
                         drafts = Some(back);
                         None
                     }
-                    Err((error, _)) => Some(Err(error)),
+                    Err((error, _)) => Some(Err(error.into())),
                 }
             });
             match taken.await {
                 Ok(appended) => break appended,
                 // Only time refills the budget, and nothing wakes this task then; an ack may make the write needless.
-                Err(AppendError::FlashBudget { retry_after_ms, .. }) if wait_at_cap => {
+                Err(ReportError::Append(AppendError::FlashBudget { retry_after_ms, .. })) if wait_at_cap => {
                     let until =
                         tokio::time::Instant::now() + Duration::from_millis(retry_after_ms).min(RETRY_AFTER_MAX);
                     tokio::select! {
@@ -237,7 +240,7 @@ impl Gateway {
                         () = self.shared.stop.cancelled() => return Err(AppendError::ShutDown.into()),
                     }
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             }
         };
         promises.wait().await.map_err(|message| ReportError::NotDurable { message: message.to_string() })?;

@@ -131,6 +131,12 @@ impl DeadLetters {
         DeadLetterWrites { key, dropped_keys }
     }
 
+    /// Counts letters as dropped without storing them.
+    pub(crate) fn skip(&mut self, letters: u64) {
+        self.next_key = self.next_key.max(1) + letters;
+        self.dropped += letters;
+    }
+
     /// Iterates over up to `at_most` letters that follow `after`, oldest first.
     pub(crate) fn after(
         &self,

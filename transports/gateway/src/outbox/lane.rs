@@ -40,6 +40,8 @@ pub(crate) struct PendingMessage {
     pub(crate) sent: bool,
     /// The write that must be durable before it may be sent; 0: none.
     pub(crate) hold: u64,
+    /// The monotonic time of the append, in milliseconds; 0 for a message of an earlier boot.
+    pub(crate) appended_ms: u64,
     /// A placeholder sent instead of the stored body, declaring the message's numbers lost.
     pub(crate) stand_in: Option<Arc<LostPlaceholder>>,
 }
@@ -181,6 +183,7 @@ impl SendQueue {
             batch: 0,
             sent: true,
             hold: 0,
+            appended_ms: 0,
             stand_in: Some(stand_in),
         });
     }
@@ -224,6 +227,7 @@ mod tests {
             batch: 0,
             sent: false,
             hold: 0,
+            appended_ms: 0,
             stand_in: None,
         }
     }

@@ -55,6 +55,10 @@ pub(crate) enum OutboxWrite {
         id: TwinId,
         row: Vec<u8>,
     },
+    /// Removes a device's row.
+    ForgetTwin {
+        id: TwinId,
+    },
     Position {
         source: Arc<str>,
         position: u64,

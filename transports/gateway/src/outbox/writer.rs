@@ -151,6 +151,7 @@ fn apply_rare(txn: &WriteTransaction, writes: &[OutboxWrite]) -> Result<(), redb
             OutboxWrite::Remove { key, noted: true } => drop(notes.remove(key)?),
             OutboxWrite::Note { key, row } => drop(notes.insert(key, row.as_slice())?),
             OutboxWrite::Path { index, row } => drop(txn.open_table(PATHS)?.insert(index, row.as_slice())?),
+            OutboxWrite::ForgetTwin { id } => drop(twins.remove(id.as_str())?),
             OutboxWrite::Twin { id, row } => drop(twins.insert(id.as_str(), row.as_slice())?),
             OutboxWrite::Position { source, position } => drop(positions.insert(&**source, position)?),
             OutboxWrite::Bury { key, row, dropped_keys } => {

@@ -16,7 +16,8 @@ use crate::backoff::jittered;
 use crate::error::OpenError;
 use crate::lan::{better, carried_by_any, carried_by_holder, keep};
 use crate::limits::{
-    CONNECT_TIMEOUT, FAREWELL_TIMEOUT, QUIC_AGAIN_MAX, SESSION_GOOD_AFTER, WELCOME_CONNECTS, WELCOME_TIMEOUT_MIN,
+    CONNECT_TIMEOUT, FAREWELL_TIMEOUT, OUTAGE_MIN, QUIC_AGAIN_MAX, SESSION_GOOD_AFTER, WELCOME_CONNECTS,
+    WELCOME_TIMEOUT_MIN,
 };
 use crate::nodes::NodeList;
 use crate::options::Options;
@@ -40,6 +41,7 @@ pub(crate) struct Connector {
     names: tokio::sync::Mutex<NodeNameResolver>,
     known: Arc<Mutex<KnownNodes>>,
     boot_nonce: [u8; 16],
+    started: Instant,
     retry: Mutex<ReconnectState>,
     ways: Arc<Mutex<TransportChoice>>,
     renewal: RenewableCredentials,
@@ -69,6 +71,7 @@ impl Connector {
             names,
             known,
             boot_nonce,
+            started: Instant::now(),
             retry: Mutex::new(ReconnectState::new()),
             ways: Arc::default(),
             renewal,
@@ -294,7 +297,8 @@ impl Connector {
     async fn greet(&self, reached: &FreshLink) -> Result<ControlStream, SessionEnd> {
         let run = {
             let core = self.shared.core.lock();
-            GatewayBootIdentity { outbox: core.outbox, boot: core.boot, boot_nonce: self.boot_nonce }
+            let follows_outage = core.session_failure.is_some() && self.started + OUTAGE_MIN <= Instant::now();
+            GatewayBootIdentity { outbox: core.outbox, boot: core.boot, boot_nonce: self.boot_nonce, follows_outage }
         };
         let patience = self.retry.lock().patience();
         let until = (reached.begun + patience).max(Instant::now() + WELCOME_TIMEOUT_MIN);

@@ -53,7 +53,10 @@ pub(crate) async fn downlink(
                     due.answered();
                 }
                 shared.with(|core, now| match frame {
-                    Frame::AttachResults(answer) => core.attach_results(answer.request, answer.results, now),
+                    Frame::AttachResults(answer) => {
+                        core.discard_outdated(answer.request, &answer.reading_ages);
+                        core.attach_results(answer.request, answer.results, now);
+                    }
                     Frame::Desired(desired) => core.desired(desired, now),
                     Frame::DesiredMany(many) => many.items.into_iter().for_each(|desired| core.desired(desired, now)),
                     Frame::Roamed(roamed) => core.roamed(roamed.items, now),

@@ -16,6 +16,8 @@ pub(crate) struct GatewayBootIdentity {
     pub(crate) outbox: OutboxId,
     pub(crate) boot: Boot,
     pub(crate) boot_nonce: [u8; 16],
+    /// See [`Hello::follows_outage`].
+    pub(crate) follows_outage: bool,
 }
 
 /// The control stream of an open session.
@@ -49,6 +51,7 @@ pub(crate) async fn handshake(
         credit: true,
         by_certificate: credentials.identity.certificate().is_some(),
         lan: lan.map(ToOwned::to_owned),
+        follows_outage: run.follows_outage,
     };
     writer.put(&hello.clone().into())?;
     writer.flush().await?;

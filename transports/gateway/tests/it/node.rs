@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use twin_core::clock::{Clock as _, SystemClock};
 use twin_core::command::{
     ChangeKind, CommandAnswer, LatestAttachment, Precondition, SectionChange, StateBody, TwinCommand,
 };
@@ -89,7 +90,7 @@ impl World {
         let step = entry.step(
             command.clone(),
             StepContext {
-                now: WallTime::new(1_000),
+                now: SystemClock::new().wall(),
                 floor: Floor::new(0),
                 observed: true,
                 gateway_away: false,

@@ -138,3 +138,20 @@ async fn numbers_that_the_node_lost_are_declared_lost_and_hold_up_nothing() {
     assert_eq!(node.world.reported(&label), r#"{"n":2}"#);
     within("the end", gateway.shutdown()).await;
 }
+
+#[tokio::test]
+async fn a_device_that_gets_a_forgotten_ones_place_gets_neither_its_name_nor_its_receipts() {
+    let node = Node::start(World::new(false));
+    let (typo, fridge) = (id("typo"), id("fridge"));
+    node.world.put(&fridge, "{}");
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = node.gateway("g1", dir.path());
+    let first = gateway.event(&typo, "scan", &json!(1)).await.unwrap();
+    let second = gateway.event(&typo, "scan", &json!(2)).await.unwrap();
+    until("the refusal", || gateway.refusal(&typo).is_some()).await;
+    let release = async { gateway.detach(&typo) };
+    let (one, other, ()) = tokio::join!(first.acked(), second.acked(), release);
+    assert!(matches!((one, other), (Err(NotAcked::Refused(_)), Err(NotAcked::Refused(_)))));
+    within("the ack", gateway.event(&fridge, "door", &json!(1)).await.unwrap().acked()).await.unwrap();
+    assert_eq!((first.fate(), gateway.status().devices), (Some(Err(NotAcked::Forgotten)), 1));
+}

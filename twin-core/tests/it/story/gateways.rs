@@ -215,3 +215,35 @@ fn method_calls_are_numbered_bounded_and_stale_after_a_load() {
     assert_eq!(twin.step(close).answer, Ok(CommandAnswer::Duplicate));
     assert!(matches!(twin.step(call()).answer, Ok(CommandAnswer::CallOpened { call, .. }) if call.get() == 9));
 }
+
+/// Each step of the story takes a second.
+#[test]
+fn a_takeover_is_told_the_age_of_the_latest_reading() {
+    let age = |twin: &mut Stored, sender: &MessageSender, saw| {
+        let attach = TwinCommand::Attach {
+            sender: sender.clone(),
+            saw: AttachmentNo::new(saw),
+            may_create: false,
+            is_new: true,
+        };
+        let Ok(CommandAnswer::Attached { reading_age_ms, .. }) = twin.step(attach).answer else {
+            panic!("not attached")
+        };
+        reading_age_ms
+    };
+    let mut twin = Stored::registered();
+    assert_eq!(age(&mut twin, &sender("bs1", 1, 1), 0), None);
+    let bs2 = sender("bs2", 1, 1);
+    assert_eq!(age(&mut twin, &bs2, 1), None, "the device was never heard");
+    twin.report(&bs2, 1, vec![set("/a", 1)]).unwrap();
+    twin.report(&bs2, 2, vec![set("/a", 1)]).unwrap();
+    let bs1 = sender("bs1", 1, 2);
+    assert_eq!(age(&mut twin, &bs1, 2), Some(1000), "an unchanged value is a reading");
+    assert_eq!(age(&mut twin, &bs1, 2), Some(2000), "the answer was lost");
+    twin.report(&bs1, 1, vec![set("/a", 2)]).unwrap();
+    assert_eq!(age(&mut twin, &sender("bs1", 1, 3), 3), None, "the same gateway");
+    twin.event(&bs2, 1, 1).unwrap();
+    assert_eq!(age(&mut twin, &sender("bs2", 1, 2), 4), Some(3000), "its own event is no reading");
+    twin.now -= 60_000;
+    assert_eq!(age(&mut twin, &sender("bs1", 1, 4), 5), None, "the clock was set back");
+}

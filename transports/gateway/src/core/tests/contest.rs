@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use twin_core::command::{CommandAnswer, MessageSender, TwinCommand};
+use twin_core::command::{CommandAnswer, MessageSender, StateBody, TwinCommand};
 use twin_core::event::TwinEventKind;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::json::to_compact;
 use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::{AttachmentNo, Floor, WallTime};
+use twin_core::op::Op;
 use twin_core::refusal::Refusal;
 use twin_core::twin::{StepContext, StepResult, Twin};
 use twin_faulty_disk::FaultyDisk;
@@ -24,6 +26,10 @@ struct Site {
     gateways: [Bench; 2],
     /// Number of times that a gateway took the device from the other.
     taken: usize,
+    /// The node's wall clock.
+    now: WallTime,
+    /// The values of `reported.v` in the order in which they took effect.
+    values: Vec<i64>,
 }
 
 fn id(gateway: usize) -> GatewayId {
@@ -33,13 +39,19 @@ fn id(gateway: usize) -> GatewayId {
 impl Site {
     fn new() -> Self {
         let gateway = || Bench::on(Arc::new(FaultyDisk::new()), 1 << 20, true).unwrap();
-        Self { twin: Twin::absent(TwinId::new(LABEL).unwrap()), gateways: [gateway(), gateway()], taken: 0 }
+        Self {
+            twin: Twin::absent(TwinId::new(LABEL).unwrap()),
+            gateways: [gateway(), gateway()],
+            taken: 0,
+            now: WallTime::new(1),
+            values: Vec::new(),
+        }
     }
 
     /// A command to the twin; the gateway that loses the device hears of it at once.
     fn step(&mut self, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         let context = StepContext {
-            now: WallTime::new(1),
+            now: self.now,
             floor: Floor::new(0),
             observed: false,
             gateway_away: false,
@@ -58,12 +70,12 @@ impl Site {
         answer
     }
 
-    fn attach(&mut self, gateway: usize, item: &AttachItem) -> Result<AttachmentNo, Refusal> {
+    fn attach(&mut self, gateway: usize, item: &AttachItem) -> Result<(AttachmentNo, Option<u64>), Refusal> {
         let core = &self.gateways[gateway].core;
         let is_new = item.stay.boot == core.boot;
         let sender = MessageSender { gateway: id(gateway), outbox: core.outbox, stay: item.stay };
         match self.step(TwinCommand::Attach { sender, saw: item.saw, may_create: true, is_new })? {
-            CommandAnswer::Attached { attachment, .. } => Ok(attachment),
+            CommandAnswer::Attached { attachment, reading_age_ms, .. } => Ok((attachment, reading_age_ms)),
             CommandAnswer::Held(held) => Err(Refusal::Conflict { last: held.last }),
             other => panic!("{other:?}"),
         }
@@ -75,8 +87,17 @@ impl Site {
         for (place, (message, body)) in (0..).zip(taken.messages.iter().zip(taken.bodies)) {
             let Body::State(body) = body else { panic!("only state is reported here") };
             let sender = MessageSender { gateway: id(gateway), outbox, stay: message.stay };
-            let command = TwinCommand::State { sender, first: message.first, last: message.last, body };
-            refused.extend(self.step(command).err().map(|refusal| (place, refusal)));
+            let value = match &body {
+                StateBody::Report(ops) => ops.iter().find_map(|op| match op {
+                    Op::Set { value, .. } => to_compact(value).parse::<i64>().ok(),
+                    _ => None,
+                }),
+                _ => None,
+            };
+            match self.step(TwinCommand::State { sender, first: message.first, last: message.last, body }) {
+                Ok(_) => self.values.extend(value),
+                Err(refusal) => refused.push((place, refusal)),
+            }
         }
         let Bench { core, now, .. } = &mut self.gateways[gateway];
         core.batch_acked(Class::State, taken.batch, refused, *now);
@@ -89,7 +110,11 @@ impl Site {
             self.gateways[gateway].connect();
             self.gateways[gateway].core.tick(now);
             while let Some(frame) = self.gateways[gateway].core.take_attach(now) {
-                let results = frame.items.iter().map(|item| self.attach(gateway, item)).collect();
+                let answers: Vec<_> = frame.items.iter().map(|item| self.attach(gateway, item)).collect();
+                let ages: Vec<_> =
+                    (0..).zip(&answers).filter_map(|(place, answer)| Some((place, answer.as_ref().ok()?.1?))).collect();
+                self.gateways[gateway].core.discard_outdated(frame.request, &ages);
+                let results = answers.into_iter().map(|answer| answer.map(|(attachment, _)| attachment)).collect();
                 self.gateways[gateway].core.attach_results(frame.request, results, now);
             }
             while let Some(taken) = self.gateways[gateway].take() {
@@ -101,7 +126,58 @@ impl Site {
 
     fn pass(&mut self, time: Duration) {
         self.gateways.iter_mut().for_each(|gateway| gateway.now += time);
+        self.now = self.now.plus(time);
     }
+
+    /// These gateways hear a reading, and a second passes.
+    fn hear(&mut self, gateways: &[usize], value: i64) {
+        for gateway in gateways {
+            self.gateways[*gateway].report(LABEL, "v", value).unwrap();
+        }
+        for _ in 0..4 {
+            self.exchange();
+            self.pass(Duration::from_millis(250));
+        }
+    }
+}
+
+#[test]
+fn a_takeover_replays_no_reading_that_is_older_than_the_twins() {
+    let mut site = Site::new();
+    for value in 0..200 {
+        // Each receiver misses some readings.
+        site.hear([&[0, 1][..], &[0], &[1, 0], &[0, 1], &[1], &[0, 1], &[0, 1]][value as usize % 7], value);
+    }
+    assert!(site.taken >= 4 && site.values.len() > 150 && site.values.is_sorted(), "{:?}", site.values);
+    for Bench { core, .. } in &site.gateways {
+        assert!(core.counters.dead_lettered > 0 && core.dead.list().iter().all(|letter| letter.code == "superseded"));
+        assert_eq!(core.counters.appended, core.counters.acked + core.counters.dead_lettered + core.messages());
+        assert_eq!(core.counters.numbers_lost, 0);
+    }
+}
+
+#[test]
+fn a_takeover_delivers_the_readings_that_the_other_gateway_did_not_hear() {
+    let mut site = Site::new();
+    // The second gateway takes the device, which then returns while the first one yields.
+    site.hear(&[0], 0);
+    site.hear(&[1], 1);
+    for value in 2..10 {
+        site.hear(&[0], value);
+    }
+    assert_eq!(site.values, (0..10).collect::<Vec<_>>());
+    assert_eq!(site.gateways.each_ref().map(|gateway| gateway.core.counters.dead_lettered), [0, 0]);
+}
+
+#[test]
+fn a_reading_from_before_a_gateways_first_session_does_not_overwrite_newer_ones() {
+    let mut site = Site::new();
+    site.gateways[1].report(LABEL, "v", 0).unwrap();
+    site.pass(Duration::from_secs(20));
+    site.hear(&[0], 1);
+    assert_eq!((site.taken, site.gateways[1].core.messages()), (0, 1));
+    site.hear(&[1], 2);
+    assert_eq!((site.values, site.gateways[1].core.counters.dead_lettered), (vec![1, 2], 1));
 }
 
 #[test]

@@ -278,6 +278,8 @@ pub(super) struct NaiveNode {
     twins: HashMap<TwinId, NaiveTwin>,
     /// Selects the messages that the node refuses without changing its state.
     pub(super) refuse: Option<Refuse>,
+    /// Refuses whole devices, by their id.
+    pub(super) refuse_device: Option<fn(&str) -> Option<Refusal>>,
     /// The message sent under each first number, which must never change.
     sent: BTreeMap<(TwinId, Stay, Seq, bool), (Seq, Body)>,
     /// Number of times that each value that was set took effect.
@@ -297,6 +299,7 @@ impl NaiveNode {
     }
 
     fn attach(&mut self, twin: &TwinId, stay: Stay, saw: AttachmentNo) -> Result<AttachmentNo, Refusal> {
+        self.refuse_device.and_then(|refuse| refuse(twin.as_str())).map_or(Ok(()), Err)?;
         let twin = self.twins.entry(twin.clone()).or_default();
         let last = AttachmentNo::new(twin.attachment);
         if twin.attachment > 0 && twin.stay == stay {
@@ -321,7 +324,8 @@ impl NaiveNode {
         let mut refused = Vec::new();
         for (place, (message, body)) in batch.messages.iter().zip(&batch.bodies).enumerate() {
             let body = body.clone();
-            if let Some(refusal) = self.refuse.as_ref().and_then(|refuse| refuse(message.twin.as_str(), &body)) {
+            let of_device = self.refuse_device.and_then(|refuse| refuse(message.twin.as_str()));
+            if let Some(refusal) = of_device.or_else(|| self.refuse.as_ref()?(message.twin.as_str(), &body)) {
                 refused.push((place as u32, refusal));
                 continue;
             }

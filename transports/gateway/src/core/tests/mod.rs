@@ -18,3 +18,4 @@ mod power;
 mod promises;
 mod times;
 mod told;
+mod unregistered;

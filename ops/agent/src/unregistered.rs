@@ -1,0 +1,131 @@
+//! Bounds the local twins of devices that the node has refused.
+//!
+//! Every new device is tried, since it may be registered. Once the node has refused it, the box either keeps following it, or releases it and
+//! ignores it until the site has a new twin.
+
+use std::collections::HashSet;
+use std::hash::{BuildHasher as _, RandomState};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use twin_gateway::{TwinId, TwinLink};
+
+use crate::agent::Agent;
+use crate::limits::{IGNORED_FOR, IGNORED_MAX, UNREGISTERED_MAX};
+
+/// The reason that `unreadable` gives for an ignored device.
+pub(crate) const TOO_MANY: &str = "the device is not registered in this site, and the box already follows too many such devices: \
+    register it, or set the site's enrolment to open";
+
+/// The devices that the node has refused.
+#[derive(Default)]
+pub(crate) struct Unregistered(Mutex<RefusedDevices>);
+
+#[derive(Default)]
+struct RefusedDevices {
+    /// The devices that keep their local twins.
+    followed: HashSet<TwinId>,
+    /// The hashes of the other devices' ids.
+    ignored: HashSet<u64>,
+    hasher: RandomState,
+    /// When the ignored devices are tried again.
+    retry_at: Option<Instant>,
+}
+
+impl Unregistered {
+    /// Should drivers drop the device's messages?
+    pub(crate) fn ignores(&self, id: &TwinId) -> bool {
+        let devices = self.0.lock();
+        !devices.ignored.is_empty() && devices.ignored.contains(&devices.hasher.hash_one(id))
+    }
+
+    pub(crate) fn stop_ignoring(&self, id: &TwinId) {
+        let mut devices = self.0.lock();
+        let hash = devices.hasher.hash_one(id);
+        devices.ignored.remove(&hash);
+    }
+
+    /// Has the ignored devices tried again after the next review, which may still add one that is registered by now.
+    pub(crate) fn retry_ignored(&self) {
+        self.0.lock().retry_at = Some(Instant::now());
+    }
+
+    /// Takes all refused devices as of `now`, each with whether the gateway still asks for it. Returns those to release.
+    fn select_surplus(&self, refused: Vec<(TwinId, bool)>, now: Instant) -> Vec<TwinId> {
+        let mut devices = self.0.lock();
+        let (kept, others): (Vec<_>, Vec<_>) =
+            refused.into_iter().partition(|(id, is_retried)| *is_retried && devices.followed.contains(id));
+        devices.followed = kept.into_iter().map(|(id, _)| id).collect();
+        let mut surplus = Vec::new();
+        for (id, is_retried) in others {
+            if is_retried && devices.followed.len() < UNREGISTERED_MAX {
+                devices.followed.insert(id);
+            } else {
+                let hash = devices.hasher.hash_one(&id);
+                devices.ignored.insert(hash);
+                surplus.push(id);
+            }
+        }
+        if *devices.retry_at.get_or_insert(now + IGNORED_FOR) <= now || devices.ignored.len() > IGNORED_MAX {
+            devices.ignored = HashSet::new();
+            devices.retry_at = None;
+        }
+        surplus
+    }
+}
+
+/// Releases the refused devices that exceed the budget. Locks the twins.
+pub(crate) fn review(agent: &Agent) {
+    let now = Instant::now();
+    let mut refused = Vec::new();
+    for (id, twin) in &agent.twins.lock().by_id {
+        if twin.current_desired().is_some() || *id == agent.own_id {
+            continue;
+        }
+        if agent.gateway.refusal(id).is_some() {
+            refused.extend((!twin.is_requested).then(|| (id.clone(), true)));
+        } else if twin.version == 0 && !twin.is_deleted() && agent.gateway.link(id) == TwinLink::NotServed {
+            // The gateway has forgotten the device, to keep its own budget.
+            refused.push((id.clone(), false));
+        }
+    }
+    for id in agent.unregistered.select_surplus(refused, now) {
+        if agent.release(&id) {
+            agent.health.unreadable(id.as_str(), TOO_MANY);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(number: usize) -> TwinId {
+        TwinId::new(&format!("radio-{number}")).unwrap()
+    }
+
+    fn refused(numbers: impl Iterator<Item = usize>) -> Vec<(TwinId, bool)> {
+        numbers.map(|number| (id(number), true)).collect()
+    }
+
+    #[test]
+    fn the_first_refused_devices_keep_their_places_and_further_ones_are_ignored() {
+        let (devices, now) = (Unregistered::default(), Instant::now());
+        assert_eq!(devices.select_surplus(refused(0..UNREGISTERED_MAX), now), []);
+        assert_eq!(devices.select_surplus(refused((0..=UNREGISTERED_MAX).rev()), now), [id(UNREGISTERED_MAX)]);
+        assert_eq!([0, UNREGISTERED_MAX, 999].map(|number| devices.ignores(&id(number))), [false, true, false]);
+        assert_eq!(devices.select_surplus(refused((1..UNREGISTERED_MAX).chain([999])), now), [], "one was registered");
+    }
+
+    #[test]
+    fn ignored_devices_are_tried_again_after_a_while_and_when_the_site_has_a_new_twin() {
+        let (devices, now) = (Unregistered::default(), Instant::now());
+        devices.select_surplus(vec![(id(1), false)], now);
+        assert!(devices.ignores(&id(1)));
+        devices.select_surplus(Vec::new(), now + IGNORED_FOR);
+        assert!(!devices.ignores(&id(1)));
+        devices.retry_ignored();
+        devices.select_surplus(vec![(id(1), false)], Instant::now());
+        assert!(!devices.ignores(&id(1)), "the refusal may be older than the new twin");
+    }
+}

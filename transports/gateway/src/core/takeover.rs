@@ -1,0 +1,40 @@
+//! Discards the reports that a takeover finds outdated.
+//!
+//! While a gateway waits for a device, the other gateway may deliver newer readings. The answer to the attach has the age of the twin's
+//! latest one. Ages are compared instead of times, since a gateway's wall clock may be wrong.
+
+use twin_core::numbers::Seq;
+use twin_core::refusal::Refusal;
+
+use crate::core::refusals::stand_in;
+use crate::core::{GatewayCore, lane_of};
+use crate::outbox::format::Class;
+use crate::outbox::lane::PendingMessage;
+
+impl GatewayCore {
+    /// Makes dead letters of the reports that are older than their twin's latest reading. Call before [`Self::attach_results`].
+    pub(crate) fn discard_outdated(&mut self, request: u64, reading_ages: &[(u32, u64)]) {
+        for (place, age_ms) in reading_ages {
+            let Some(asked) = self.attaches.get(&request) else { return };
+            let Some((index, stay)) = asked.stays.get(*place as usize).copied() else { continue };
+            // The node measured the age after the request left, so the reading is at least this new. Both clocks round to a millisecond.
+            let read_ms = (asked.since.as_millis() as u64).saturating_sub(age_ms.saturating_add(1));
+            let twin = &self.twins[index as usize];
+            // The messages of a stay that was attached before may be on their way, and those of an earlier boot have no time.
+            if stay.boot != self.boot || twin.stays.last_attached().is_some_and(|(attached, _)| attached == stay) {
+                continue;
+            }
+            let is_outdated = |pending: &PendingMessage| pending.appended_ms < read_ms;
+            let outdated = twin.lanes[lane_of(Class::State)].iter().take_while(|pending| is_outdated(pending));
+            let Some(last) = outdated.filter(|pending| pending.stay == stay).map(|pending| pending.last).last() else {
+                continue;
+            };
+            self.bury_where(index, Class::State, &Refusal::Superseded, |_, pending| is_outdated(pending));
+            let twin = self.twin_mut(index);
+            if twin.stays.current() == Some(stay) || twin.front_stay(Class::State) == Some(stay) {
+                let lost = stand_in(Class::State, Refusal::Superseded.code());
+                twin.lanes[lane_of(Class::State)].push_gone(stay, Seq::new(1), last, lost);
+            }
+        }
+    }
+}
