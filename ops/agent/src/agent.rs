@@ -189,7 +189,7 @@ impl Agent {
                 self.health.unreadable(id.as_str(), unregistered::TOO_MANY);
                 return false;
             }
-            let waits = self.gateway.link(id) == TwinLink::NotRegistered;
+            let waits = self.awaits_registration(id);
             if waits {
                 self.queue_until_registered(id, patch);
             }
@@ -213,6 +213,12 @@ impl Agent {
             }
         }
         Ok(())
+    }
+
+    /// Has the node answered the device's last attach with "not registered"? The link is pending during each retry.
+    fn awaits_registration(&self, id: &TwinId) -> bool {
+        matches!(self.gateway.refusal(id), Some(Refusal::NotFound { .. }))
+            && matches!(self.gateway.link(id), TwinLink::NotRegistered | TwinLink::Pending)
     }
 
     /// Keeps the latest values of an unregistered device, which would soon use up its budget in the outbox.
@@ -340,9 +346,7 @@ impl Agent {
                 () = self.has_queued.notified() => {}
                 () = sleep_until(Instant::now() + TICK) => {}
             }
-            let is_ready = |(id, _): &(TwinId, ReportOrigin), _: &mut ReportPatch| {
-                self.gateway.link(id) != TwinLink::NotRegistered
-            };
+            let is_ready = |(id, _): &(TwinId, ReportOrigin), _: &mut ReportPatch| !self.awaits_registration(id);
             let reports: Vec<_> = self.queued.lock().extract_if(is_ready).map(|((id, _), patch)| (id, patch)).collect();
             if !reports.is_empty() && self.report_from_driver(reports.clone()).await.is_err() {
                 for (id, mut older) in reports {

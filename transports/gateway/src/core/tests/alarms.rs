@@ -34,6 +34,10 @@ fn an_alarm_that_was_raised_before_a_restart_waits_for_a_device_that_another_gat
 #[test]
 fn a_full_outbox_refuses_reports_and_still_takes_alarms() {
     let mut bench = Bench::new(64 * 1024, false);
+    // Only a device that the node has accepted may fill the outbox.
+    let mut node = NaiveNode::default();
+    bench.report("a", "v", 0).unwrap();
+    bench.drain(&mut node);
     while bench.report("a", "v", 1).is_ok() {}
     assert!(matches!(bench.report("a", "v", 1), Err(AppendError::Full { cap_bytes: 61_440, .. })));
     let mut taken = 0;
@@ -42,7 +46,6 @@ fn a_full_outbox_refuses_reports_and_still_takes_alarms() {
     }
     assert!(taken >= 20, "only {taken}");
     assert!(matches!(bench.alarm("a", "door"), Err(AppendError::Full { cap_bytes: 65_536, .. })));
-    let mut node = NaiveNode::default();
     bench.drain(&mut node);
     assert_eq!(node.alarms.len(), taken);
 }
