@@ -72,6 +72,7 @@ pub struct SitePage {
 
 /// A gateway, as operators see it.
 #[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts about a gateway")]
 pub struct GatewayView {
     /// The gateway's name.
     pub name: GatewayName,

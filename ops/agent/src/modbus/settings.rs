@@ -55,7 +55,7 @@ impl LinkSettings {
                 ("timeout", value, _) => timeout = duration(value)?,
                 ("pause", value, _) => pause = duration(value)?,
                 ("confirm", "yes" | "no", Transport::RtuOverTcp(_) | Transport::Serial(..)) => {
-                    confirms = value == "yes"
+                    confirms = value == "yes";
                 }
                 ("baud", value, Transport::Serial(_, line)) => {
                     line.baud =

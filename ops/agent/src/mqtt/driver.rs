@@ -168,8 +168,6 @@ impl Session<'_, '_> {
         mut events: Vec<(TwinId, String, Value)>,
     ) -> anyhow::Result<()> {
         let agent = self.agent;
-        // The outbox would keep the events of an unregistered device for ever.
-        events.retain(|(twin, ..)| agent.gateway.link(twin) != TwinLink::NotRegistered);
         loop {
             if reports.is_empty() || agent.report_from_driver(reports.clone()).await.is_ok() {
                 reports.clear();

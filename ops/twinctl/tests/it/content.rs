@@ -79,8 +79,8 @@ async fn a_sealed_content_is_uploaded_served_backed_up_once_restored_and_recover
     succeed(&node, &["content", "put", "a page.html", "--public"]);
     let part = ask("GET", "262142-262146");
     assert!(part.starts_with("HTTP/1.1 206") && part.ends_with("\r\n\r\n23456"), "{part}");
-    assert!(part.contains("content-security-policy: sandbox") && part.contains("text/html"), "{part}");
-    assert!(ask("HEAD", "-7").contains("content-length: 7\r\n"));
+    assert!(part.contains("Content-Security-Policy: sandbox") && part.contains("text/html"), "{part}");
+    assert!(ask("HEAD", "-7").contains("Content-Length: 7\r\n"));
     assert!(ask("GET", "300000-").starts_with("HTTP/1.1 416"));
 
     let headers = format!("Authorization: Bearer {}\r\nContent-Length: 1\r\n", node.admin_token());

@@ -341,7 +341,6 @@ fn sites_and_gateways_are_shown_with_link_and_backlog() {
     assert_eq!(server.asked().line, "GET /api/v1/sites:summary?site=s");
     server.asked();
     server.asked();
-    server.asked();
     let asked = server.asked();
     assert_eq!((asked.line.as_str(), asked.body.as_str()), ("PUT /api/v1/sites/s", r#"{"enrolment":"open"}"#));
 }

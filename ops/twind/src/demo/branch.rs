@@ -103,7 +103,7 @@ impl Branch {
         let Some(fridge) = self.fridges.first() else { return Ok(None) };
         match self.scene {
             Scene::DeadController => {
-                self.gateway.declare(fridge, Availability::offline("no response to three polls"))?
+                self.gateway.declare(fridge, Availability::offline("no response to three polls"))?;
             }
             Scene::BrokenProbe => {
                 let reason = "the probe reads -3276.8";

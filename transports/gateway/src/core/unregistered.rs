@@ -173,7 +173,9 @@ impl GatewayCore {
     pub(super) fn cap_for(&self, drafts: &MessageDrafts, size_bytes: u64, cap_bytes: u64) -> u64 {
         let reduced = cap_bytes - self.refused_bytes_max();
         let is_suspect = |draft: &MessageDraft| {
-            draft.index().is_some_and(|index| self.twins[index as usize].has_unconfirmed_backlog())
+            let twin = draft.index().map(|index| &self.twins[index as usize]);
+            // A rule or a series reads a monitored device, so the cluster knows it.
+            twin.is_some_and(|twin| twin.has_unconfirmed_backlog() && !self.monitored.contains_key(&twin.id))
         };
         let is_reduced =
             self.held_bytes() + size_bytes > reduced && !drafts.are_alarms() && drafts.items.iter().all(is_suspect);

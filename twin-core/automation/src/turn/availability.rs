@@ -136,20 +136,19 @@ impl Turn<'_, '_> {
     fn watch_unknown_values(&mut self, is_decided: bool) {
         let stored = self.hooked.twin().availability();
         let mut unknown = stored.iter().flat_map(|stored| &stored.declared.unknown);
-        match unknown.find(|value| !value.was_valid && self.is_read(value)).cloned() {
-            Some(_) if self.open_alarm_at(AlarmSource::System, SENSOR_ALARM).is_some() => {}
-            Some(UnknownValue { path, reason, .. }) => {
-                if self.has_system_alarms() {
-                    let details =
-                        [("property".into(), dotted(&path).as_str().into()), ("reason".into(), reason.as_str().into())];
-                    let details = Value::Object(details.into());
-                    self.open_alarm(AlarmSource::System, SENSOR_ALARM, Severity::Major, details, self.hooked.now());
-                }
+        let Some(UnknownValue { path, reason, .. }) =
+            unknown.find(|value| !value.was_valid && self.is_read(value)).cloned()
+        else {
+            if is_decided || stored.is_some() {
+                self.clear_alarm(AlarmSource::System, SENSOR_ALARM, self.hooked.now());
             }
-            None if is_decided || stored.is_some() => {
-                self.clear_alarm(AlarmSource::System, SENSOR_ALARM, self.hooked.now())
-            }
-            None => {}
+            return;
+        };
+        if self.open_alarm_at(AlarmSource::System, SENSOR_ALARM).is_none() && self.has_system_alarms() {
+            let details =
+                [("property".into(), dotted(&path).as_str().into()), ("reason".into(), reason.as_str().into())];
+            let details = Value::Object(details.into());
+            self.open_alarm(AlarmSource::System, SENSOR_ALARM, Severity::Major, details, self.hooked.now());
         }
     }
 

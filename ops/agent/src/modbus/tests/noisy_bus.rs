@@ -132,7 +132,6 @@ impl NoisyBus {
             self.requests_since_loss = 0;
         }
         match fault {
-            None => {}
             Some(0) => self.send(at + stray_delay, &response),
             Some(1) => {
                 // Another unit's response, or this unit's response to another master.
@@ -142,7 +141,7 @@ impl NoisyBus {
                 self.send(now + stray_delay, &foreign);
             }
             Some(2) if self.is_rtu => response.insert(0, 0),
-            Some(2) => {}
+            None | Some(2) => {}
             Some(3) => {
                 let rest = response.split_off(self.rng.random_range(1..response.len()));
                 self.send(at, &response);
