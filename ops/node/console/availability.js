@@ -16,7 +16,7 @@ export const offlineNotice = twin => twin.availability?.state === 'offline' && h
 /** Replaces a reported value that the device cannot measure. @param {Twin} twin @param {string} pointer */
 export function unknownValue({ availability }, pointer) {
   const reason = availability?.unknown?.[pointer];
-  return reason === undefined ? undefined : h('span', { class: 'state' }, mark('probe'), h('span', 'unknown', h('small', reason)));
+  return reason === undefined ? undefined : h('span', { class: 'state' }, mark('probe'), h('span', 'unknown', h('br'), h('small', reason)));
 }
 
 /** Follows a reported value of a device that is offline. @param {Twin} twin */

@@ -101,7 +101,12 @@ pub(super) async fn set(agent: &Arc<Agent>, id: &TwinId, body: Option<Incoming>)
         Some(body) => read::<AvailabilityBody>(body).await?.check()?,
         None => Availability::default(),
     };
+    let is_withdrawal = availability.state().is_none();
     declare(agent, id, availability)?;
+    // A program cannot withdraw what a driver knows. The Modbus driver repeats its declarations anyway.
+    if is_withdrawal && let Some(device) = agent.twins.lock().by_id.get_mut(id).and_then(|twin| twin.mqtt.as_mut()) {
+        device.declare_again();
+    }
     if agent.gateway.link(id) == TwinLink::NotServed {
         return Err(not_served(id));
     }

@@ -19,7 +19,7 @@ use super::writes::{Desired, WriteStep, Writes};
 use crate::agent::Agent;
 use crate::limits::{MODBUS_HEARTBEAT, MODBUS_MISSES_MAX, TICK};
 use crate::subscriptions::{Notice, TwinPatterns};
-use crate::twins::{Object, ReportPatch};
+use crate::twins::{LocalTwin, Object, ReportPatch};
 
 struct DrivenUnit {
     unit: Arc<Unit>,
@@ -99,7 +99,14 @@ impl Driver {
         if let Reach::Dead(reason) | Reach::BehindDeadBus(reason) = &reach {
             values.lost();
             writes.lost();
-            self.agent.health.set_for_devices(&check_name(unit), Err(reason.clone()));
+            let is_deleted = self.agent.twins.lock().by_id.get(&unit.twin).is_some_and(LocalTwin::is_deleted);
+            if is_deleted {
+                // No twin can show this fault, so the box does.
+                let error = format!("its twin {} is gone, so edit the map; {reason}", unit.twin);
+                self.agent.health.set(&check_name(unit), Err(error));
+            } else {
+                self.agent.health.set_for_devices(&check_name(unit), Err(reason.clone()));
+            }
         }
         self.served.declare(&self.agent, (&self.bus, unit), reach, self.schedule.lease(index));
     }

@@ -32,6 +32,13 @@ pub(crate) struct Device {
     pub(super) declared: Option<Availability>,
 }
 
+impl Device {
+    /// Makes the next review declare the device's availability, even if it is unchanged.
+    pub(crate) fn declare_again(&mut self) {
+        self.declared = None;
+    }
+}
+
 /// The result of a periodic review.
 #[derive(Default)]
 pub(super) struct Review {

@@ -124,6 +124,15 @@ fn a_broken_probe_a_dead_unit_and_a_dead_bus_show_in_the_twins() {
 }
 
 #[test]
+fn a_dead_unit_whose_twin_is_gone_is_a_fault_of_the_box() {
+    let Some((_server, bridge, store)) = start() else { return };
+    bridge.kill(1);
+    until_availability(&store, "fridge", |availability| availability["state"] == "offline");
+    store.client().send(&Request::new(Method::DELETE, ApiPath::new("twins").segment("fridge").unwrap())).unwrap();
+    store.until_reported(BOX, |reported| reported["selfTest"]["boxFailures"].to_string().contains("fridge is gone"));
+}
+
+#[test]
 fn a_change_at_the_panel_stays_until_the_unit_itself_has_been_offline() {
     let Some((server, bridge, mut store)) = start() else { return };
     store.desire("fridge", json!({"setpoint": 4}));

@@ -111,7 +111,7 @@ impl Chain {
             _ if index + 1 == self.stores => Scene::Offline,
             2 => Scene::DoorOpen,
             6 => Scene::DeadController,
-            11 => Scene::BrokenProbe,
+            8 => Scene::BrokenProbe,
             _ => Scene::Healthy,
         };
         Ok(Branch { gateway, fridges, scene, seed: self.seed.wrapping_add(index as u64) })
