@@ -73,8 +73,8 @@ fn a_will_a_broken_probe_and_a_dead_broker_show_in_the_twins() {
     drop(broker);
     until_availability(&store, fridge, |found| found["cause"] == "MQTT broker");
     assert_eq!((&self_test()["ok"], &self_test()["boxFailures"]), (&json!(false), &json!([])));
-    assert_eq!(store.ask(&format!("DELETE /v1/twins/{fridge}/availability"), "").0, 204);
-    let local = || store.ask(&format!("GET /v1/twins/{fridge}"), "").1;
+    assert_eq!(store.ask("DELETE /v1/twins/s1-dairy%252Ffridge/availability", "").0, 204);
+    let local = || store.ask("GET /v1/twins/s1-dairy%252Ffridge", "").1;
     wait_for("the driver's declaration", local, |twin| twin["availability"]["cause"] == "MQTT broker");
     let _broker = start_broker();
     until_availability(&store, fridge, |found| found["state"] == "online");

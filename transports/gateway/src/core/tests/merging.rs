@@ -4,7 +4,7 @@ use twin_core::command::StateBody;
 use twin_core::ids::TwinId;
 use twin_core::provenance::ReportOrigin;
 
-use super::harness::Bench;
+use super::harness::{Bench, NaiveNode};
 use super::times::{deliver, observe};
 use crate::core::merging::MERGED_ALARM;
 use crate::outbox::body::Body;
@@ -22,6 +22,14 @@ fn gap_alarms(sent: &[(Body, twin_core::provenance::Provenance)]) -> usize {
 #[test]
 fn a_monitored_device_keeps_its_readings_while_others_can_be_merged() {
     let mut bench = with_monitored_fridge();
+    // Devices that no node has accepted may not fill the outbox.
+    for label in 0..5 {
+        bench.core.attach(&TwinId::new(&format!("label-{label}")).unwrap(), bench.now).unwrap();
+    }
+    bench.connect();
+    bench.commit();
+    bench.attach(&mut NaiveNode::default());
+    bench.core.disconnected();
     for n in 0..300 {
         bench.report("fridge", "temperature", n).unwrap();
         for label in 0..5 {
