@@ -103,7 +103,8 @@ impl Health {
 
     async fn total_problems(&self, counts: &CellCounts) -> Result<ProblemTotals, Refusal> {
         let alarms = self.open_alarms(None).await;
-        let (mut totals, mut after) = (ProblemTotals::new(), None);
+        let mut totals = ProblemTotals::new();
+        let mut after = None;
         loop {
             let page = self.cell.sites().sites_of_copy(after, SITES_PAGE).await?;
             for problems in self.assess(&page.sites, Some(counts), alarms.as_ref()).await? {

@@ -54,7 +54,8 @@ impl Driver for Watch {
 impl Watch {
     async fn check_all_sites(&self) -> Result<(), Refusal> {
         let cell = &self.health.cell;
-        let (mut after, mut is_prepared) = (None, false);
+        let mut after = None;
+        let mut is_prepared = false;
         loop {
             let page = cell.sites().sites_of_copy(after, SITES_PAGE).await?;
             for (site, box_faults) in page.sites.iter().zip(self.health.box_faults(&page.sites).await?) {

@@ -137,8 +137,10 @@ mod tests {
 
     /// Plays one reading a second, `x` for an invalid one, and returns the seconds at which the alarm is raised or cleared.
     fn alarms(readings: &str) -> Vec<(usize, bool)> {
-        let (mut faults, start) = (Faults::default(), Instant::now());
-        let (mut had_value, mut alarms) = (false, Vec::new());
+        let mut faults = Faults::default();
+        let start = Instant::now();
+        let mut had_value = false;
+        let mut alarms = Vec::new();
         for (second, reading) in readings.chars().enumerate() {
             let now = start + Duration::from_secs(second as u64);
             if reading == 'x' {

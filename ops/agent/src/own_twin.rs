@@ -59,7 +59,9 @@ impl Drivers {
                 self.report_maps().await;
                 continue;
             }
-            let (id, version, applied) = (&agent.own_id, Version::new(version), self.apply(maps, Maps::parse).await);
+            let id = &agent.own_id;
+            let version = Version::new(version);
+            let applied = self.apply(maps, Maps::parse).await;
             let answered = match &applied {
                 Ok(is_new) => {
                     if *is_new && let Err(error) = tokio::task::block_in_place(|| agent.file.save_maps(&self.maps)) {

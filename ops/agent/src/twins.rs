@@ -250,7 +250,8 @@ impl LocalTwins {
         let twin = self.served(id);
         twin.is_heard |= patch.origin == ReportOrigin::Device;
         if patch.origin == ReportOrigin::Device && (twin.faults.is_some() || !patch.unknown.is_empty()) {
-            let (faults, now) = (twin.faults.get_or_insert_default(), Instant::now());
+            let faults = twin.faults.get_or_insert_default();
+            let now = Instant::now();
             faults.valid(&patch.values, now);
             for (path, reason) in &patch.unknown {
                 faults.invalid(path, reason, lookup(&twin.reported, path).is_some(), now);

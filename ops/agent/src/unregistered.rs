@@ -110,7 +110,8 @@ mod tests {
 
     #[test]
     fn the_first_refused_devices_keep_their_places_and_further_ones_are_ignored() {
-        let (devices, now) = (Unregistered::default(), Instant::now());
+        let devices = Unregistered::default();
+        let now = Instant::now();
         assert_eq!(devices.select_surplus(refused(0..UNREGISTERED_MAX), now), []);
         assert_eq!(devices.select_surplus(refused((0..=UNREGISTERED_MAX).rev()), now), [id(UNREGISTERED_MAX)]);
         assert_eq!([0, UNREGISTERED_MAX, 999].map(|number| devices.ignores(&id(number))), [false, true, false]);
@@ -119,7 +120,8 @@ mod tests {
 
     #[test]
     fn ignored_devices_are_tried_again_after_a_while_and_when_the_site_has_a_new_twin() {
-        let (devices, now) = (Unregistered::default(), Instant::now());
+        let devices = Unregistered::default();
+        let now = Instant::now();
         devices.select_surplus(vec![(id(1), false)], now);
         assert!(devices.ignores(&id(1)));
         devices.select_surplus(Vec::new(), now + IGNORED_FOR);

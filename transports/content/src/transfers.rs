@@ -53,7 +53,8 @@ pub(crate) async fn run(shared: Arc<CacheShared>) {
     let (mut session, mut polled_at, mut is_woken) = (None, Instant::now(), false);
     let mut review_at = Instant::now();
     loop {
-        let (current, now) = (shared.gateway.session(), Instant::now());
+        let current = shared.gateway.session();
+        let now = Instant::now();
         if current != session {
             (session, is_woken, transfers.route) = (current, true, None);
         }

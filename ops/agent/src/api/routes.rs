@@ -218,7 +218,8 @@ impl Api {
     }
 
     async fn read_twin(&self, id: &TwinId, is_fresh: bool) -> Result<Response, Problem> {
-        let (online, link) = (self.agent.get().filter(|agent| agent.gateway.session().is_some()), self.link(id));
+        let online = self.agent.get().filter(|agent| agent.gateway.session().is_some());
+        let link = self.link(id);
         let mut twin = if is_fresh {
             let view = online.ok_or(twin_gateway::GetError::NotConnected)?.gateway.get(id).await?;
             let parts = || Ok((json!(view.desired()?), view.desired_version()?.get(), json!(view.reported()?)));

@@ -4,7 +4,8 @@ use crate::stored::tests::{created, without_files};
 
 #[test]
 fn eviction_takes_the_least_recently_used_and_spares_what_is_in_use() {
-    let (dir, mut state) = (tempfile::tempdir().unwrap(), CacheState::default());
+    let dir = tempfile::tempdir().unwrap();
+    let mut state = CacheState::default();
     let [named, open, pinned, used, unused] = [1, 2, 3, 4, 5].map(|byte| {
         let stored = created(dir.path(), &[byte]);
         let id = stored.id;
@@ -27,7 +28,9 @@ fn eviction_takes_the_least_recently_used_and_spares_what_is_in_use() {
 
 #[test]
 fn misses_are_bounded_and_wait_behind_named_contents() {
-    let (mut state, now, twin) = (CacheState::default(), Instant::now(), TwinId::new("t").unwrap());
+    let mut state = CacheState::default();
+    let now = Instant::now();
+    let twin = TwinId::new("t").unwrap();
     let id = |number: usize| ContentId::new([number as u8; 32]);
     (0..REQUESTS_MAX).try_for_each(|number| state.request(id(number), now)).unwrap();
     assert!(state.request(id(99), now).is_err());

@@ -49,11 +49,13 @@ impl SiteSummaries {
 impl CachedSummary {
     /// Summarizes the sites anew, unless that was done lately with these counts.
     async fn renew(&mut self, rest: &RestState, counts: Option<&CellCounts>) -> Result<(), HttpProblem> {
-        let (now, counted_at) = (rest.clock.monotonic(), counts.map(|counts| counts.at));
+        let now = rest.clock.monotonic();
+        let counted_at = counts.map(|counts| counts.at);
         if self.counted_at == counted_at && self.made.is_some_and(|made| now.saturating_sub(made) < SUMMARY_INTERVAL) {
             return Ok(());
         }
-        let (health, at) = (rest.cluster.cell.feature::<Health>(), rest.clock.wall());
+        let health = rest.cluster.cell.feature::<Health>();
+        let at = rest.clock.wall();
         let mut sites = Vec::new();
         let mut page = rest.cluster.cell.sites().sites(None, SITES_PART).await?;
         let alarms = health.open_alarms(None).await;
