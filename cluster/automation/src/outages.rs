@@ -28,7 +28,7 @@ record! {
         due: SiteTime,
         alarm_at: WallTime,
         devices: u64,
-        /// The first devices. The outage ends when all of these have left it.
+        /// The first devices.
         named: Vec<TwinId>,
     }
 }
@@ -97,7 +97,7 @@ impl Batch<'_> {
                 let outage = &mut row.outages[at];
                 outage.devices = outage.devices.saturating_sub(1);
                 outage.named.retain(|named| named != twin);
-                if outage.named.is_empty() {
+                if outage.devices == 0 {
                     row.outages.remove(at);
                     if let Some(open) = row.open_at(AlarmSource::System, &name) {
                         self.clear_site_alarm(site, &mut row, open, Stamp { at: left_at, by: None });
@@ -120,10 +120,12 @@ impl Batch<'_> {
         }
     }
 
-    /// Postpones an outage's alarm after an operator has cleared it.
+    /// Postpones an outage's alarm after an operator has cleared it. Ends an outage whose named devices have all returned, since a
+    /// recovery may have lost the twins of the others.
     pub(crate) fn rearm_outage(&mut self, site: &SiteId, row: &mut SiteAlarms, cleared: &Alarm) {
-        let is_cleared = |outage: &&mut Outage| cleared.source == AlarmSource::System && outage.name == cleared.name;
-        if let Some(outage) = row.outages.iter_mut().find(is_cleared) {
+        let is_cleared = |outage: &Outage| cleared.source == AlarmSource::System && outage.name == cleared.name;
+        row.outages.retain(|outage| !is_cleared(outage) || !outage.named.is_empty());
+        if let Some(outage) = row.outages.iter_mut().find(|outage| is_cleared(outage)) {
             outage.due = self.runtime.site_time(site).plus(OFFLINE_ALARM_MS);
             outage.alarm_at =
                 WallTime::new(self.runtime.context.clock.wall().get().saturating_add_unsigned(OFFLINE_ALARM_MS));

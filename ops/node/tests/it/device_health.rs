@@ -116,9 +116,15 @@ async fn a_dead_bus_is_one_alarm_that_names_its_devices_unless_the_site_has_swit
         "29 devices are offline because Modbus bus cold is down: connection refused"
     );
 
-    for fridge in &fridges {
+    // The alarm lasts until the last device returns, even one that it does not name.
+    let is_named = |fridge: &TwinId| alarm["details"]["devices"].to_string().contains(fridge.as_str());
+    let last = fridges.iter().rfind(|fridge| !is_named(fridge)).unwrap();
+    for fridge in fridges.iter().filter(|fridge| *fridge != last) {
         store.gateway.declare(fridge, Availability::polled(LEASE)).unwrap();
+        store.until(&format!("twins/{fridge}"), |twin| twin["availability"]["state"] == "polled");
     }
+    assert_eq!(members(&store.client.get("alarms").json()["items"], "name"), ["modbus-bus-cold-offline"]);
+    store.gateway.declare(last, Availability::polled(LEASE)).unwrap();
     open_alarms(&store, &[]);
     assert_eq!(members(&store.client.get("alarms?state=cleared").json()["items"], "name"), ["modbus-bus-cold-offline"]);
     store.world.node.shutdown().await;

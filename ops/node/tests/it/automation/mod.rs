@@ -2,6 +2,7 @@
 
 mod behaviours;
 mod cells;
+mod dead_bus;
 mod outages;
 mod servers;
 mod sinks;
