@@ -13,6 +13,7 @@ use twin_gateway::{
     Gateway, Observation, Path, Refusal, Report, ReportError, ReportOrigin, SiteId, SourcePosition, TwinId, TwinLink,
 };
 
+use crate::availability::serve_again;
 use crate::behaviour_code::CodeCache;
 use crate::behaviours::Behaviours;
 use crate::contents::Contents;
@@ -63,7 +64,7 @@ impl Agent {
     ) -> anyhow::Result<Arc<Self>> {
         let TwinReader { own_id, twins, subscriptions } = reader.clone();
         for (id, twin) in &mut twins.lock().by_id {
-            if !twin.is_deleted() {
+            if !twin.is_deleted() && !twin.is_unmapped {
                 gateway.attach(id)?;
             }
             gateway.set_monitored(id, twin.is_monitored)?;
@@ -101,6 +102,7 @@ impl Agent {
         self.gateway.attach(id)?;
         self.unregistered.stop_ignoring(id);
         let mut twins = self.twins.lock();
+        serve_again(self, &mut twins, id);
         if !std::mem::replace(&mut twins.served(id).is_requested, true) {
             twins.unsaved.insert(id.clone());
         }
@@ -160,6 +162,7 @@ impl Agent {
             if patch.origin != ReportOrigin::Retained && id != self.own_id {
                 self.behaviours.post_report(&twins, &id, &patch.values);
             }
+            serve_again(self, &mut twins, &id);
             twins.note_report(&id, patch);
         }
         Ok(())
@@ -382,6 +385,10 @@ impl Agent {
         let (mut twins, mut changed) = (self.twins.lock(), Vec::new());
         let LocalTwins { by_id, site, .. } = &mut *twins;
         for (id, twin) in by_id {
+            // Checked at each tick, since the clearing of a sensor fault attaches the device again.
+            if twin.is_unmapped && self.gateway.link(id) != TwinLink::NotServed {
+                self.gateway.detach(id);
+            }
             let is_withheld = match self.gateway.link(id) {
                 _ if twin.is_obsolete() => true,
                 TwinLink::Conflict { .. } | TwinLink::NotRegistered => true,

@@ -1,5 +1,6 @@
 //! Passes the availability and the sensor faults of devices to the gateway, and keeps them across restarts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -36,10 +37,40 @@ pub(crate) fn declare_with(
         return Ok(());
     }
     agent.gateway.declare(id, availability.clone())?;
+    if availability.state().is_some() {
+        serve_again(agent, &mut twins, id);
+    }
     if remember(twins.served(id), &availability, unsettles) {
         twins.unsaved.insert(id.clone());
     }
     Ok(())
+}
+
+/// Stops serving the devices that have `left` a driver's maps and that no driver covers now, so that their twins do not look connected.
+pub(crate) fn follow_maps(agent: &Agent, left: Vec<TwinId>, polled: &BTreeSet<TwinId>) {
+    let mut twins = agent.twins.lock();
+    for id in left {
+        twins.served(&id).is_unmapped = true;
+        twins.unsaved.insert(id);
+    }
+    let mapped =
+        twins.by_id.iter().filter(|(id, twin)| twin.is_unmapped && (twin.mqtt.is_some() || polled.contains(id)));
+    for id in mapped.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+        serve_again(agent, &mut twins, &id);
+    }
+}
+
+/// Serves a device again that had left the maps.
+pub(crate) fn serve_again(agent: &Agent, twins: &mut LocalTwins, id: &TwinId) {
+    let Some(twin) = twins.by_id.get_mut(id).filter(|twin| twin.is_unmapped) else { return };
+    twin.is_unmapped = false;
+    if !twin.is_deleted()
+        && agent.gateway.link(id) == TwinLink::NotServed
+        && let Err(error) = agent.gateway.attach(id)
+    {
+        agent.health.unreadable(id.as_str(), &error.to_string());
+    }
+    twins.unsaved.insert(id.clone());
 }
 
 /// Keeps the part of a declaration that outlasts a restart. Returns whether a save is due.

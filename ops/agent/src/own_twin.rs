@@ -18,7 +18,7 @@ use crate::maps::{LocalPermissions, Maps};
 use crate::mqtt::Broker;
 use crate::subscriptions::TwinPatterns;
 use crate::twins::{Object, ReportPatch};
-use crate::{modbus, mqtt};
+use crate::{availability, modbus, mqtt};
 
 /// The running drivers.
 pub(crate) struct Drivers {
@@ -107,10 +107,11 @@ impl Drivers {
         let maps = parse(&desired, self.agent.site.as_str())?;
         maps.check_permitted(&self.permissions)?;
         self.tasks.shutdown().await;
-        self.modbus.follow(&self.agent, &maps.buses);
+        let mut left = self.modbus.follow(&self.agent, &maps.buses);
         self.agent.health.forget("mqtt ");
-        mqtt::follow_rules(&self.agent, &maps.rules);
+        left.extend(mqtt::follow_rules(&self.agent, &maps.rules));
         let polled = maps.buses.iter().flat_map(|bus| &bus.units).map(|unit| unit.twin.clone()).collect();
+        availability::follow_maps(&self.agent, left, &polled);
         tracing::info!(buses = maps.buses.len(), topics = maps.rules.len(), "starting the Modbus and MQTT drivers");
         for bus in maps.buses {
             let driver = modbus::drive(Arc::clone(&self.agent), self.modbus.clone(), bus);

@@ -83,6 +83,9 @@ pub(crate) struct LocalTwin {
     /// A program or a map has named the device, so it is kept however many devices the node refuses.
     #[serde(default = "requested_before_upgrade")]
     pub(crate) is_requested: bool,
+    /// The device has left the maps, and is not served until a driver or a program has something to say about it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unmapped: bool,
     /// A cache of what was reported through this box.
     pub(crate) reported: Object,
     /// For each MQTT topic pattern, the placeholders under which the device was heard.

@@ -9,6 +9,10 @@ export function offlineReason({ availability }) {
   return [availability.cause && `${availability.cause} is down`, availability.reason].filter(Boolean).join(': ');
 }
 
+/** Online or offline, with the reason unless the gateway has declared one. @param {Twin} twin */
+export const connectionText = ({ connectionState, availability }) => connectionState === 'Connected' ? 'Online'
+  : availability?.state === 'offline' ? 'Offline' : 'Offline (no connected gateway serves it)';
+
 /** @param {Twin} twin */
 export const offlineNotice = twin => twin.availability?.state === 'offline' && h('div', { class: 'reason' }, mark('dead'),
   h('div', h('p', h('strong', `Offline since ${when(twin.availability.since)}`)), h('p', offlineReason(twin))));

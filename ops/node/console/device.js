@@ -1,6 +1,6 @@
 // A device: its desired and reported properties, charts, alarms, reminders and history, and method calls.
 import { alarmDetails, alarmTable } from './alarms.js';
-import { ageOfValues, offlineNotice, unknownValue } from './availability.js';
+import { ageOfValues, connectionText, offlineNotice, unknownValue } from './availability.js';
 import { chart } from './timeline.js';
 import { isLive } from './live.js';
 import { Refusal, ask, get, may, ownStore, path } from './node.js';
@@ -62,7 +62,7 @@ export const device = {
       h('h1', typeof tags.title === 'string' && tags.title ? [tags.title, ' ', h('small', id)] : id, criticalHeadline(data.openAlarms, false)),
       h('p', { class: 'lead' }, open.length ? `${open.length} of ${desired.size} desired ${desired.size === 1 ? 'property' : 'properties'} not applied. ${reasons[open[0].state] ?? ''} `
         : desired.size ? 'In sync. ' : 'No desired properties. ',
-        'Store: ', storeLink(twin.site), twin.connectionState === 'Connected' ? '. Online' : '. Offline',
+        'Store: ', storeLink(twin.site), `. ${connectionText(twin)}`,
         twin.lastActivityTime ? `, last active ${when(twin.lastActivityTime)}.` : ', no activity yet.'),
       offlineNotice(twin),
       data.openAlarms.length > 0 && section('Open alarms', alarmTable(data.openAlarms, visit.again)),

@@ -53,7 +53,8 @@ pub(crate) struct ServedTwins(Arc<Mutex<HashMap<TwinId, ServedTwin>>>);
 
 impl ServedTwins {
     /// Takes new maps while no driver runs. Withdraws the declarations, faults and checks that the maps no longer cover, and keeps the rest.
-    pub(crate) fn follow(&self, agent: &Agent, buses: &[Bus]) {
+    /// Returns the twins that have left the maps.
+    pub(crate) fn follow(&self, agent: &Agent, buses: &[Bus]) -> Vec<TwinId> {
         let units = || buses.iter().flat_map(|bus| &bus.units);
         let mut served = self.0.lock();
         let previous = std::mem::take(&mut *served);
@@ -62,6 +63,7 @@ impl ServedTwins {
             twin.parts.insert(unit.name.clone(), Part::Undecided);
             twin.properties.extend(unit.registers().map(|register| register.property.clone()));
         }
+        let mut left = Vec::new();
         for (id, before) in previous {
             let after = served.get(&id);
             let is_dropped = |key: &str| {
@@ -72,6 +74,7 @@ impl ServedTwins {
             }
             if after.is_none() {
                 declare(agent, &id, Availability::default());
+                left.push(id);
             }
         }
         agent.health.expect_only("modbus ", units().map(check_name).collect());
@@ -79,6 +82,7 @@ impl ServedTwins {
         if let Err(error) = check_twins(buses) {
             agent.health.set("modbus maps", Err(error));
         }
+        left
     }
 
     /// A unit's reach under the previous maps, or before the agent restarted.

@@ -22,8 +22,8 @@ use crate::twins::ReportPatch;
 
 const CHECK: &str = "mqtt broker";
 
-/// Applies new rules to the devices, while no driver runs. The availability of those that have left the maps is withdrawn.
-pub(crate) fn follow_rules(agent: &Agent, rules: &[Rule]) {
+/// Applies new rules to the devices, while no driver runs. Returns those that have left the maps, whose availability is withdrawn.
+pub(crate) fn follow_rules(agent: &Agent, rules: &[Rule]) -> Vec<TwinId> {
     for rule in rules.iter().filter(|rule| rule.restart.is_none()) {
         // A device with fixed topics can get commands before it is heard. Serving a known one again would recreate a deleted twin.
         if let Some(twin) = rule.fixed_twin().filter(|twin| *twin != agent.own_id).filter(|twin| {
@@ -34,11 +34,12 @@ pub(crate) fn follow_rules(agent: &Agent, rules: &[Rule]) {
         }
     }
     let left = roster::follow(rules, &mut agent.twins.lock());
-    for id in left {
-        if let Err(error) = declare(agent, &id, Availability::default()) {
+    for id in &left {
+        if let Err(error) = declare(agent, id, Availability::default()) {
             tracing::warn!(twin = %id, %error, "failed to withdraw the availability of a device that has left the maps");
         }
     }
+    left
 }
 
 /// Never returns. `polled` are the twins of Modbus units.

@@ -84,9 +84,14 @@ fn start() -> Option<(Server, Bridge, Store)> {
 /// Returns the whole twin.
 #[track_caller]
 fn until_availability(store: &Store, id: &str, accept: impl Fn(&Value) -> bool) -> Value {
+    until_twin(store, id, |twin| accept(&twin["availability"]))
+}
+
+#[track_caller]
+fn until_twin(store: &Store, id: &str, accept: impl Fn(&Value) -> bool) -> Value {
     let client = store.client();
     let request = Request::new(Method::GET, ApiPath::new("twins").segment(id).unwrap());
-    wait_for(id, || client.send(&request).unwrap().json::<Value>().unwrap(), |twin| accept(&twin["availability"]))
+    wait_for(id, || client.send(&request).unwrap().json::<Value>().unwrap(), accept)
 }
 
 #[test]
@@ -121,6 +126,24 @@ fn a_broken_probe_a_dead_unit_and_a_dead_bus_show_in_the_twins() {
     store.desire(BOX, json!({"modbus": {"units": {"fridge": null}}}));
     until_availability(&store, "fridge", Value::is_null);
     store.until_reported(BOX, |reported| reported["selfTest"]["ok"] == true);
+}
+
+#[test]
+fn a_device_that_leaves_the_maps_is_disconnected_until_a_program_or_a_map_serves_it() {
+    let Some((_server, bridge, mut store)) = start() else { return };
+    let is = |state: &'static str| move |twin: &Value| twin["connectionState"] == state;
+    store.desire(BOX, json!({"modbus": {"units": {"fridge": null, "meter": null}}}));
+    until_twin(&store, "fridge", is("Disconnected"));
+    until_twin(&store, "meter", is("Disconnected"));
+    // The response comes after a save.
+    store.ask("PUT /v1/twins/other/availability", r#"{"state": "online"}"#);
+    store.restart_agent();
+    assert_eq!(store.ask("PATCH /v1/twins/meter/reported", r#"{"volts": 1}"#).0, 202);
+    store.until_reported("meter", |reported| reported["volts"] == 1);
+    assert_eq!(until_twin(&store, "fridge", |_| true)["connectionState"], "Disconnected");
+    until_twin(&store, "meter", is("Connected"));
+    store.desire(BOX, bridge.maps());
+    until_twin(&store, "fridge", is("Connected"));
 }
 
 #[test]
