@@ -43,6 +43,7 @@ mod passengers;
 mod process;
 mod refusals;
 mod relay;
+mod released_agent;
 mod replay;
 mod replayed;
 mod restored;

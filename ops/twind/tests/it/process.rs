@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::UdpSocket;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use serde_json::Value;
 use twin_client::{ApiPath, Client, EventConnection, Method, Request};
 use twin_testkit::blocking::until;
 use twin_testkit::ports::free_local;
+use twin_visible_skip::skipped;
 
 use crate::door::RestEndpoint;
 
@@ -20,6 +21,16 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The `twind` of this build.
 pub fn program() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_twind"))
+}
+
+/// The folder with the programs of an earlier release. Reports the test as skipped if there is none.
+pub fn released_programs(commit: &str) -> Option<PathBuf> {
+    let folder = std::env::var_os("TWINMESH_RELEASED").map(|folder| Path::new(&folder).join(commit));
+    let folder = folder.filter(|folder| folder.is_dir());
+    if folder.is_none() {
+        skipped(&format!("release {commit}: TWINMESH_RELEASED names no folder that `.ci/released` has built it in"));
+    }
+    folder
 }
 
 pub fn twind(args: &[&str]) -> Command {

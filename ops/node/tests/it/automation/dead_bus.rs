@@ -6,7 +6,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Availability, Gateway, Options};
-use twin_node::{Node, NodeOptions, RestoreOptions, restore};
+use twin_node::restore::{RestoreOptions, restore};
+use twin_node::{Node, NodeOptions};
 
 use crate::cells::{add_gateway, answered, put, three_with};
 use crate::cells_moves::move_to;

@@ -6,11 +6,10 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
-use twin_visible_skip::skipped;
 
 use super::reporting::addresses;
 use super::three::{Three, answer};
-use crate::process::program;
+use crate::process::{program, released_programs};
 use crate::simulator::Simulator;
 
 /// Rows that a recording grows by in each step.
@@ -29,15 +28,7 @@ const WITH_CELLS: Release = Release { commit: "d45e8361", supports_cells: true }
 impl Release {
     /// The folder with the release's programs. Reports the test as skipped if there is none.
     fn programs(self) -> Option<PathBuf> {
-        let folder = std::env::var_os("TWINMESH_RELEASED").map(|folder| Path::new(&folder).join(self.commit));
-        let folder = folder.filter(|folder| folder.is_dir());
-        if folder.is_none() {
-            skipped(&format!(
-                "release {}: TWINMESH_RELEASED names no folder that `.ci/released` has built it in",
-                self.commit
-            ));
-        }
-        folder
+        released_programs(self.commit)
     }
 }
 

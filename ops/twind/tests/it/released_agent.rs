@@ -1,0 +1,117 @@
+//! The first released agent with this build's node, and this build's agent with that release's node. Each is then upgraded with a backlog.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
+use twin_testkit::ports::free_local;
+
+use crate::process::{Twind, program, released_programs};
+use crate::simulator::built;
+
+const RELEASE: &str = "d63ce038";
+const BACKLOG: u64 = 20;
+
+/// An agent's process, which is killed when this is dropped.
+struct Agent<'a> {
+    child: Child,
+    folder: &'a Path,
+}
+
+impl<'a> Agent<'a> {
+    fn start(program: &Path, folder: &'a Path, node: &str) -> Self {
+        let mut command = Command::new(program);
+        command.args(["--credentials", "box.json", "--state-dir", "state", "--content-listen", "", "--nodes", node]);
+        let mut child = command.current_dir(folder).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut ready = String::new();
+        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut ready).unwrap();
+        assert!(ready.contains("ready"), "{ready}");
+        Self { child, folder }
+    }
+
+    /// Sends a request to the local API, and returns the whole response, which must be a success.
+    fn ask(&self, request: &str, body: &str) -> String {
+        let mut stream = UnixStream::connect(self.folder.join("state/agent.sock")).unwrap();
+        write!(stream, "{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        assert_eq!(&response[9..10], "2", "{request}: {response}");
+        response
+    }
+
+    fn report(&self, temperature: u64) {
+        self.ask("PATCH /v1/twins/fridge/reported", &json!({ "temperature": temperature }).to_string());
+    }
+
+    fn until_desired(&self, text: &str) {
+        wait_for(text, || self.ask("GET /v1/twins/fridge", ""), |twin| twin.contains(text));
+    }
+}
+
+impl Drop for Agent<'_> {
+    fn drop(&mut self) {
+        drop((self.child.kill(), self.child.wait()));
+    }
+}
+
+fn until_fridge(node: &Twind, accept: impl Fn(&Value) -> bool) -> Value {
+    wait_for("the fridge's twin", || node.request("GET", "twins/fridge", None).1, accept)
+}
+
+/// Runs a store rule on these two programs, and then upgrades both during an outage. `meanwhile` runs before the outage.
+fn work_together_and_upgrade(twind: &Path, twin_agent: &Path, meanwhile: impl Fn(&Agent<'_>)) {
+    let folder = tempfile::tempdir().unwrap();
+    let quic = free_local().to_string();
+    let start_node = |twind: &Path| Twind::start_program(twind, &folder.path().join("data"), &quic, &[], Stdio::null());
+    let node = start_node(twind);
+    let put = |path: &str, body: Value| {
+        let (status, response) = node.request("PUT", path, Some(body));
+        assert!(status < 300, "{path}: {response}");
+    };
+    put("sites/store", json!({}));
+    put("twins/fridge", json!({"site": "store", "desired": {"setpoint": 4}}));
+    put("rules/warm", json!({"when": "properties.reported.temperature > 8", "alarm": {}, "run": "store"}));
+    std::fs::write(folder.path().join("box.json"), node.client().add_gateway("store", "box").unwrap()).unwrap();
+    let agent = Agent::start(twin_agent, folder.path(), &quic);
+    agent.report(9);
+    agent.until_desired(r#""setpoint":4"#);
+    let open_alarms = |node: &Twind| node.request("GET", "alarms?twin=fridge", None).1["items"].take();
+    wait_for("the store rule's alarm", || open_alarms(&node), |open| open[0]["name"] == "warm");
+    meanwhile(&agent);
+    agent.report(10);
+    let before = until_fridge(&node, |twin| twin["properties"]["reported"]["temperature"] == 10);
+
+    node.kill();
+    for temperature in 11..11 + BACKLOG {
+        agent.report(temperature);
+    }
+    drop(agent);
+    let agent = Agent::start(&built("twin-agent"), folder.path(), &quic);
+    agent.until_desired(r#""setpoint":4"#);
+    let node = start_node(program());
+    let after = until_fridge(&node, |twin| twin["properties"]["reported"]["temperature"] == 10 + BACKLOG);
+    let version = |twin: &Value| twin["properties"]["reported"]["$version"].as_u64().unwrap();
+    assert_eq!(version(&after), version(&before) + BACKLOG);
+    assert_eq!(open_alarms(&node)[0]["name"], "warm");
+    agent.report(4);
+    wait_for("the alarm clears", || open_alarms(&node), |open| *open == json!([]));
+    node.kill();
+}
+
+#[test]
+fn a_released_agent_works_with_this_node_and_keeps_its_twins_and_outbox_in_an_upgrade() {
+    let Some(released) = released_programs(RELEASE) else { return };
+    work_together_and_upgrade(program(), &released.join("twin-agent"), |_| {});
+}
+
+#[test]
+fn this_agent_works_with_a_released_node_although_it_declares_availability() {
+    let Some(released) = released_programs(RELEASE) else { return };
+    let declare = |agent: &Agent<'_>| {
+        agent.ask("PUT /v1/twins/fridge/availability", r#"{"state": "online"}"#);
+    };
+    work_together_and_upgrade(&released.join("twind"), &built("twin-agent"), declare);
+}
