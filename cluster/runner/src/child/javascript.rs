@@ -10,6 +10,7 @@ use rquickjs::function::Rest;
 use rquickjs::{Coerced, Context, Ctx, Error, Function, Object, Runtime, Value};
 
 use super::log::Log;
+use super::output::to_json;
 use super::watchdog::cpu_time;
 use crate::failure::{FailureKind, Fault};
 use crate::limits::{MEMORY_BYTES_MAX, OUTPUT_BYTES_MAX, STACK_BYTES_MAX, TEXT_BYTES_MAX, TURN_CPU_MAX};
@@ -19,6 +20,22 @@ type BuiltIns = (Date, Eval, Json, MapSet, Promise, RegExp, TypedArrays);
 
 /// The script's name in stack traces.
 const FILE_NAME: &str = "<behaviour>";
+
+/// Makes the locale-sensitive methods throw if they get a locale or options, which QuickJS would ignore.
+const LOCALE_GUARD: &str = r"
+for (const [sample, first, ...names] of [
+  [new Date(0), 0, 'toLocaleString', 'toLocaleDateString', 'toLocaleTimeString'],
+  [0, 0, 'toLocaleString'], [0n, 0, 'toLocaleString'], [[], 0, 'toLocaleString'], [Uint8Array.prototype, 0, 'toLocaleString'],
+  ['', 0, 'toLocaleLowerCase', 'toLocaleUpperCase'], ['', 1, 'localeCompare'],
+]) for (const name of names) {
+  const original = sample[name];
+  Object.getPrototypeOf(sample)[name] = function (...values) {
+    if (values.slice(first).some(value => value !== undefined)) {
+      throw new RangeError(`${name} supports no locale and no options such as timeZone; dates are in UTC`);
+    }
+    return original.apply(this, values);
+  };
+}";
 
 /// Hands each turn an unused runtime. Creating and freeing one costs more than a small script's turn, so both happen between turns.
 pub(super) struct Interpreter {
@@ -76,6 +93,10 @@ impl Interpreter {
 }
 
 fn evaluate<'js>(ctx: &Ctx<'js>, source: &[u8]) -> Result<Function<'js>, Fault> {
+    // Most scripts name none of these methods, and save the time.
+    if source.windows(5).any(|part| part == b"ocale") {
+        ctx.eval::<Value<'_>, _>(LOCALE_GUARD).map_err(|error| caught(ctx, error))?;
+    }
     let mut options = EvalOptions::default();
     options.filename = Some(FILE_NAME.to_owned());
     ctx.eval_with_options::<Value<'_>, _>(source, options).map_err(|error| caught(ctx, error))?;
@@ -112,10 +133,8 @@ fn call<'js>(ctx: &Ctx<'js>, turn: &Function<'js>, input: &[u8]) -> Result<Vec<u
             "the script's function `turn` returned a promise; async functions are not supported",
         ));
     }
-    let Some(json) = ctx.json_stringify(output).map_err(failed)? else {
-        return Err(Fault::new(FailureKind::Exception, "the output is not JSON"));
-    };
-    let json = json.to_string().map_err(failed)?;
+    let json = to_json(ctx, output).map_err(failed)?;
+    let json = json.map_err(|why| Fault::new(FailureKind::Exception, format!("the output is not JSON: {why}")))?;
     if json.len() > OUTPUT_BYTES_MAX {
         return Err(Fault::output_too_large(json.len()));
     }

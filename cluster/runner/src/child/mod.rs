@@ -3,6 +3,7 @@
 mod confine;
 mod javascript;
 mod log;
+mod output;
 mod serve;
 mod wasm;
 mod watchdog;

@@ -89,6 +89,62 @@ async fn exceptions_name_the_script_and_line() {
 }
 
 #[tokio::test]
+async fn a_value_that_json_cannot_hold_fails_the_turn_with_its_path() {
+    let mut runner = runner();
+    for (value, expected) in [
+        ("2.49 * undefined", " is NaN"),
+        ("1 / 0", " is Infinity"),
+        ("[1, { a: 1 }, { b: -1 / 0 }]", ".2.b is -Infinity"),
+        ("new Number(NaN)", " is NaN"),
+        ("{ toJSON: () => NaN }", " is NaN"),
+        ("new Date('tomorrow')", " is an invalid date"),
+        ("new Set([1])", " is of type Set"),
+        ("new Map()", " is of type Map"),
+        ("/a/", " is of type RegExp"),
+        ("new Error('a')", " is of type Error"),
+        ("new Uint8Array(1)", " is of type Uint8Array"),
+        ("Promise.resolve(1)", " is of type Promise"),
+        ("Math.round", " is of type Function"),
+        ("Symbol()", " is of type Symbol"),
+        ("1n", " is of type BigInt"),
+    ] {
+        let code =
+            turn_with(&format!("return {{ state: {{ a: [] }}, desired: {{ b: {{}}, price: {value}, c: NaN }} }}"));
+        let failed = failure(&mut runner, &code).await;
+        assert_eq!(failed.to_string(), format!("test.js: the output is not JSON: desired.price{expected}"));
+    }
+    let code = turn_with(
+        "class Point { x = 1 }
+         const shared = { n: null };
+         return { a: undefined, b: new Date(0), c: new Point(), d: [shared, shared], e: { toJSON: () => null }, f: Object.create(null) }",
+    );
+    let expected =
+        json!({"b": "1970-01-01T00:00:00.000Z", "c": {"x": 1}, "d": [{"n": null}, {"n": null}], "e": null, "f": {}});
+    assert_eq!(output(&mut runner, &code, json!({})).await, expected);
+}
+
+#[tokio::test]
+async fn a_locale_or_time_zone_that_would_be_ignored_is_an_error() {
+    let mut runner = runner();
+    for call in [
+        "new Date(0).toLocaleTimeString('en-GB', { timeZone: 'Europe/Berlin' })",
+        "new Date(0).toLocaleString(undefined, { timeZone: 'Europe/Berlin' })",
+        "new Date(0).toLocaleDateString('de')",
+        "(2.5).toLocaleString('de')",
+        "(2n).toLocaleString('de')",
+        "[2.5].toLocaleString('de')",
+        "new Float64Array(1).toLocaleString('de')",
+        "'i'.toLocaleUpperCase('tr')",
+        "'a10'.localeCompare('a9', undefined, { numeric: true })",
+    ] {
+        let failed = failure(&mut runner, &turn_with(&format!("return {call}"))).await.to_string();
+        assert!(failed.starts_with("test.js:2: RangeError") && failed.contains("no locale"), "{call}: {failed}");
+    }
+    let code = turn_with("return ['a'.localeCompare('b'), 'a'.toLocaleUpperCase(), [1, 2].toLocaleString()]");
+    assert_eq!(output(&mut runner, &code, json!({})).await, json!([-1, "A", "1,2"]));
+}
+
+#[tokio::test]
 async fn runaway_code_fails_only_its_own_turn() {
     use FailureKind::{Deadline, Exception, Memory};
     let mut runner = runner();
