@@ -90,7 +90,12 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
         claim.entries[at].2 = match inbox {
             Err(_) => Next::After(RUNNER_RETRY_PAUSE),
             Ok(_) if round.is_over() => Next::First,
-            Ok(inbox) => round.serve(&mut runner, at, inbox).await,
+            Ok(inbox) => {
+                let before = round.cost;
+                let next = round.serve(&mut runner, at, inbox).await;
+                claim.charge(at, round.cost.saturating_sub(before));
+                next
+            }
         };
     }
     drop(runner);

@@ -1,4 +1,4 @@
-//! The addressees that have mail, in the order in which they are served. Sites take turns.
+//! The addressees that have mail, in the order in which they are served. Sites share the time: the one that has used the least is next.
 //!
 //! **Invariant:** an addressee is in at most one [`Claim`] at a time, which keeps its mail in order.
 
@@ -12,7 +12,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use twin_core::ids::SiteId;
 
-use crate::limits::RETRY_PAUSE;
+use crate::limits::{RETRY_PAUSE, ROUND_TIME_MAX};
+
+/// The time that a site is charged for each claimed addressee, so that sites take turns even if their work is not timed.
+const CLAIM_COST: Duration = Duration::from_micros(1);
 
 /// When to serve an addressee again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,8 +38,11 @@ pub(super) struct Schedule<K> {
 struct State<K> {
     /// Each addressee that is ready, claimed or paused, with whether mail has arrived since it was last claimed.
     known: HashMap<(SiteId, K), bool>,
-    /// The keys of `ready`, in order.
-    sites: VecDeque<SiteId>,
+    /// The keys of `ready`, by the time that they have used.
+    sites: BTreeSet<(Duration, SiteId)>,
+    used: HashMap<SiteId, Duration>,
+    /// The time that the last site to lead a claim had used. A site that becomes ready starts no lower, so it saves nothing up while idle.
+    floor: Duration,
     ready: HashMap<SiteId, VecDeque<K>>,
     paused: BTreeSet<(Instant, SiteId, K)>,
 }
@@ -49,8 +55,14 @@ pub(super) struct Claim<'a, K: Clone + Ord + Hash> {
 
 impl<K> Default for Schedule<K> {
     fn default() -> Self {
-        let (known, ready) = (HashMap::default(), HashMap::default());
-        let state = State { known, sites: VecDeque::new(), ready, paused: BTreeSet::new() };
+        let state = State {
+            known: HashMap::default(),
+            sites: BTreeSet::new(),
+            used: HashMap::default(),
+            floor: Duration::ZERO,
+            ready: HashMap::default(),
+            paused: BTreeSet::new(),
+        };
         Self { state: Mutex::new(state), changed: Notify::new() }
     }
 }
@@ -97,9 +109,19 @@ impl<K: Clone + Ord + Hash> State<K> {
     fn push(&mut self, site: SiteId, addressee: K) {
         let ready = self.ready.entry(site.clone()).or_default();
         if ready.is_empty() {
-            self.sites.push_back(site);
+            let used = self.used.entry(site.clone()).or_default();
+            *used = self.floor.max(*used);
+            self.sites.insert((*used, site));
         }
         ready.push_back(addressee);
+    }
+
+    fn charge(&mut self, site: &SiteId, cost: Duration) {
+        let used = self.used.entry(site.clone()).or_default();
+        if self.sites.remove(&(*used, site.clone())) {
+            self.sites.insert((*used + cost, site.clone()));
+        }
+        *used += cost;
     }
 
     fn take(&mut self, limit: usize, now: Instant) -> Vec<(SiteId, K, Next)> {
@@ -109,20 +131,31 @@ impl<K: Clone + Ord + Hash> State<K> {
             self.push(site, addressee);
         }
         let mut entries = Vec::new();
+        self.floor = self.sites.first().map_or(self.floor, |(used, _)| *used);
+        // A site that is more than a round ahead waits, or one turn of its slow code would be in every round.
         while entries.len() < limit
-            && let Some(site) = self.sites.pop_front()
+            && let Some((used, site)) =
+                self.sites.first().filter(|(used, _)| *used <= self.floor + ROUND_TIME_MAX).cloned()
         {
-            let Some(ready) = self.ready.get_mut(&site) else { continue };
-            let Some(addressee) = ready.pop_front() else { continue };
+            let ready = self.ready.entry(site.clone()).or_default();
+            let addressee = ready.pop_front();
             if ready.is_empty() {
                 self.ready.remove(&site);
-            } else {
-                self.sites.push_back(site.clone());
+                self.sites.remove(&(used, site.clone()));
             }
+            let Some(addressee) = addressee else { continue };
+            self.charge(&site, CLAIM_COST);
             self.known.insert((site.clone(), addressee.clone()), false);
             entries.push((site, addressee, Next::After(RETRY_PAUSE)));
         }
         entries
+    }
+}
+
+impl<K: Clone + Ord + Hash> Claim<'_, K> {
+    /// Charges the site of an entry for the time that it has used.
+    pub(super) fn charge(&self, at: usize, cost: Duration) {
+        self.schedule.state.lock().charge(&self.entries[at].0, cost);
     }
 }
 
@@ -174,5 +207,43 @@ mod tests {
         claim.entries[0].2 = Next::Idle;
         drop(claim);
         assert_eq!(serve(&schedule, |_| Next::Idle).await, [4], "mail that arrived during the claim is served");
+    }
+
+    /// Serves rounds as a worker does, with turns that cost as many milliseconds as their site's name says. Returns the sites of the turns.
+    async fn run_rounds(schedule: &Schedule<u32>, rounds: usize) -> Vec<u64> {
+        let mut served = Vec::new();
+        for _ in 0..rounds {
+            let mut claim = schedule.claim(128).await;
+            let mut round = Duration::ZERO;
+            for at in 0..claim.entries.len() {
+                claim.entries[at].2 = Next::First;
+                if round < ROUND_TIME_MAX {
+                    let cost_ms = claim.entries[at].0.as_str().parse().unwrap();
+                    claim.charge(at, Duration::from_millis(cost_ms));
+                    claim.entries[at].2 = Next::Idle;
+                    round += Duration::from_millis(cost_ms);
+                    served.push(cost_ms);
+                }
+            }
+        }
+        served
+    }
+
+    #[tokio::test]
+    async fn sites_get_equal_time_whatever_their_turns_cost() {
+        let schedule = Schedule::default();
+        let note = |site: &str, twins: u32| {
+            schedule.note((0..twins).map(|twin| (SiteId::new(site).unwrap(), twin)).collect());
+        };
+        note("90", 1000);
+        run_rounds(&schedule, 50).await;
+        note("2", 1);
+        assert_eq!(run_rounds(&schedule, 1).await, [2], "an idle site is next");
+
+        note("1", 10_000);
+        note("40", 1000);
+        let served = run_rounds(&schedule, 100).await;
+        let used_ms = [1, 40, 90].map(|site| served.iter().filter(|cost_ms| **cost_ms == site).sum::<u64>());
+        assert!(used_ms.iter().all(|ms| *ms > 900 && ms.abs_diff(used_ms[0]) <= 2 * 90), "{used_ms:?}");
     }
 }

@@ -63,6 +63,41 @@ async fn code_is_checked_tried_run_and_rolled_back_and_its_failures_open_an_alar
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_store_with_expensive_turns_delays_another_store_by_only_a_few() {
+    let world =
+        World::start_with(|options| NodeOptions { runner: RunnerCommand::beside_test_binary(), ..options }).await;
+    let client = world.client();
+    let batch = |path: &str, label: fn(String) -> Value, fridge: Value| {
+        let lines = (0..600).map(|number| label(format!("label-{number}"))).chain([fridge]);
+        let body = lines.map(|line| line.to_string()).collect::<Vec<_>>().join("\n");
+        client.send("POST", path, &[("Content-Type", "application/x-ndjson")], Some(body.as_bytes())).expect(200);
+    };
+    for site in ["busy", "quiet"] {
+        client.put(&format!("sites/{site}"), json!({})).expect(201);
+    }
+    batch("twins:import", |id| json!({"id": id, "site": "busy"}), json!({"id": "fridge", "site": "quiet"}));
+    for (site, code) in [("busy", "for (;;);"), ("quiet", "console.log('cooling')")] {
+        let code = format!("function turn() {{ {code} }}");
+        let definition = json!({"where": format!("site = '{site}'"), "on": ["desired"], "code": code});
+        client.put(&format!("behaviours/{site}"), definition).expect(201);
+    }
+    batch(
+        "twins:batchUpdate",
+        |id| json!({"id": id, "desired": {"n": 1}}),
+        json!({"id": "fridge", "desired": {"n": 1}}),
+    );
+
+    let log = |site: &str| client.get(&format!("behaviours/{site}/logs")).expect(200).json()["items"].take();
+    let cooled_at = until(|| log("quiet"), |log| log[0]["text"] == "cooling")[0]["at"].take();
+    let busy = log("busy");
+    let earlier = busy.as_array().unwrap().iter().filter(|line| line["at"].as_str() < cooled_at.as_str()).count();
+    // Each round in flight may come first. After 100 such turns, the busy store's code would be suspended.
+    let runners = std::thread::available_parallelism().unwrap().get().div_ceil(2);
+    assert!(earlier < 40 + 8 * runners, "{earlier} turns came first");
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn many_fridges_count_exactly_into_one_twin_across_a_move_and_a_failover() {
     const FRIDGES: u64 = 100;
     let folder = tempfile::tempdir().unwrap();
