@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use twin_automation::{Definitions, TwinFields, TwinRequest};
+use twin_automation::{Agenda, Definitions, TwinFields, TwinRequest};
 use twin_cluster::rows::encode;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{SiteId, TwinId};
@@ -44,19 +44,19 @@ pub(crate) fn unswept_sites(Leader { cell, runtime }: &Leader) -> Result<Vec<(Si
 async fn sweep_all(leader: &Leader) -> Result<bool, Refusal> {
     let mut is_done = true;
     for (site, swept) in leader.blocking(unswept_sites).await? {
-        is_done &= sweep_site(leader, &site, swept == 0).await.is_ok();
+        is_done &= sweep_site(leader, &site, swept).await.is_ok();
     }
     Ok(is_done)
 }
 
-async fn sweep_site(leader: &Leader, site: &SiteId, is_first: bool) -> Result<(), Refusal> {
+async fn sweep_site(leader: &Leader, site: &SiteId, swept: u64) -> Result<(), Refusal> {
     let (definitions, epoch) = (leader.runtime.definitions(), leader.cell.site_epoch(site)?);
     // Twins that were created or changed under the former definitions can be read after this.
     leader.runtime.lead.confirmed().await?;
     let mut after = None;
     loop {
         let (begun, own, used) = (Instant::now(), site.clone(), definitions.clone());
-        let (twins, next) = leader.blocking(move |leader| affected_twins(leader, &used, &own, after, is_first)).await?;
+        let (twins, next) = leader.blocking(move |leader| affected_twins(leader, &used, &own, after, swept)).await?;
         if !twins.is_empty() {
             for answer in leader.ask_twins(twins.into_iter().map(|twin| (twin, TwinRequest::Sweep)).collect()).await {
                 if let Err(refusal) = answer
@@ -88,7 +88,7 @@ fn affected_twins(
     definitions: &Definitions,
     site: &SiteId,
     after: Option<Bytes>,
-    with_alarms: bool,
+    swept: u64,
 ) -> Result<(Vec<TwinId>, Option<Bytes>), Refusal> {
     let page =
         cell.reader().scan(Family::SiteTwin, &site_twin::prefix(site), after.as_deref(), PAGE).map_err(broken)?;
@@ -102,10 +102,14 @@ fn affected_twins(
         // A fault may have been declared before automation began, or before a series read the value.
         let has_fault =
             || stored.availability().is_ok_and(|stored| stored.is_some_and(|stored| stored.declared.has_fault()));
-        if definitions.has_rule_for(TwinFields::Stored(twin.as_str(), stored))
+        // An unreadable agenda begins anew in the twin's turn.
+        let agenda =
+            read(FAMILY, &RowType::AGENDA.twin_key(&twin))?.map_or(Ok(Agenda::default()), |row| keys::parse(&row));
+        if agenda
+            .ok()
+            .is_none_or(|agenda| definitions.affect(TwinFields::Stored(twin.as_str(), stored), &agenda, swept))
             || has_fault()
-            || read(FAMILY, &RowType::AGENDA.twin_key(&twin))?.is_some()
-            || with_alarms && read(Family::TwinAlarms, id)?.is_some()
+            || swept == 0 && read(Family::TwinAlarms, id)?.is_some()
         {
             twins.push(twin);
         }

@@ -7,7 +7,9 @@ use twin_core::twin::Twin;
 
 use super::filter::Filter;
 use super::series::Series;
-use super::{Behaviour, DefinitionKind, DefinitionSet, Rule, Sink, for_store};
+use super::{Behaviour, DefinitionKind, DefinitionSet, Rule, Sink, Trigger, for_store};
+use crate::agenda::Agenda;
+use crate::alarm::AlarmSource;
 use crate::body::invalid;
 use crate::fields::{Selector, TwinFields, dotted};
 use crate::limits::TWIN_SERIES_MAX;
@@ -20,6 +22,7 @@ pub struct Definitions {
     pub revision: u64,
     /// See [`DefinitionSet::sweep_revision`].
     pub sweep_revision: u64,
+    restored_revision: u64,
     /// The rules.
     pub rules: Vec<Rule>,
     /// The sinks.
@@ -48,6 +51,7 @@ impl Definitions {
     /// A definition is invalid, or a rule reads a property that a rule writes.
     pub fn compile(set: &DefinitionSet) -> Result<Self, Refusal> {
         let mut all = Self { revision: set.revision, sweep_revision: set.sweep_revision, ..Self::default() };
+        all.restored_revision = set.restored_revision;
         for stored in &set.all {
             match stored.kind {
                 DefinitionKind::Rule => all.rules.push(Rule::parse(stored)?),
@@ -62,9 +66,27 @@ impl Definitions {
         Ok(all)
     }
 
-    /// Does any rule select the twin?
-    pub fn has_rule_for(&self, twin: TwinFields<'_>) -> bool {
-        self.rules.iter().any(|rule| rule.selects(twin))
+    /// Do the edits after the revision `swept` affect a twin, so that it must take a turn?
+    pub fn affect(&self, twin: TwinFields<'_>, agenda: &Agenda, swept: u64) -> bool {
+        let mut selecting = self.rules.iter().filter(|rule| rule.selects(twin));
+        if swept < self.restored_revision {
+            return !agenda.is_empty() || selecting.next().is_some();
+        }
+        let is_unchanged = |name| self.rules.iter().any(|rule| rule.name == *name && rule.revision <= swept);
+        let is_charted = |number| self.selected_series(twin).any(|series| series.number == number);
+        let behaviour = self.behaviours.iter().find(|behaviour| behaviour.selector.selects(twin));
+        let has_behaviour_alarm =
+            || agenda.alarms.iter().any(|alarm| alarm.is_open() && alarm.source == AlarmSource::Behaviour);
+        selecting.clone().any(|rule| rule.revision > swept)
+            || !agenda.rules.iter().map(|state| &state.name).chain(&agenda.store_rules).all(is_unchanged)
+            || agenda.heard_until.is_some() && !selecting.any(|rule| matches!(rule.trigger, Trigger::Silence { .. }))
+            || !agenda.steps.iter().all(|(number, _)| is_charted(*number))
+            || agenda.behaviour.as_ref().is_some_and(|state| behaviour.is_none_or(|own| own.number != state.number))
+            || behaviour.is_none_or(|own| own.revision > swept) && has_behaviour_alarm()
+    }
+
+    fn selected_series<'a>(&'a self, twin: TwinFields<'a>) -> impl Iterator<Item = &'a Series> {
+        self.series.iter().filter(move |series| series.selector.selects(twin)).take(TWIN_SERIES_MAX)
     }
 
     /// Is there a rule or a series?
@@ -81,10 +103,9 @@ impl Definitions {
     /// The reported properties that the twin's rules, store rules and series read.
     pub(crate) fn monitored_paths<'a>(&'a self, twin: TwinFields<'a>) -> impl Iterator<Item = &'a Path> {
         let read = self.rules.iter().filter(move |rule| rule.selects(twin)).flat_map(Rule::reads);
-        let charted = self.series.iter().filter(move |series| series.selector.selects(twin)).take(TWIN_SERIES_MAX);
         read.filter(|(kind, _)| *kind == SectionKind::Reported)
             .map(|(_, path)| path)
-            .chain(charted.map(|series| &series.path))
+            .chain(self.selected_series(twin).map(|series| &series.path))
     }
 
     /// The definitions that boxes get.

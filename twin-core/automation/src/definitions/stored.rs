@@ -86,13 +86,15 @@ record! {
         pub sweep_revision: u64,
         /// The definitions, ordered by kind and name.
         pub all: Vec<StoredDefinition>,
+        /// The revision of the last restore or recovery, before which revisions say nothing about what a twin has seen.
+        pub restored_revision: u64 = 0,
     }
 }
 
 impl DefinitionSet {
     /// The set of a cluster that begins to use automation.
     pub const fn first() -> Self {
-        Self { revision: 1, sweep_revision: 1, all: Vec::new() }
+        Self { revision: 1, sweep_revision: 1, all: Vec::new(), restored_revision: 0 }
     }
 
     /// Finds a definition.
@@ -159,6 +161,7 @@ impl DefinitionSet {
     pub fn restored(mut self, raise: CounterRaise) -> Self {
         self.revision = raise.number(self.revision);
         self.sweep_revision = self.revision;
+        self.restored_revision = self.revision;
         for sink in self.all.iter_mut().filter(|definition| definition.kind == DefinitionKind::Sink) {
             sink.paused.get_or_insert_with(|| "the cluster was restored or recovered".to_owned());
         }

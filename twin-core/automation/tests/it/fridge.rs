@@ -8,7 +8,7 @@ use twin_automation::store::EditRecord;
 use twin_automation::{
     Activation, Agenda, BehaviourOutput, Completion, DefinitionKind, DefinitionSet, Definitions, Environment,
     GatewayConnection, Item, ItemContent, MailBytes, MailItem, Message, OfflineGateway, OutageChange, SeriesPoints,
-    SiteTime, TwinAutomation, TwinRequest, TwinResponse,
+    SiteTime, TwinAutomation, TwinFields, TwinRequest, TwinResponse,
 };
 use twin_core::availability::{Declaration, DeviceAvailability};
 use twin_core::command::{ChangeKind, CommandAnswer, MessageSender, Precondition, SectionChange, TwinCommand};
@@ -91,6 +91,8 @@ pub(crate) struct Fridge {
     pub(crate) messages: Vec<Message>,
     /// Turns that changed rows of automation.
     pub(crate) writes: usize,
+    /// How often an edit of the definitions has woken the twin.
+    pub(crate) sweeps: usize,
 }
 
 impl Fridge {
@@ -116,6 +118,7 @@ impl Fridge {
             posted: 0,
             messages: Vec::new(),
             writes: 0,
+            sweeps: 0,
         };
         let (site, tags, desired) = (Some(sender().gateway.site), json(r#"{"kind": "fridge"}"#), json("{}"));
         fridge.turn(TwinCommand::Put { site, tags, desired, precondition: Precondition::None }).unwrap();
@@ -134,14 +137,28 @@ impl Fridge {
 
     /// Puts a definition, and returns its number.
     pub(crate) fn define(&mut self, kind: DefinitionKind, called: &str, body: &str) -> u64 {
+        let swept = self.set.revision;
         self.set.put(kind, name(called), json(body), None).unwrap();
-        self.ask(TwinRequest::Sweep).unwrap();
+        self.sweep(swept);
         self.set.get(kind, &name(called)).unwrap().number
     }
 
     pub(crate) fn undefine(&mut self, kind: DefinitionKind, called: &str) {
+        let swept = self.set.revision;
         assert!(self.set.remove(kind, &name(called)));
-        self.ask(TwinRequest::Sweep).unwrap();
+        self.sweep(swept);
+    }
+
+    /// Wakes the twin if the cell would after the edits since this revision.
+    pub(crate) fn sweep(&mut self, swept: u64) {
+        let definitions = Definitions::compile(&self.set).unwrap();
+        let agenda = rmp_serde::from_slice(&self.agenda).unwrap();
+        if definitions.affect(TwinFields::Live(&self.twin), &agenda, swept)
+            || self.twin.availability().is_some_and(|stored| stored.declared.has_fault())
+        {
+            self.sweeps += 1;
+            self.ask(TwinRequest::Sweep).unwrap();
+        }
     }
 
     pub(crate) fn turn(&mut self, command: TwinCommand) -> Result<CommandAnswer, Refusal> {

@@ -14,3 +14,4 @@ mod rules;
 mod store_behaviours;
 mod store_box;
 mod store_rules;
+mod sweeps;
