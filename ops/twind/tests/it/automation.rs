@@ -139,6 +139,17 @@ fn twinctl_tries_runs_and_rolls_back_the_example_behaviours() {
     fridge.says("behaviour send fridge-3 mode", Some(r#"{"mode": "frugal"}"#), 0, "accepted");
     shows("twin get fridge-3", "frugal");
 
+    let put_all =
+        |name: &str| fridge.twinctl(&format!("behaviour put {name} --where site='kassel'"), Some(&store_js)).1;
+    assert!(put_all("all").contains("all takes 1 twin from behaviour fridge (fridge-3), whose state"));
+    for name in ["all", "other"] {
+        let output = put_all(name);
+        assert!(!output.contains("takes"), "{output}");
+    }
+    for name in ["all", "other"] {
+        fridge.says(&format!("behaviour rm {name}"), None, 0, "deleted");
+    }
+
     fridge.says("behaviour rm fridge", None, 0, "deleted");
     fridge.says("behaviour send fridge-3 mode", None, 1, "has no behaviour");
 }

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use twin_client::{ApiPath, BehaviourLogLine, BehaviourTest, Definition, DefinitionKind, Method, Request};
 
+use super::takeovers::{count_twins, describe_takeovers};
 use super::{list, report};
 use crate::cli::{BehaviourCommand, BehaviourTestArgs};
 use crate::client::Client;
@@ -43,6 +44,8 @@ pub(in crate::commands) fn run(
                 }
                 None => {}
             }
+            let taken =
+                selector.as_deref().map(|selector| describe_takeovers(client, &name, selector)).unwrap_or_default();
             if let Some(selector) = selector {
                 body["where"] = selector.into();
             }
@@ -57,6 +60,9 @@ pub(in crate::commands) fn run(
             let note =
                 if matches_nothing(client, &body["where"]) { "; the behaviour matches no twins yet" } else { "" };
             let response = client.ask(Request::new(Method::PUT, path(&name)?).json(body))?;
+            for line in taken {
+                eprintln!("{line}");
+            }
             let done = if response.status == 201 { "created" } else { "replaced" };
             report(output, &response.body, &format!("behaviour {name}: {done}{note}"))
         }
@@ -121,10 +127,7 @@ fn stored(client: &Client, path: ApiPath) -> Result<Option<Value>, CommandError>
 
 /// Is a condition known to select no twin, as after a typo?
 fn matches_nothing(client: &Client, condition: &Value) -> bool {
-    let Some(condition) = condition.as_str() else { return false };
-    let query = json!({"query": format!("SELECT COUNT() AS n FROM devices WHERE {condition}")});
-    let response = client.ask(Request::new(Method::POST, ApiPath::new("query")).json(query).only_reads());
-    response.and_then(|response| response.read::<Value>()).is_ok_and(|result| result["items"][0]["n"] == 0)
+    condition.as_str().is_some_and(|condition| count_twins(client, condition).is_ok_and(|count| count == 0))
 }
 
 fn dry_run(client: &Client, output: ResultPrinter, arguments: BehaviourTestArgs) -> Result<(), CommandError> {

@@ -4,6 +4,7 @@ mod alarm;
 mod behaviour;
 mod definition;
 mod reminder;
+mod takeovers;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
