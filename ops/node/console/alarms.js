@@ -1,7 +1,7 @@
 // Open and recently cleared alarms, with acknowledgement.
 import { Refusal, ask, get, may, path } from './node.js';
 import { enable, h, link, many, mark, missingNotice, notice, say, section, stacking, table, to, when } from './parts.js';
-import { bySeverity } from './open-alarms.js';
+import { bySeverity, loadMostUrgent } from './open-alarms.js';
 import { keys, properties } from './progress.js';
 import { loadTitles, storeLink } from './trouble.js';
 
@@ -21,7 +21,8 @@ export const alarms = {
     const parameters = new URLSearchParams([...query].filter(([name]) => ['state', 'site', 'severity', 'cursor'].includes(name)));
     parameters.set('limit', PAGE);
     parameters.set('partial', 'true');
-    const [page] = await Promise.all([get(`/alarms?${parameters}`), loadTitles()]);
+    const isFirstOpen = parameters.get('state') !== 'cleared' && !parameters.get('cursor');
+    const [page] = await Promise.all([isFirstOpen ? loadMostUrgent(parameters) : get(`/alarms?${parameters}`), loadTitles()]);
     return { ...page, titles: await addDeviceTitles(page.items, data?.titles ?? new Map()) };
   },
   draw({ data: { items, next, missingCells, titles }, query, again }) {
@@ -34,7 +35,7 @@ export const alarms = {
       h('p', { class: 'lead' }, !isCleared && items.length > 0 && `${unacknowledged} not acknowledged. `,
         isCleared ? link(address({ state: '' }), 'Show open alarms') : link(address({ state: 'cleared' }), 'Show cleared alarms'), ' or ',
         query.get('severity') ? link(address({ severity: '' }), 'all severities') : link(address({ severity: 'critical' }), 'only critical alarms'), '.'),
-      items.length ? section(isCleared ? 'Latest first' : 'Most urgent first', alarmTable(items, again, titles))
+      items.length ? section(isCleared ? `Latest first${next || query.get('cursor') ? ' on this page' : ''}` : 'Most urgent first', alarmTable(items, again, titles))
         : !next && !missingCells && notice('Where alarms come from', 'Devices raise alarms, and rules open them when a value is out of range or a device is silent.'),
       next && h('p', link(address({ cursor: next }), 'Next page')),
     ];

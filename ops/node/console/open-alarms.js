@@ -1,5 +1,5 @@
 // Open alarms, for the status of stores and devices.
-import { ask, path } from './node.js';
+import { ask } from './node.js';
 import { h } from './parts.js';
 
 /** @typedef {import('./types.d.ts').AlarmOccurrence} Alarm */
@@ -7,21 +7,46 @@ import { h } from './parts.js';
 const SEVERITIES = ['critical', 'major', 'warning'];
 /** A cluster without rules lists alarms by a scan, which may wait behind queries. */
 const TIMEOUT_MS = 3_000;
+/** A page looks at 65,536 alarms of each cell, so these cover a million. */
+const PAGES_MAX = 16;
 
 /** The most severe first, then the latest. @param {Alarm} a @param {Alarm} b */
 export const bySeverity = (a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity) || b.openedAt.localeCompare(a.openedAt);
+
+/**
+ * Loads a page of open alarms. Pages are ordered by store, so if there are several, the most urgent alarms of the others are added:
+ * many minor alarms must not hide a critical one.
+ * @param {URLSearchParams} parameters @param {number} [timeoutMs]
+ */
+export async function loadMostUrgent(parameters, timeoutMs) {
+  const load = (/** @type {Record<string, string>} */ more) => ask('GET', `/alarms?${new URLSearchParams({ ...Object.fromEntries(parameters), ...more })}`, undefined, timeoutMs);
+  const first = await load({}), limit = Number(parameters.get('limit'));
+  /** @type {Map<string, Alarm>} */
+  const found = new Map();
+  const add = (/** @type {Alarm[]} */ items) => items.forEach(alarm => found.set(`${alarm.site}/${alarm.deviceId}/${alarm.source}/${alarm.name}/${alarm.number}`, alarm));
+  const least = SEVERITIES.indexOf(parameters.get('severity') ?? '');
+  for (const severity of first.next ? SEVERITIES.slice(0, least === 0 ? 1 : 2) : []) {
+    for (const acknowledged of ['false', 'true']) {
+      // A page may be short although more follow.
+      for (let cursor = '', pages = 0; found.size < limit && pages < PAGES_MAX && (cursor || !pages); pages++) {
+        const page = await load({ severity, acknowledged, ...cursor && { cursor } });
+        add(page.items);
+        cursor = page.next;
+      }
+    }
+  }
+  add(first.items);
+  return { ...first, items: [...found.values()] };
+}
 
 /**
  * Loads the open alarms of one store. Never fails.
  * @param {string} site @returns {Promise<import('./types.d.ts').OpenAlarms>}
  */
 export async function loadOpenAlarms(site) {
-  const page = (/** @type {string} */ severity) => ask('GET', path`/alarms?partial=true&limit=1000&site=${site}&severity=${severity}`, undefined, TIMEOUT_MS);
   try {
-    const { items, next, missingCells } = await page('');
-    // Many minor alarms must not hide a critical one.
-    const all = next ? [...(await page('critical')).items, ...items.filter((/** @type {Alarm} */ alarm) => alarm.severity !== 'critical')] : items;
-    return { items: all.sort(bySeverity), isComplete: !next && !missingCells };
+    const { items, next, missingCells } = await loadMostUrgent(new URLSearchParams({ partial: 'true', limit: '1000', site }), TIMEOUT_MS);
+    return { items: items.sort(bySeverity), isComplete: !next && !missingCells };
   } catch {
     return { items: [], isComplete: false };
   }

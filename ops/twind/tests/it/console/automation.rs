@@ -1,7 +1,7 @@
 //! From a new rule to its acknowledged alarm, a chart and a sink.
 
 use serde_json::json;
-use twin_client::DefinitionKind;
+use twin_client::{ApiPath, DefinitionKind, Method, Request};
 use twin_testkit::blocking::wait_for;
 
 use super::MARKUP;
@@ -47,4 +47,26 @@ fn an_operator_saves_a_rule_acknowledges_its_alarm_and_sees_the_chart() {
     browser.press_until("Test", "The receiver accepted the test message");
     browser.is_accessible();
     assert!(browser.run("return window.hit").is_null());
+}
+
+#[test]
+fn the_first_page_of_alarms_has_a_critical_one_that_follows_many_warnings() {
+    let Some(browser) = Browser::start() else { return };
+    let fridge = WarmFridge::start();
+    let client = fridge.node.client();
+    // The site `default` is listed before the fridge's.
+    let labels = (0..501).map(|number| json!({"id": format!("label-{number}")}).to_string());
+    let import = Request::new(Method::POST, ApiPath::new("twins:import"));
+    client.send(&import.body("application/x-ndjson", labels.collect::<Vec<_>>().join("\n"))).unwrap();
+    for (name, site, severity) in [("battery-low", "default", "warning"), ("thawing", "kassel", "critical")] {
+        let rule = json!({"when": format!("site = '{site}'"), "alarm": {"severity": severity}});
+        client.put_definition(DefinitionKind::Rule, name, &rule).unwrap();
+    }
+    let count = || fridge.node.request("GET", "alarms", None).1["items"].as_array().map(Vec::len);
+    wait_for("all alarms are open", count, |count| *count == Some(502));
+    browser.open(&format!("{}/#/alarms", fridge.node.ready["http"].as_str().unwrap()));
+    browser.sign_in(&fridge.node.token);
+    browser.shows("battery-low");
+    let first = browser.run("return document.querySelector('tbody tr').textContent");
+    assert!(first.as_str().unwrap().contains("thawing"), "{first}");
 }
