@@ -5,11 +5,15 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use ring::digest::{SHA256, digest};
+use rustls::CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
+use rustls::Error::InvalidCertificate;
+use rustls::RootCertStore;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::CryptoProvider;
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use twin_small_file::read_small_file;
 
 use crate::limits::NODE_PEM_BYTES_MAX;
@@ -75,5 +79,19 @@ impl CertificateFiles {
         CertifiedKey::from_der(chain, key, provider).map_err(|error| {
             bad(&self.key, format!("does not match the first certificate in {} ({error})", self.chain.display()))
         })
+    }
+
+    /// Refuses a certificate from these files that has expired or is not valid yet.
+    pub(crate) fn check_dates(&self, loaded: &CertifiedKey, now: UnixTime) -> Result<(), TlsError> {
+        // The dates are checked before the issuer, so no roots are needed.
+        let verified = ParsedCertificate::try_from(loaded.end_entity_cert()?).and_then(|parsed| {
+            verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], now, &[])
+        });
+        let message = match verified {
+            Err(InvalidCertificate(Expired | ExpiredContext { .. })) => "has expired",
+            Err(InvalidCertificate(NotValidYet | NotValidYetContext { .. })) => "is not valid yet",
+            _ => return Ok(()),
+        };
+        Err(TlsError::Pair { path: self.chain.clone(), message: message.to_owned() })
     }
 }

@@ -122,8 +122,12 @@ impl NodeCertificates {
 
     /// REST clients see the certificate in these files.
     pub fn with_rest_files(self, files: CertificateFiles) -> Result<Self, TlsError> {
-        let certificate = SwappableCertificate::new(files.load(&provider())?);
-        Ok(Self { rest: Some((files, certificate)), ..self })
+        let loaded = files.load(&provider())?;
+        // Gateways do not see this certificate, and must not lose their node over it.
+        if let Err(TlsError::Pair { path, message }) = files.check_dates(&loaded, UnixTime::now()) {
+            tracing::warn!("{} {message}: REST clients and MQTT devices will refuse this node", path.display());
+        }
+        Ok(Self { rest: Some((files, SwappableCertificate::new(loaded))), ..self })
     }
 
     /// Reads the files again, issues a new certificate for gateways if the CA is another one, and shows new connections the new ones.
@@ -134,7 +138,11 @@ impl NodeCertificates {
             return Err(TlsError::CaMissing { path: pem_path });
         }
         // Before the CA: another one is noted in the directory at once.
-        let rest = self.rest.as_ref().map(|(files, _)| files.load(&provider())).transpose()?;
+        let load = |files: &CertificateFiles| {
+            let loaded = files.load(&provider())?;
+            files.check_dates(&loaded, UnixTime::now()).map(|()| loaded)
+        };
+        let rest = self.rest.as_ref().map(|(files, _)| load(files)).transpose()?;
         // The operator who asks for it has replaced the files, and hears whether the CA is another one.
         let (ca_key, ca_pem) = open_ca(&self.dir, &self.ca, ForeignCaPolicy::IsTaken)?;
         let issued_by = digest_of(&ca_key, &ca_pem);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use twin_client::http::StatusCode;
 use twin_client::{ApiPath, Ca, Events, Method, Options, Request, Stream, UrlError, Urls};
-use twin_small_file::{read_given_file, read_given_text};
+use twin_small_file::{read_given_file, read_given_text, trusted_certificates};
 
 use crate::cli::ConnectionArgs;
 use crate::commands::doctor::UnixSeconds;
@@ -74,12 +74,10 @@ impl Client {
         let token_file =
             connection.token_file.as_deref().ok_or_else(|| missing("--token-file", "TWINMESH_TOKEN_FILE"))?;
         let urls = read_urls(url)?;
-        let ca = connection.ca.as_deref().map(read_ca).transpose()?;
-        if ca.is_none() && urls.any_https() {
-            return Err(CommandError::Usage(
-                "https requires --ca FILE (or TWINMESH_CA): use `ca.pem` from the node's data directory".to_owned(),
-            ));
-        }
+        let ca = match connection.ca.as_deref() {
+            Some(file) => Some(read_ca(file)?),
+            None => urls.any_https().then(system_ca).transpose()?,
+        };
         let user_agent = concat!("twinctl/", env!("CARGO_PKG_VERSION")).to_owned();
         let defaults = Options::new(urls, &read_token(token_file)?);
         let rest = twin_client::Client::new(Options { ca, retry_for: Duration::ZERO, user_agent, ..defaults })?;
@@ -223,6 +221,18 @@ fn read_token(file: &Path) -> Result<String, CommandError> {
         return Err(wrong("not a valid token (expected one line of visible ASCII)".to_owned()));
     }
     Ok(token.to_owned())
+}
+
+/// The CAs that this machine trusts, for a node with `--tls-cert`.
+fn system_ca() -> Result<Ca, CommandError> {
+    let wrong = |what: String| {
+        CommandError::Usage(format!(
+            "{what}; or give --ca FILE (or TWINMESH_CA), such as `ca.pem` from the node's data directory"
+        ))
+    };
+    let (file, pem) =
+        trusted_certificates(&["SSL_CERT_FILE"], CA_BYTES_MAX).map_err(|error| wrong(error.to_string()))?;
+    Ca::from_pem(&pem).map_err(|error| wrong(format!("trusted certificates {}: {error}", file.display())))
 }
 
 fn read_ca(file: &Path) -> Result<Ca, CommandError> {

@@ -3,15 +3,19 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
-use twin_client::{ApiPath, Ca, Client, Error, Options, Request};
+use anyhow::{Context as _, bail};
+use rustls::CertificateError;
 use twin_small_file::read_small_file;
+use ureq::http::Response;
+use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsConfigBuilder};
+use ureq::{Agent, Body};
 
 use crate::cli::HealthArgs;
 
-/// Longest wait for the answer, as for the connection: together well below the 30 s after which a container's supervisor gives a check up.
+/// Timeout of a request: well below the 30 s after which a container's supervisor gives a check up.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Longest file that is read as the node's CA, which has some 600 bytes.
@@ -21,28 +25,40 @@ const ANSWER_BYTES_MAX: u64 = 16 * 1024;
 
 /// Fails unless the node is ready.
 pub(crate) fn run(args: &HealthArgs) -> anyhow::Result<()> {
-    let base = base(args.http);
-    let url = format!("{base}/readyz");
-    let client = Client::new(Options {
-        ca: if args.http.ip().is_loopback() { None } else { Some(ca(&args.data_dir)?) },
-        retry_for: Duration::ZERO,
-        answer_timeout: TIMEOUT,
-        answer_bytes_max: ANSWER_BYTES_MAX,
-        ..Options::new(base.parse()?, "")
-    })?;
-    let answer = client.exchange(&Request::get(ApiPath::root("readyz"))).map_err(|error| match error {
-        Error::Unreachable { reason, .. } => anyhow!(reason),
-        other => other.into(),
-    });
-    let answer = answer.with_context(|| format!("no response from the node at {url}"))?;
-    match answer.status.as_u16() {
+    let url = format!("{}/readyz", base(args.http));
+    let roots = if args.http.ip().is_loopback() { Vec::new() } else { vec![ca(&args.data_dir)?] };
+    let response = match get(&url, TlsConfig::builder().root_certs(RootCerts::new_with_certs(&roots))) {
+        // The names and the issuer of `--tls-cert` are unknown here, and the request holds no secret.
+        Err(error) if is_foreign_certificate(&error) => get(&url, TlsConfig::builder().disable_verification(true)),
+        response => response,
+    };
+    let mut response = response.with_context(|| format!("no response from the node at {url}"))?;
+    match response.status().as_u16() {
         200 => Ok(()),
         status => {
-            let said = answer.json::<serde_json::Value>().unwrap_or_default();
+            let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
+            let said: serde_json::Value = body.read_json().unwrap_or_default();
             let why = said["detail"].as_str().map(|why| format!(": {why}")).unwrap_or_default();
             bail!("the node is not ready ({status} at {url}){why}")
         }
     }
+}
+
+fn get(url: &str, tls: TlsConfigBuilder) -> Result<Response<Body>, ureq::Error> {
+    let tls = tls.unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config =
+        Agent::config_builder().tls_config(tls.build()).http_status_as_error(false).max_redirects(0).proxy(None);
+    config.timeout_global(Some(TIMEOUT)).build().new_agent().get(url).call()
+}
+
+/// Has the server shown a certificate that no node has issued? All nodes' CAs have one name, so another node's has a bad signature.
+fn is_foreign_certificate(error: &ureq::Error) -> bool {
+    let error = match error {
+        ureq::Error::Rustls(error) => Some(error),
+        ureq::Error::Io(error) => error.get_ref().and_then(|inner| inner.downcast_ref()),
+        _ => None,
+    };
+    matches!(error, Some(rustls::Error::InvalidCertificate(why)) if *why != CertificateError::BadSignature)
 }
 
 /// The base URL at which a node that listens on `http` is reached from its own machine: over TLS beyond loopback, as `twind dev` serves it.
@@ -56,11 +72,11 @@ fn base(http: SocketAddr) -> String {
     format!("https://{}", SocketAddr::new(ip, http.port()))
 }
 
-fn ca(data_dir: &Path) -> anyhow::Result<Ca> {
+fn ca(data_dir: &Path) -> anyhow::Result<Certificate<'static>> {
     let path = data_dir.join("ca.pem");
     let pem = read_small_file(&path, CA_BYTES_MAX)
         .with_context(|| format!("cannot read the node's CA {}", path.display()))?;
-    Ca::from_pem(&pem).with_context(|| format!("{} contains no certificate", path.display()))
+    Certificate::from_pem(&pem).with_context(|| format!("{} contains no certificate", path.display()))
 }
 
 #[cfg(test)]

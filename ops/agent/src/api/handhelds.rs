@@ -175,7 +175,8 @@ async fn authenticate(agent: &Agent, headers: &HeaderMap) -> Result<EditAuthor, 
             Problem::new(StatusCode::UNAUTHORIZED, "offline-too-long", detail)
         }
     };
-    let token = edits::header(headers, "authorization")?.and_then(|value| value.strip_prefix("Bearer "));
+    let token = edits::header(headers, "authorization")?.and_then(|value| value.split_once(' '));
+    let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
     let token = token.ok_or_else(|| refused(TokenRefusal::Invalid))?;
     let digest = ring::digest::digest(&ring::digest::SHA256, &[&[EDIT_TOKEN_HASH_PREFIX], token.as_bytes()].concat());
     let mut hash = [0; 32];

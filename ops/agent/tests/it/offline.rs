@@ -36,7 +36,7 @@ fn handheld(store: &Store, (address, token): (SocketAddr, &str), request: &str, 
     let tcp = TcpStream::connect(address).unwrap();
     tcp.set_read_timeout(Some(TIMEOUT)).unwrap();
     let (mut stream, mut response) = (StreamOwned::new(tls, tcp), String::new());
-    let head = format!("{request} HTTP/1.0\r\nAuthorization: Bearer {token}\r\nContent-Length: {}", body.len());
+    let head = format!("{request} HTTP/1.0\r\nAuthorization: bearer {token}\r\nContent-Length: {}", body.len());
     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
     stream.read_to_string(&mut response).unwrap();
     (

@@ -1,4 +1,4 @@
-//! https, trusting exactly the CA that was given.
+//! https, trusting exactly the CA that was given, or else those of the system.
 
 use std::fs;
 use std::net::{IpAddr, UdpSocket};
@@ -11,7 +11,7 @@ use twin_node::{Node, NodeOptions};
 use twin_visible_skip::skipped;
 
 use crate::server::{Server, json};
-use crate::twinctl::Operator;
+use crate::twinctl::{Operator, command};
 
 /// A CA's certificate as PEM, and a server that it vouches for at 127.0.0.1.
 fn node() -> (String, ServerConfig) {
@@ -46,6 +46,25 @@ fn a_node_is_trusted_by_its_own_ca_only() {
     let own = operator.run(&url, &["site", "ls", "--ca", "ca.pem"]);
     assert_eq!(own.code, 0, "{own:?}");
     assert_eq!(server.asked().line, "GET /api/v1/sites?limit=1000");
+}
+
+#[test]
+fn without_a_ca_the_systems_trust_decides() {
+    let (pem, config) = node();
+    let operator = Operator::new();
+    fs::write(operator.path("company.pem"), pem).unwrap();
+    fs::write(operator.path("other.pem"), node().0).unwrap();
+    let server = Server::start_tls([String::new(), json("200 OK", r#"{"sites":[]}"#)], config);
+    let url = format!("https://{}", server.address);
+    let trusting = |bundle: &str| {
+        let mut command = command(&operator.path(""));
+        command.env("SSL_CERT_FILE", bundle).args(["--url", &url, "--token-file", "admin.token", "site", "ls"]);
+        let output = command.output().unwrap();
+        (output.status.code(), String::from_utf8(output.stderr).unwrap())
+    };
+    let (code, said) = trusting("other.pem");
+    assert!(code == Some(3) && said.contains("--ca"), "{said}");
+    assert_eq!(trusting("company.pem").0, Some(0));
 }
 
 /// The address by which others reach this machine; `None`: it has only loopback. Nothing is sent.

@@ -49,7 +49,7 @@ fn each_edit_of_a_twins_own_definitions_wakes_it() {
 fn a_restore_wakes_twins_whose_rules_look_unchanged() {
     let mut fridge = monitored();
     let swept = fridge.set.revision;
-    fridge.set = fridge.set.clone().restored(RAISE);
+    fridge.set = fridge.set.clone().restored(CounterRaise::past(1).unwrap());
     fridge.sweep(swept);
     assert_eq!(fridge.sweeps, 1);
 }

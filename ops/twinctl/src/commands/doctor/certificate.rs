@@ -9,11 +9,12 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use twin_client::http::Uri;
+use twin_small_file::trusted_certificates;
 
 use super::finding::{DoctorFindings, FindingSeverity};
 use super::moment::UnixSeconds;
 use crate::failure::CommandError;
-use crate::limits::{CERTIFICATE_DAYS_MIN, CONNECT_TIMEOUT};
+use crate::limits::{CA_BYTES_MAX, CERTIFICATE_DAYS_MIN, CONNECT_TIMEOUT};
 
 const DAY_S: i64 = 24 * 3600;
 
@@ -24,16 +25,17 @@ pub(super) fn look(
     ca: Option<&Path>,
     here: UnixSeconds,
 ) -> Result<(), CommandError> {
-    let Some(ca) = ca.filter(|_| base.starts_with("https:")) else { return Ok(()) };
-    let roots: Vec<CertificateDer<'static>> = match CertificateDer::pem_file_iter(ca) {
-        Ok(certificates) => certificates.filter_map(Result::ok).collect(),
-        Err(_) => Vec::new(),
-    };
+    if !base.starts_with("https:") {
+        return Ok(());
+    }
+    let system = || trusted_certificates(&["SSL_CERT_FILE"], CA_BYTES_MAX).ok().map(|(file, _)| file);
+    let certificates = ca.map(Path::to_owned).or_else(system).and_then(|file| CertificateDer::pem_file_iter(file).ok());
+    let roots: Vec<_> = certificates.into_iter().flatten().filter_map(Result::ok).collect();
     let leaf = served(base, &roots);
-    let ends = leaf
-        .iter()
-        .map(|der| ("the node's certificate", der))
-        .chain(roots.iter().map(|der| ("the CA certificate", der)));
+    // The system's bundle has CAs that do not concern the node.
+    let own_roots = roots.iter().filter(|_| ca.is_some());
+    let ends =
+        leaf.iter().map(|der| ("the node's certificate", der)).chain(own_roots.map(|der| ("the CA certificate", der)));
     let first = ends.filter_map(|(whose, der)| Some((not_after(der)?, whose))).min_by_key(|(end, _)| *end);
     let Some((end, whose)) = first else {
         let remedy = "inspect the certificate with `openssl s_client`";
