@@ -1,6 +1,9 @@
 //! Every bound of rules, filters, series, reminders, alarms and behaviours, with its reason. Sizes are bytes of compact JSON.
 
+use std::time::Duration;
+
 use twin_core::limits::{ALARM_PAYLOAD_BYTES_MAX, EVENT_BYTES_MAX, LARGE_EVENT_BYTES, TURNS_BYTES_MAX};
+use twin_core::numbers::WallTime;
 
 const SECOND_MS: u64 = 1000;
 const MINUTE_MS: u64 = 60 * SECOND_MS;
@@ -73,6 +76,10 @@ pub const SERIES_STEPS_MS: std::ops::RangeInclusive<u64> = 10 * SECOND_MS..=DAY_
 pub const READINGS_MAX: usize = 16;
 /// Longest name or text value of a reading. A longer value is left out.
 pub const READING_BYTES_MAX: usize = 200;
+/// Earliest time that a device may give a reading: the beginning of 2001. A clock that was never set starts in 1970, 1980 or 2000.
+pub const READING_TIME_MIN: WallTime = WallTime::new(978_307_200_000);
+/// Most that such a time may lie in the future. It allows for drift, but not for local time that claims to be UTC.
+pub const READING_AHEAD_MAX: Duration = Duration::from_secs(10 * 60);
 /// Longest topic template of an MQTT sink.
 pub const TOPIC_BYTES_MAX: usize = 256;
 /// Largest event payload in a sink's item. A larger one is left out and marked as cut.

@@ -10,12 +10,9 @@ use super::turn::{Report, Turn};
 use crate::definitions::Sink;
 use crate::fields::{dotted, section_name};
 use crate::item::{Item, ItemContent};
-use crate::limits::READING_BYTES_MAX;
+use crate::limits::{READING_AHEAD_MAX, READING_BYTES_MAX, READING_TIME_MIN};
 use crate::points::Point;
 use crate::request::SeriesView;
-
-/// The Unix times that a sink's `time` may hold: up to 2262, which is the range of InfluxDB's nanoseconds.
-const UNIX_SECONDS: std::ops::Range<f64> = 0.0..9.2e9;
 
 impl Turn<'_, '_> {
     pub(super) fn series(&self) -> Vec<SeriesView> {
@@ -84,7 +81,7 @@ impl Turn<'_, '_> {
         if values.is_empty() {
             return None;
         }
-        let own_time = sink.time.as_ref().and_then(|path| timestamp(self.reported(report, path)?));
+        let own_time = sink.time.as_ref().and_then(|path| timestamp(self.reported(report, path)?, self.hooked.now()));
         Some(Item {
             twin: Some(self.hooked.twin().id().clone()),
             at: own_time.unwrap_or(measured_at),
@@ -110,12 +107,12 @@ fn number(value: Scalar<'_>) -> Option<f64> {
     }
 }
 
-/// Reads RFC 3339 text or Unix seconds.
-fn timestamp(value: Scalar<'_>) -> Option<WallTime> {
-    let seconds = match value {
-        Scalar::Text(text) => parse_time(text)?.get() as f64 / 1000.0,
-        Scalar::Bool(_) => return None,
-        value => number(value)?,
+/// Reads RFC 3339 text or Unix seconds. `None` also for a time without a zone, which may be local, and for one from a wrong clock.
+fn timestamp(value: Scalar<'_>, now: WallTime) -> Option<WallTime> {
+    let has_zone = |text: &str| text.get("2026-12-24T".len()..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']));
+    let time = match value {
+        Scalar::Text(text) => parse_time(text).filter(|_| has_zone(text))?,
+        value => WallTime::new((number(value)? * 1000.0).round() as i64),
     };
-    UNIX_SECONDS.contains(&seconds).then(|| WallTime::new((seconds * 1000.0).round() as i64))
+    (READING_TIME_MIN..=now.plus(READING_AHEAD_MAX)).contains(&time).then_some(time)
 }

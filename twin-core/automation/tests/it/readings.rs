@@ -47,3 +47,29 @@ fn a_sink_gets_each_reported_value_with_its_time() {
     fridge.report_aged(r#"{"door": "open"}"#, 0);
     assert_eq!(fridge.sent(), ["7: temperature=4", "70: temperature=4"]);
 }
+
+#[test]
+fn a_time_without_a_zone_or_from_a_wrong_clock_is_not_trusted() {
+    let sink = r#"{"format": "influx", "readings": ["properties.reported.t"], "time": "properties.reported.at"}"#;
+    // The report arrives at 08:01:40 UTC, which is second 100.
+    for (at, second) in [
+        (r#""2027-01-15T08:00:07Z""#, 7),
+        (r#""2027-01-15 03:00:07-05:00""#, 7),
+        (r#""2027-01-15T08:05:00Z""#, 300),
+        (r#""2004-02-28T00:00:00Z""#, 1_077_926_400 - EPOCH_S),
+        (r#""2027-01-15T08:00:07""#, 100),
+        (r#""2027-01-15""#, 100),
+        (r#""1970-01-01T00:00:12Z""#, 100),
+        (r#""2000-01-01T00:00:12Z""#, 100),
+        (r#""2027-01-15T09:01:40Z""#, 100),
+        ("12", 100),
+        ("1800000007000", 100),
+        ("true", 100),
+    ] {
+        let mut fridge = Fridge::new();
+        fridge.define(DefinitionKind::Sink, "tsdb", sink);
+        fridge.wait(100);
+        fridge.report_aged(&format!(r#"{{"t": 4, "at": {at}}}"#), 0);
+        assert_eq!(fridge.sent(), [format!("{second}: t=4")], "{at}");
+    }
+}
