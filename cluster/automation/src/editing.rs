@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use twin_automation::{
-    DefinitionKind, DefinitionSet, Item, ItemContent, SinkFormat, SinkTarget, StoredDefinition, invalid,
+    DefinitionKind, DefinitionSet, Item, ItemContent, SinkFormat, SinkTarget, SinkTls, StoredDefinition, invalid,
 };
 use twin_cluster::rows::encode;
 use twin_cluster::{FIRST_CELL, FeatureError};
@@ -14,11 +14,11 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_runner::Code;
 use twin_sinks::limits::URL_BYTES_MAX;
-use twin_sinks::{Delivery, Endpoint, SendError, SinkClient, new_secret};
+use twin_sinks::{Delivery, Endpoint, SendError, SinkClient, TlsSettings, new_secret};
 use twin_storage::families::RowType;
 use twin_storage::{ClusterFeature, RowChange};
 
-use crate::feature::{Automation, Request};
+use crate::feature::{Automation, Request, SINK_TLS};
 use crate::keys::{self, FAMILY};
 use crate::limits::CELL_TIMEOUT;
 use crate::runtime::Runtime;
@@ -69,6 +69,9 @@ impl Automation {
         // An earlier release cannot read the member `run`, whatever its value.
         if tried.definition.body.as_object().is_some_and(|members| members.contains_key("run")) {
             self.cell.require(ClusterFeature::STORE_EDITS).await?;
+        }
+        if kind == DefinitionKind::Sink && SinkTls::of(&tried.definition.body)? != SinkTls::default() {
+            self.cell.require(SINK_TLS).await?;
         }
         self.cell.require(ClusterFeature::AUTOMATION).await?;
         Ok(self.edit(put).await?)
@@ -180,6 +183,7 @@ fn take_target(runtime: &Runtime, body: &mut Value, old: Option<&SinkTarget>) ->
         Some(_) => Err(invalid(format!("/{member}"), format!("{member} must be a string"))),
     };
     let (url, token) = (take("url")?, take("token")?);
+    let client_key = take("clientKey")?;
     let url = url.or_else(|| old.map(|old| old.url.clone())).ok_or_else(|| invalid("/url", "url is required"))?;
     let endpoint = Endpoint::parse(&url, format).map_err(|why| invalid("/url", why))?;
     endpoint.check_allowed(&runtime.settings.sink_hosts).map_err(|why| invalid("/url", why))?;
@@ -198,5 +202,9 @@ fn take_target(runtime: &Runtime, body: &mut Value, old: Option<&SinkTarget>) ->
     let secret =
         (format == SinkFormat::Webhook).then(|| kept.and_then(|old| old.secret.clone()).map_or_else(generate, Ok));
     let token = token.or_else(|| kept.and_then(|old| old.token.clone()));
-    Ok(SinkTarget { endpoint: endpoint.to_string(), url, token, secret: secret.transpose()? })
+    let tls = SinkTls::of(body)?;
+    let client_key = client_key.or_else(|| kept?.client_key.clone().filter(|_| tls.client_certificate.is_some()));
+    let target = SinkTarget { endpoint: endpoint.to_string(), url, token, secret: secret.transpose()?, client_key };
+    TlsSettings::parse(&tls, &target).map_err(|(member, why)| invalid(format!("/{member}"), why))?;
+    Ok(target)
 }

@@ -75,9 +75,13 @@ impl Automation {
     }
 }
 
+/// Sinks with `ca` or `clientCertificate`, which an earlier release cannot read.
+pub(crate) const SINK_TLS: ClusterFeature = ClusterFeature::named("sink-tls");
+
 impl Feature for Automation {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::AUTOMATION;
-    const ADDED_FEATURES: &'static [ClusterFeature] = &[ClusterFeature::STORE_EDITS, ClusterFeature::BEHAVIOURS];
+    const ADDED_FEATURES: &'static [ClusterFeature] =
+        &[ClusterFeature::STORE_EDITS, ClusterFeature::BEHAVIOURS, SINK_TLS];
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;
 

@@ -1,4 +1,4 @@
-//! Sends batches to one sink over one connection.
+//! Sends batches to one sink.
 
 use std::sync::Arc;
 
@@ -7,17 +7,20 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Request, header};
 use http_body_util::Full;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use twin_automation::{Item, Sink, SinkFormat, SinkTarget};
 use twin_core::clock::Clock;
 use twin_core::ids::SiteId;
 
+use crate::connect::{Route, TlsSettings};
 use crate::endpoint::{AllowedHost, Endpoint};
 use crate::error::SendError;
 use crate::formats;
-use crate::http::HttpConnection;
-use crate::limits::{ALERTS_BATCH, IDLE_MAX, INFLUX_BATCH, MQTT_BATCH, REQUEST_TIMEOUT};
-use crate::mqtt::MqttConnection;
+use crate::http::HttpClient;
+use crate::limits::{ALERTS_BATCH, INFLUX_BATCH, MQTT_BATCH, REQUEST_TIMEOUT};
+use crate::mqtt::MqttClient;
+use crate::proxy::{Environment, proxy_for};
+use crate::reason::Secrets;
 use crate::signature::sign;
 
 /// An item on its way to a receiver.
@@ -40,37 +43,67 @@ impl Delivery {
     }
 }
 
-enum Connection {
-    Http(HttpConnection),
-    Mqtt(MqttConnection),
+enum Transport {
+    Http(Box<HttpClient>),
+    Mqtt(Box<MqttClient>),
 }
 
-/// A client of one sink. It connects when it needs to.
+/// A client of one sink. It connects when it needs to, and keeps idle connections for a while.
 pub struct SinkClient {
     format: SinkFormat,
     topic: String,
+    /// The names of the sink's readings.
+    readings: Vec<String>,
     target: SinkTarget,
     endpoint: Endpoint,
-    /// The MQTT client id.
-    name: String,
+    secrets: Secrets,
     clock: Arc<dyn Clock>,
-    /// The connection, and when it was last used.
-    connection: Option<(Connection, Instant)>,
+    transport: Transport,
 }
 
 impl SinkClient {
-    /// Creates a client. `nonce` must differ among the clients of one broker.
+    /// Creates a client, with the proxy that the process's environment names. `nonce` must be random.
     ///
     /// # Errors
-    /// [`SendError::Configuration`] if the sink has no URL, or its host is not allowed.
+    /// [`SendError::Configuration`] if the sink has no URL, its host is not allowed, or the proxy is unusable.
     pub fn new(sink: &Sink, allowed: &[AllowedHost], nonce: u64, clock: Arc<dyn Clock>) -> Result<Self, SendError> {
+        let environment = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
+        Self::in_environment(sink, allowed, nonce, clock, &environment)
+    }
+
+    pub(crate) fn in_environment(
+        sink: &Sink,
+        allowed: &[AllowedHost],
+        nonce: u64,
+        clock: Arc<dyn Clock>,
+        environment: Environment<'_>,
+    ) -> Result<Self, SendError> {
         let missing = || SendError::Configuration("the sink has no url; update the sink with a url".to_owned());
         let target = sink.target.clone().ok_or_else(missing)?;
         let endpoint = Endpoint::parse(&target.url, sink.format).map_err(SendError::Configuration)?;
         endpoint.check_allowed(allowed).map_err(SendError::Configuration)?;
-        // Brokers must accept 23 letters and digits.
-        let name = format!("twinmesh{:015x}", nonce >> 4);
-        Ok(Self { format: sink.format, topic: sink.topic.clone(), target, endpoint, name, clock, connection: None })
+        let route = Route {
+            endpoint: endpoint.clone(),
+            proxy: proxy_for(&endpoint, environment).map_err(SendError::Configuration)?,
+            tls: TlsSettings::parse(&sink.tls, &target).map_err(|(_, why)| SendError::Configuration(why))?,
+        };
+        let mut secrets = endpoint.secrets();
+        secrets.extend(authorization(sink.format, &target, &endpoint).map(|(_, credentials)| credentials));
+        let proxy_login = route.proxy.as_ref().and_then(|proxy| proxy.basic_auth()?.to_str().ok());
+        secrets.extend(proxy_login.map(str::to_owned));
+        Ok(Self {
+            format: sink.format,
+            topic: sink.topic.clone(),
+            readings: sink.reading_names().map(str::to_owned).collect(),
+            target,
+            endpoint,
+            secrets: Secrets::new(secrets),
+            clock,
+            transport: match sink.format {
+                SinkFormat::Mqtt => Transport::Mqtt(Box::new(MqttClient::new(route, nonce))),
+                _ => Transport::Http(Box::new(HttpClient::new(route))),
+            },
+        })
     }
 
     /// The most deliveries that [`Self::send`] takes at once.
@@ -84,41 +117,25 @@ impl SinkClient {
     }
 
     /// Sends a batch, and returns the HTTP status if there is one. After an error, any part of the batch may have arrived.
-    pub async fn send(&mut self, batch: &[Delivery]) -> Result<Option<u16>, SendError> {
+    ///
+    /// Several batches may be under way, each on its own connection. Cancelling one affects no other.
+    pub async fn send(&self, batch: &[Delivery]) -> Result<Option<u16>, SendError> {
         assert!(batch.len() <= self.batch_max(), "a batch fits its format");
         let sent = async {
-            if let Some((connection, _)) = self.connection.take().filter(|(_, used_at)| used_at.elapsed() < IDLE_MAX) {
-                match self.send_on(connection, batch).await {
-                    // The receiver may have closed the idle connection.
-                    Err(SendError::Connection(_)) => {}
-                    result => return result,
+            match &self.transport {
+                Transport::Http(http) => {
+                    let Some(request) = self.request(batch)? else { return Ok(None) };
+                    http.send(request, &self.secrets).await.map(Some)
+                }
+                Transport::Mqtt(mqtt) => {
+                    let message = |delivery| (formats::topic(&self.topic, delivery), formats::json(delivery));
+                    let messages: Vec<_> = batch.iter().map(message).collect();
+                    Box::pin(mqtt.publish(&messages, &self.secrets)).await.map(|()| None)
                 }
             }
-            let connection = match self.format {
-                SinkFormat::Mqtt => Connection::Mqtt(MqttConnection::open(&self.endpoint, &self.name).await?),
-                _ => Connection::Http(HttpConnection::open(&self.endpoint).await?),
-            };
-            self.send_on(connection, batch).await
         };
         let timed_out = |_| Err(SendError::Connection(format!("no response within {} s", REQUEST_TIMEOUT.as_secs())));
         timeout(REQUEST_TIMEOUT, sent).await.unwrap_or_else(timed_out)
-    }
-
-    async fn send_on(&mut self, mut connection: Connection, batch: &[Delivery]) -> Result<Option<u16>, SendError> {
-        let result = match &mut connection {
-            Connection::Http(http) => {
-                let Some(request) = self.request(batch)? else { return Ok(None) };
-                http.send(request).await.map(Some)
-            }
-            Connection::Mqtt(mqtt) => {
-                let message = |delivery| (formats::topic(&self.topic, delivery), formats::json(delivery));
-                mqtt.publish(batch.iter().map(message).collect()).await.map(|()| None)
-            }
-        };
-        if !matches!(result, Err(SendError::Connection(_))) {
-            self.connection = Some((connection, Instant::now()));
-        }
-        result
     }
 
     /// Builds the request for a batch; `None`: the format has nothing to say about these items.
@@ -127,16 +144,15 @@ impl SinkClient {
         let (media_type, body) = match self.format {
             SinkFormat::Webhook | SinkFormat::Mqtt => (JSON, batch.first().map(formats::json)),
             SinkFormat::Chat => (JSON, batch.first().map(formats::chat)),
-            SinkFormat::Alertmanager => (JSON, formats::alerts(batch)),
-            SinkFormat::Influx => ("text/plain; charset=utf-8", formats::lines(batch)),
+            SinkFormat::Alertmanager => (JSON, formats::alerts(batch, self.clock.wall())),
+            SinkFormat::Influx => ("text/plain; charset=utf-8", formats::lines(batch, &self.readings)),
         };
         let Some(body) = body else { return Ok(None) };
-        let mut request = Request::post(self.endpoint.request_target(self.format))
-            .header(header::HOST, self.endpoint.authority())
+        let mut request = Request::post(format!("{}{}", self.endpoint, self.endpoint.request_target(self.format)))
             .header(header::USER_AGENT, concat!("twinmesh/", env!("CARGO_PKG_VERSION")))
             .header(header::CONTENT_TYPE, media_type);
-        if let Some(authorization) = self.authorization() {
-            request = request.header(header::AUTHORIZATION, authorization);
+        if let Some((scheme, credentials)) = authorization(self.format, &self.target, &self.endpoint) {
+            request = request.header(header::AUTHORIZATION, format!("{scheme} {credentials}"));
         }
         if let (SinkFormat::Webhook, Some(secret), [delivery]) = (self.format, &self.target.secret, batch) {
             let (id, timestamp_s) = (delivery.id(), self.clock.wall().get().div_euclid(1000));
@@ -149,14 +165,11 @@ impl SinkClient {
         let request = request.body(Full::from(body));
         request.map(Some).map_err(|error| SendError::Configuration(format!("cannot build the request: {error}")))
     }
+}
 
-    fn authorization(&self) -> Option<String> {
-        let scheme = if self.format == SinkFormat::Influx { "Token" } else { "Bearer" };
-        let basic = |(user, password)| format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
-        self.target
-            .token
-            .as_ref()
-            .map(|token| format!("{scheme} {token}"))
-            .or_else(|| self.endpoint.credentials().map(basic))
-    }
+/// The scheme and the credentials of the `Authorization` header.
+fn authorization(format: SinkFormat, target: &SinkTarget, endpoint: &Endpoint) -> Option<(&'static str, String)> {
+    let scheme = if format == SinkFormat::Influx { "Token" } else { "Bearer" };
+    let basic = |(user, password)| ("Basic", STANDARD.encode(format!("{user}:{password}")));
+    target.token.clone().map(|token| (scheme, token)).or_else(|| endpoint.credentials().map(basic))
 }

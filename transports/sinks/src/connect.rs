@@ -1,46 +1,124 @@
-//! TCP connections, with TLS by the system's trusted certificates or those of `SSL_CERT_FILE`.
+//! Opens connections to one receiver: TCP, a proxy's tunnel, and TLS.
 
-use std::sync::Arc;
+use std::io;
 
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, ServerName};
+use http::Uri;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::Intercept;
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tower_service::Service as _;
+use twin_automation::{SinkTarget, SinkTls};
 use twin_small_file::trusted_certificates;
+use twin_tls_client::{Identity, Trusted, client_config, explain};
 
 use crate::endpoint::Endpoint;
-use crate::error::SendError;
-use crate::limits::PEM_BYTES_MAX;
+use crate::error::{SendError, root_cause};
+use crate::limits::{KEY_BYTES_MAX, PEM_BYTES_MAX};
 
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
 
-pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn Stream>, SendError> {
-    let failed = |error| SendError::connection(&format!("cannot connect to {endpoint}"), error);
-    let tcp = TcpStream::connect((endpoint.host(), endpoint.port())).await.map_err(failed)?;
-    tcp.set_nodelay(true).map_err(failed)?;
-    if !endpoint.is_tls() {
-        return Ok(Box::new(tcp));
-    }
-    let name = ServerName::try_from(endpoint.host()).map_err(|error| SendError::Configuration(error.to_string()))?;
-    // Read for each connection, so that a new CA needs no restart.
-    let config = tokio::task::spawn_blocking(tls_config).await.unwrap_or_else(|error| Err(error.to_string()));
-    let connector = TlsConnector::from(Arc::new(config.map_err(SendError::Configuration)?));
-    let tls = connector.connect(name, tcp).await;
-    Ok(Box::new(tls.map_err(|error| SendError::connection(&format!("TLS handshake with {endpoint} failed"), error))?))
+/// The certificates and the key of a sink.
+pub struct TlsSettings {
+    /// `None`: the system's certificates are trusted.
+    trusted: Option<Trusted>,
+    identity: Option<Identity>,
 }
 
-fn tls_config() -> Result<ClientConfig, String> {
-    let (file, pem) = trusted_certificates(&["SSL_CERT_FILE"], PEM_BYTES_MAX).map_err(|error| error.to_string())?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
-    if roots.is_empty() {
-        return Err(format!("{} contains no certificate", file.display()));
+impl TlsSettings {
+    /// Reads and checks the settings.
+    ///
+    /// # Errors
+    /// The member at fault, and a message that does not quote it.
+    pub fn parse(tls: &SinkTls, target: &SinkTarget) -> Result<Self, (&'static str, String)> {
+        let wrong = |member: &'static str, why: &str| (member, format!("{member} {why}"));
+        let is_tls = target.endpoint.starts_with("https:") || target.endpoint.starts_with("mqtts:");
+        if !is_tls && *tls != SinkTls::default() {
+            return Err(wrong("url", "must begin with https:// or mqtts:// to use certificates"));
+        }
+        let trusted = tls.ca.as_ref().map(|pem| Trusted::from_pem(pem.as_bytes())).transpose();
+        let trusted = trusted.map_err(|why| wrong("ca", &why))?;
+        let identity = match (&tls.client_certificate, &target.client_key) {
+            (None, None) => None,
+            (None, Some(_)) => return Err(wrong("clientCertificate", "is required with clientKey")),
+            (Some(_), None) => return Err(wrong("clientKey", "is required with clientCertificate")),
+            (_, Some(key)) if key.len() > KEY_BYTES_MAX => {
+                return Err(wrong("clientKey", &format!("exceeds the limit of {KEY_BYTES_MAX} bytes")));
+            }
+            (Some(chain), Some(key)) => {
+                Some(Identity::from_pem(chain, key).map_err(|why| wrong("clientCertificate", &why))?)
+            }
+        };
+        Ok(Self { trusted, identity })
     }
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// The way to a receiver. It connects to no other host than the endpoint's, or the proxy.
+pub(crate) struct Route {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) proxy: Option<Intercept>,
+    pub(crate) tls: TlsSettings,
+}
+
+impl Route {
+    /// The proxy that gets the requests themselves. With TLS a proxy only provides a tunnel.
+    pub(crate) fn forwarding_proxy(&self) -> Option<&Intercept> {
+        self.proxy.as_ref().filter(|_| !self.endpoint.is_tls())
+    }
+
+    pub(crate) async fn connect(&self) -> Result<Box<dyn Stream>, SendError> {
+        let endpoint = &self.endpoint;
+        let tcp = self.connect_tcp().await.map_err(|cause| {
+            let proxy = self.proxy.as_ref().and_then(|proxy| proxy.uri().authority());
+            let through = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
+            SendError::connection(&format!("cannot connect to {endpoint}{through}"), root_cause(&*cause))
+        })?;
+        if !endpoint.is_tls() {
+            return Ok(Box::new(tcp));
+        }
+        let name =
+            ServerName::try_from(endpoint.host()).map_err(|error| SendError::Configuration(error.to_string()))?;
+        let trusted = match &self.tls.trusted {
+            Some(own) => own.clone(),
+            // Read for each connection, so that a new CA needs no restart.
+            None => tokio::task::spawn_blocking(system_trust)
+                .await
+                .unwrap_or_else(|error| Err(error.to_string()))
+                .map_err(SendError::Configuration)?,
+        };
+        let connector = TlsConnector::from(client_config(trusted, self.tls.identity.clone()));
+        let failed = |error: io::Error| {
+            SendError::connection(&format!("TLS handshake with {endpoint} failed"), explain(&error, "the sink's `ca`"))
+        };
+        Ok(Box::new(connector.connect(name, tcp).await.map_err(failed)?))
+    }
+
+    async fn connect_tcp(&self) -> Result<TcpStream, Box<dyn std::error::Error + Send + Sync>> {
+        let mut tcp = HttpConnector::new();
+        tcp.set_nodelay(true);
+        // The connectors read only the host and the port.
+        let receiver: Uri = format!("http://{}", self.endpoint.host_and_port()).parse()?;
+        let stream = match &self.proxy {
+            None => tcp.call(receiver).await?,
+            Some(proxy) if self.forwarding_proxy().is_some() => tcp.call(proxy.uri().clone()).await?,
+            Some(proxy) => {
+                let mut tunnel = Tunnel::new(proxy.uri().clone(), tcp);
+                if let Some(login) = proxy.basic_auth() {
+                    tunnel = tunnel.with_auth(login.clone());
+                }
+                tunnel.call(receiver).await?
+            }
+        };
+        Ok(stream.into_inner())
+    }
+}
+
+fn system_trust() -> Result<Trusted, String> {
+    let (file, pem) = trusted_certificates(&["SSL_CERT_FILE"], PEM_BYTES_MAX).map_err(|error| error.to_string())?;
+    Trusted::from_pem(&pem).map_err(|why| format!("{} {why}", file.display()))
 }

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use twin_automation::SinkFormat;
 use url::{Host, Url};
 
-use crate::limits::URL_BYTES_MAX;
+use crate::limits::{SECRET_SEGMENT_BYTES_MIN, URL_BYTES_MAX};
 
 /// An entry of `--sink-hosts`: `HOST` for the default port of a URL's scheme, or `HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,6 +100,22 @@ impl Endpoint {
         AllowedHost { host: self.host.clone(), port }.to_string()
     }
 
+    pub(crate) fn host_and_port(&self) -> String {
+        format!("{}:{}", self.host, self.port())
+    }
+
+    pub(crate) fn scheme(&self) -> &str {
+        self.url.scheme()
+    }
+
+    pub(crate) fn is_loopback(&self) -> bool {
+        match &self.host {
+            Host::Domain(name) => name == "localhost",
+            Host::Ipv4(address) => address.is_loopback(),
+            Host::Ipv6(address) => address.is_loopback(),
+        }
+    }
+
     pub(crate) fn is_tls(&self) -> bool {
         matches!(self.url.scheme(), "https" | "mqtts")
     }
@@ -109,6 +125,17 @@ impl Endpoint {
         let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let (user, password) = (self.url.username(), self.url.password());
         (!user.is_empty() || password.is_some()).then(|| (decoded(user), decoded(password.unwrap_or_default())))
+    }
+
+    /// The parts of the URL that may be secret, as they are written and decoded. The names of InfluxDB's databases are not.
+    pub(crate) fn secrets(&self) -> Vec<String> {
+        let path = self.url.path();
+        let segments = path.split('/').filter(|segment| segment.len() >= SECRET_SEGMENT_BYTES_MIN);
+        let pairs =
+            self.url.query().unwrap_or_default().split('&').map(|pair| pair.split_once('=').unwrap_or(("", pair)));
+        let values = pairs.filter(|(name, _)| !["db", "rp", "org", "bucket"].contains(name)).map(|(_, value)| value);
+        let parts = segments.chain(values).chain([path]).chain(self.url.password());
+        parts.flat_map(|part| [part.to_owned(), percent_decode_str(part).decode_utf8_lossy().into_owned()]).collect()
     }
 
     /// The path and query of a request.

@@ -2,37 +2,50 @@
 
 use std::time::Duration;
 
+use crate::reason::Reason;
+
 /// A failed delivery. The messages are safe to show and to log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// The receiver rejects the content, with status 400, 413 or 422. A retry would fail again.
-    #[error("the receiver rejected the request with status {0}")]
-    Rejected(u16),
+    #[error("the receiver rejected the request with status {}{}", .0.status, .0.reason)]
+    Rejected(Rejection),
     /// The receiver wants no more requests.
-    #[error("the receiver answered 410 Gone")]
-    Gone,
+    #[error("the receiver answered 410 Gone{0}")]
+    Gone(Reason),
     /// Any other status outside 200 to 299.
-    #[error("the receiver answered with status {status}")]
+    #[error("the receiver answered with status {status}{reason}")]
     Status {
         /// The HTTP status.
         status: u16,
         /// The receiver's `Retry-After`.
         retry_after: Option<Duration>,
+        /// The body of the response.
+        reason: Reason,
     },
     /// The connection failed or timed out.
     #[error("{0}")]
     Connection(String),
-    /// The sink cannot be used as it is configured.
+    /// The sink cannot be used as it is configured, or an MQTT broker refuses its message.
     #[error("{0}")]
     Configuration(String),
+}
+
+/// A response that rejects a request's content.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rejection {
+    /// The HTTP status.
+    pub status: u16,
+    /// The body of the response.
+    pub reason: Reason,
 }
 
 impl SendError {
     /// The HTTP status, if the receiver has answered.
     pub const fn status(&self) -> Option<u16> {
         match self {
-            Self::Rejected(status) | Self::Status { status, .. } => Some(*status),
-            Self::Gone => Some(410),
+            Self::Rejected(Rejection { status, .. }) | Self::Status { status, .. } => Some(*status),
+            Self::Gone(_) => Some(410),
             Self::Connection(_) | Self::Configuration(_) => None,
         }
     }
@@ -40,4 +53,12 @@ impl SendError {
     pub(crate) fn connection(step: &str, error: impl std::fmt::Display) -> Self {
         Self::Connection(format!("{step}: {error}"))
     }
+}
+
+/// The message of the innermost cause. The outer ones only name the layers of a library.
+pub(crate) fn root_cause(mut error: &(dyn std::error::Error + 'static)) -> String {
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
 }

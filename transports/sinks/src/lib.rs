@@ -1,11 +1,11 @@
 //! Delivers sink items to external systems: webhooks, chat services, Alertmanager, InfluxDB and MQTT brokers.
 //!
-//! A [`SinkClient`] sends one batch of [`Delivery`]s at a time, in the sink's format. The caller handles queueing and
-//! retries.
+//! A [`SinkClient`] sends batches of [`Delivery`]s in the sink's format. The caller handles queueing and retries.
 //!
 //! **Invariants**
-//! - A client connects only to a host and port on the node's list of [`AllowedHost`]s, and follows no redirect.
-//! - An error shows only the scheme, host and port of a URL, and never contains a response body.
+//! - A client connects only to a host and port on the node's list of [`AllowedHost`]s, directly or through the node's proxy, and
+//!   follows no redirect.
+//! - An error shows only the scheme, host and port of a URL, and quotes a receiver only as a [`Reason`].
 
 mod client;
 mod connect;
@@ -15,9 +15,15 @@ mod formats;
 mod http;
 pub mod limits;
 mod mqtt;
+mod proxy;
+mod reason;
 mod signature;
+#[cfg(test)]
+mod tests;
 
 pub use client::{Delivery, SinkClient};
+pub use connect::TlsSettings;
 pub use endpoint::{AllowedHost, Endpoint};
-pub use error::SendError;
+pub use error::{Rejection, SendError};
+pub use reason::Reason;
 pub use signature::new_secret;

@@ -12,12 +12,26 @@ pub const MQTT_KEEP_ALIVE_S: u16 = 60;
 pub const URL_BYTES_MAX: usize = 2048;
 /// Most bytes of a response that are read, so that its connection can be reused.
 pub const RESPONSE_BYTES_MAX: usize = 64 * 1024;
+/// Longest reason of a receiver in an error, in characters. InfluxDB needs about 200 to describe a conflict of types.
+pub const REASON_CHARS_MAX: usize = 300;
+/// Shortest secret that is masked in a receiver's reason. Shorter ones match ordinary text.
+pub const SECRET_BYTES_MIN: usize = 4;
+/// Shortest segment of a URL's path that counts as a secret on its own. Words such as `write` are shorter.
+pub const SECRET_SEGMENT_BYTES_MIN: usize = 8;
+/// Largest key of a client certificate. An RSA key of 4,096 bits has 3.3 KiB.
+pub const KEY_BYTES_MAX: usize = 8 * 1024;
 /// Largest file of trusted certificates. Debian's has 220 KiB.
 pub const PEM_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Most lines in a request to InfluxDB, which recommends about 5,000.
 pub const INFLUX_BATCH: usize = 4096;
 /// Most alerts in a request to Alertmanager.
 pub const ALERTS_BATCH: usize = 64;
+/// Time for which an open alarm fires in Alertmanager unless it is repeated. It outlasts a restart and the longest pause between retries.
+pub const ALERT_LIFETIME: Duration = Duration::from_secs(15 * 60);
+/// Time for which a test or a gap fires: Alertmanager's default.
+pub const NOTICE_LIFETIME: Duration = Duration::from_secs(5 * 60);
+/// Most that Alertmanager's clock may lag, in milliseconds. It ignores the end of a firing alert that lies in its future.
+pub const ALERT_CLOCK_SKEW_MS: u64 = 10_000;
 /// Most MQTT messages that wait for their acknowledgements.
 pub const MQTT_BATCH: usize = 64;
 /// Longest payload or details in a chat line, in characters.

@@ -29,7 +29,7 @@ pub use behaviour::{
 pub use body::invalid;
 pub use definitions::{
     Behaviour, DefinitionKind, DefinitionSet, Definitions, FILTER_CODE_PREFIX, Rule, Sink, SinkFormat, SinkTarget,
-    StoredDefinition,
+    SinkTls, StoredDefinition,
 };
 pub use fields::{LocalFields, TwinFields};
 pub use item::{Item, ItemContent};

@@ -104,7 +104,7 @@ async fn note_failure(leader: &Leader, outlet: &Outlet<'_>, sink: &Sink, error: 
     if !outlet.set_failure(Some(error.to_string())) {
         tracing::warn!(sink = %sink.name, %error, "failed to deliver to the sink (external system); retrying");
     }
-    if error == SendError::Gone {
+    if matches!(error, SendError::Gone(_)) {
         let request =
             Request::PauseSink { name: sink.name.clone(), revision: sink.revision, reason: error.to_string() };
         // If the registry is unavailable, the next attempt asks again.

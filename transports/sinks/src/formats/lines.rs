@@ -1,5 +1,8 @@
 //! InfluxDB's line protocol.
+//!
+//! **Invariant:** a field's name determines its type. InfluxDB fixes the type by the first value, and then refuses every line that differs.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use twin_automation::ItemContent;
@@ -9,7 +12,8 @@ use crate::client::Delivery;
 
 const NANOSECONDS_PER_MS: u64 = 1_000_000;
 
-pub(crate) fn lines(batch: &[Delivery]) -> Option<String> {
+/// `readings` are the names of all readings of the sink.
+pub(crate) fn lines(batch: &[Delivery], readings: &[String]) -> Option<String> {
     let mut out = String::new();
     for Delivery { site, sequence, item, .. } in batch {
         // Writing to a string cannot fail.
@@ -23,7 +27,7 @@ pub(crate) fn lines(batch: &[Delivery]) -> Option<String> {
                 }
                 for (at, (name, value)) in values.iter().enumerate() {
                     out.push(if at == 0 { ' ' } else { ',' });
-                    write_field(&mut out, name, value);
+                    write_field(&mut out, &field_name(name, value, readings), value);
                 }
                 Ok(())
             }
@@ -48,6 +52,19 @@ fn write_name(out: &mut String, name: &str) {
             other => out.push(other),
         }
     }
+}
+
+/// Only numbers have the name of their reading. Other values get a suffix, which is extended if another reading has that name.
+fn field_name<'a>(name: &'a str, value: &Value, readings: &[String]) -> Cow<'a, str> {
+    let mut field = match value {
+        Value::Number(_) => return name.into(),
+        Value::Bool(_) => format!("{name}_bool"),
+        _ => format!("{name}_text"),
+    };
+    while readings.contains(&field) {
+        field.push('_');
+    }
+    field.into()
 }
 
 /// Writes all numbers as floats: InfluxDB refuses 9.1 for a field that began with the integer 9.

@@ -18,5 +18,5 @@ pub(crate) use for_store::StoreCatalog;
 pub use rule::Rule;
 pub(crate) use rule::{RuleProperty, Trigger};
 pub(crate) use sink::ItemKind;
-pub use sink::{Sink, SinkFormat, SinkTarget};
+pub use sink::{Sink, SinkFormat, SinkTarget, SinkTls};
 pub use stored::{DefinitionKind, DefinitionSet, StoredDefinition};

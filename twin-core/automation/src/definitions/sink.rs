@@ -13,8 +13,9 @@ use crate::body::{Body, beyond, invalid};
 use crate::fields::{Selector, TwinFields, dotted, reported_path};
 use crate::limits::{READING_BYTES_MAX, READINGS_MAX, TOPIC_BYTES_MAX};
 
-/// The members of a sink. `url` and `token` are secret, and are taken out of the body before it is stored.
-const MEMBERS: [&str; 8] = ["format", "url", "token", "where", "send", "readings", "time", "topic"];
+/// The members of a sink. `url`, `token` and `clientKey` are secret, and are taken out of the body before it is stored.
+const MEMBERS: [&str; 11] =
+    ["format", "url", "token", "where", "send", "readings", "time", "topic", "ca", "clientCertificate", "clientKey"];
 const TOPIC_DEFAULT: &str = "twinmesh/{site}/{twin}/{type}";
 
 /// The protocol of a sink.
@@ -58,12 +59,37 @@ record! {
         pub token: Option<String>,
         /// The key that signs webhooks, as `whsec_…`.
         pub secret: Option<String>,
+        /// The private key of the client certificate, in PEM format.
+        pub client_key: Option<String> = None,
     }
 }
 
 impl fmt::Debug for SinkTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.endpoint)
+    }
+}
+
+/// The certificates of a sink, in PEM format. They are public.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SinkTls {
+    /// The certificates to trust in place of the system's.
+    pub ca: Option<String>,
+    /// The certificate that the sink shows to its receiver, followed by its chain.
+    pub client_certificate: Option<String>,
+}
+
+impl SinkTls {
+    /// Reads the members `ca` and `clientCertificate` of a sink's body.
+    pub fn of(body: &Value) -> Result<Self, Refusal> {
+        let body = Body::new(body, Path::root(), "a sink", &MEMBERS)?;
+        let certificates = |member| match body.text(member)? {
+            Some(pem) if pem.contains("PRIVATE KEY") => {
+                Err(body.invalid(member, format!("{member} is shown to readers, and must not contain a private key")))
+            }
+            pem => Ok(pem.map(str::to_owned)),
+        };
+        Ok(Self { ca: certificates("ca")?, client_certificate: certificates("clientCertificate")? })
     }
 }
 
@@ -86,6 +112,8 @@ pub struct Sink {
     pub format: SinkFormat,
     /// The topic template of an MQTT sink.
     pub topic: String,
+    /// The certificates.
+    pub tls: SinkTls,
     /// `None` after a restore from a backup without keys.
     pub target: Option<SinkTarget>,
     /// Why the sink is paused. Items are still queued.
@@ -140,6 +168,7 @@ impl Sink {
             number: stored.number,
             format,
             topic: topic(&body)?,
+            tls: SinkTls::of(&stored.body)?,
             target: stored.target.clone(),
             paused: stored.paused.clone(),
             revision: stored.revision,
@@ -148,6 +177,11 @@ impl Sink {
             readings,
             time,
         })
+    }
+
+    /// The names that the sink's readings have in items.
+    pub fn reading_names(&self) -> impl Iterator<Item = &str> {
+        self.readings.iter().map(|(_, name)| name.as_str())
     }
 
     /// Does the sink's `where` select the twin? A site's own alarms go to every sink that the site's id does not rule out.

@@ -35,6 +35,13 @@ fn a_mistake_is_refused_with_its_place_and_changes_nothing() {
 }
 
 #[test]
+fn a_destination_that_was_stored_without_a_client_key_is_read() {
+    let released = rmp_serde::to_vec(&("https://a", "https://a/hook", "token", "whsec_")).unwrap();
+    let target: twin_automation::SinkTarget = rmp_serde::from_slice(&released).unwrap();
+    assert_eq!((target.secret.as_deref(), target.client_key), (Some("whsec_"), None));
+}
+
+#[test]
 fn definitions_are_bounded_and_the_same_one_again_is_no_edit() {
     let (mut set, rule) = (DefinitionSet::first(), json(r#"{"silentFor": "PT1H", "alarm": {}}"#));
     let accepted =

@@ -1,6 +1,7 @@
 //! Rules, alarms, reminders, filters, series and sinks, from a gateway to a receiver.
 
 mod behaviours;
+mod brokers;
 mod cells;
 mod dead_bus;
 mod outages;

@@ -16,14 +16,14 @@ use crate::gateway::Store;
 use crate::http::Client;
 use crate::looks::until;
 
-struct Server {
+pub(super) struct Server {
     child: Child,
     _folder: TempDir,
 }
 
 impl Server {
     /// Starts a program in a folder that holds the file `config`, and waits until it listens. `None`: it is not installed.
-    fn start(program: &str, arguments: &[&str], config: &str, addr: SocketAddr) -> Option<Self> {
+    pub(super) fn start(program: &str, arguments: &[&str], config: &str, addr: SocketAddr) -> Option<Self> {
         let Some(path) = ["/usr/bin", "/usr/sbin"]
             .map(|folder| Path::new(folder).join(program))
             .into_iter()
@@ -67,7 +67,7 @@ async fn alertmanager_fires_and_resolves_an_alarm() {
         "--cluster.listen-address=",
         &format!("--web.listen-address={addr}"),
     ];
-    let config = "route: {receiver: nobody}\nreceivers: [{name: nobody}]\n";
+    let config = "global: {resolve_timeout: 1ms}\nroute: {receiver: nobody}\nreceivers: [{name: nobody}]\n";
     let Some(_server) = Server::start("prometheus-alertmanager", &arguments, config, addr) else { return };
     let store = store_sending_to(addr).await;
     put_sink(&store, json!({"format": "alertmanager", "url": format!("http://{addr}")}));
@@ -92,10 +92,13 @@ async fn influxdb_stores_each_reading_and_a_bad_one_is_a_gap() {
     );
     let Some(_server) = Server::start("influxd", &["-config", "config"], &config, addr) else { return };
     ask(addr, "POST", "/query?q=CREATE+DATABASE+stores");
+    // Another writer has given the field for text another type.
+    let other = Client { addr, token: String::new() };
+    other.send_bare("POST", "/write?db=stores", &[], Some(b"readings temperature_text=0")).expect(204);
     let store = store_sending_to(addr).await;
     let url = format!("http://{addr}/write?db=stores");
     put_sink(&store, json!({"format": "influx", "url": url, "readings": ["properties.reported.temperature"]}));
-    for temperature in [json!(4), json!(4.5), json!("broken"), json!(5)] {
+    for temperature in [json!(false), json!(4), json!(4.5), json!("broken"), json!(5)] {
         let report =
             store.gateway.report(&TwinId::new("a,b=c").unwrap(), &json!({ "temperature": temperature })).await.unwrap();
         report.acked().await.unwrap();
@@ -109,6 +112,7 @@ async fn influxdb_stores_each_reading_and_a_bad_one_is_a_gap() {
         || rows("SELECT+device,temperature+FROM+readings"),
         |rows| *rows == json!([["a,b=c", 4], ["a,b=c", 4.5], ["a,b=c", 5]]),
     );
+    assert_eq!(rows("SELECT+temperature_bool+FROM+readings"), json!([[false]]));
     until(|| rows("SELECT+site,dropped+FROM+twinmesh_gaps"), |rows| *rows == json!([["store", 1]]));
     store.world.node.shutdown().await;
 }

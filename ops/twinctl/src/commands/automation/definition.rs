@@ -4,6 +4,7 @@ use serde_json::Value;
 use twin_client::limits::QUESTION_TIMEOUT;
 use twin_client::{ApiPath, Definition, DefinitionKind, Method, Request, RuleTest, Series, SinkTest};
 
+use super::pem_files::with_pem_files;
 use super::{list, report};
 use crate::cli::{DefinitionCommand, RuleCommand, SeriesCommand, SinkCommand};
 use crate::client::{Client, SuccessResponse};
@@ -119,6 +120,9 @@ pub(in crate::commands) fn sink(
         client.ask(Request::new(Method::POST, SINK.path(name)?.segment(action)?).wait_longer(QUESTION_TIMEOUT))
     };
     match command {
+        SinkCommand::Definition(DefinitionCommand::Put { name, body }) => {
+            SINK.run(client, output, DefinitionCommand::Put { name, body: with_pem_files(body::read(&body)?)? })
+        }
         SinkCommand::Definition(command) => SINK.run(client, output, command),
         SinkCommand::Resume { name } => report(output, &post(&name, "resume")?.body, &format!("sink {name}: resumed")),
         SinkCommand::Test { name } => {

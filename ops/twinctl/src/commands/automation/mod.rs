@@ -3,6 +3,7 @@
 mod alarm;
 mod behaviour;
 mod definition;
+mod pem_files;
 mod reminder;
 mod takeovers;
 

@@ -34,7 +34,7 @@ const COLLECTIONS: [(&str, DefinitionKind); 5] = [
 /// Members that a GET adds. A PUT ignores them, so that a definition can be read, edited and put back.
 const READ_ONLY: [&str; 5] = ["name", "revision", "cells", "endpoint", "paused"];
 
-/// A rule, filter, series, sink or behaviour: the members of its PUT request, except `url`, `token` and code, and its state.
+/// A rule, filter, series, sink or behaviour: the members of its PUT request, except `url`, `token`, `clientKey` and code, and its state.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Definition)]
 pub(crate) struct DefinitionBody<'a> {

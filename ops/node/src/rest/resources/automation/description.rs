@@ -85,6 +85,7 @@ struct SeriesInput {
 
 /// Delivers alarms, events, reminders and readings to another system.
 #[derive(ToSchema)]
+#[schema(rename_all = "camelCase")]
 struct SinkInput {
     /// The protocol.
     #[schema(pattern = "^(webhook|chat|alertmanager|influx|mqtt)$")]
@@ -110,6 +111,15 @@ struct SinkInput {
     /// The topic of an MQTT sink; `twinmesh/{site}/{twin}/{type}` by default.
     #[schema(nullable = false)]
     topic: Option<String>,
+    /// PEM certificates to trust in place of the system's: those of a CA, or the receiver's own.
+    #[schema(nullable = false)]
+    ca: Option<String>,
+    /// The PEM certificate that the sink shows to its receiver, followed by its chain.
+    #[schema(nullable = false)]
+    client_certificate: Option<String>,
+    /// The PEM key of `clientCertificate`. Never returned. If omitted, a sink with the same URL keeps its key.
+    #[schema(nullable = false, max_length = 8192)]
+    client_key: Option<String>,
 }
 
 /// A site's edit policy: what may be edited on its boxes, even offline. Omitted members stay as they are.

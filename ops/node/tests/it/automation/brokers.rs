@@ -1,0 +1,119 @@
+//! MQTT sinks against Mosquitto: forbidden topics, concurrent batches, and certificates.
+
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use twin_automation::{DefinitionKind, DefinitionSet, Definitions, Item, ItemContent, SinkTarget};
+use twin_core::clock::SystemClock;
+use twin_core::numbers::WallTime;
+use twin_sinks::{Delivery, SinkClient};
+use twin_testkit::ports::free_local;
+
+use super::servers::Server;
+use super::store_sending_to;
+
+/// Starts Mosquitto with settings that each name a file with the given text.
+fn mosquitto(addr: SocketAddr, settings: &str, files: &[(&str, &str)]) -> Option<(Server, TempDir)> {
+    let folder = tempfile::tempdir().unwrap();
+    // Started by root, Mosquitto changes to another user.
+    std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+    let mut lines = vec![format!("listener {} 127.0.0.1\nallow_anonymous true\n{settings}", addr.port())];
+    for (setting, text) in files {
+        let file = folder.path().join(setting);
+        std::fs::write(&file, text).unwrap();
+        lines.push(format!("{setting} {}\n", file.display()));
+    }
+    Some((Server::start("mosquitto", &["-c", "config"], &lines.join("\n"), addr)?, folder))
+}
+
+#[tokio::test]
+async fn a_forbidden_topic_fails_its_own_batch_only() {
+    let addr = free_local();
+    let Some(_server) = mosquitto(addr, "", &[("acl_file", "topic write twinmesh/allowed/#\n")]) else { return };
+    let url = format!("mqtt://{addr}");
+    let target: SinkTarget = serde_json::from_value(json!([url, url, null, null])).unwrap();
+    let mut set = DefinitionSet::first();
+    let body = serde_json::from_value(json!({"format": "mqtt"})).unwrap();
+    set.put(DefinitionKind::Sink, "bus".parse().unwrap(), body, Some(target)).unwrap();
+    let sink = &Definitions::compile(&set).unwrap().sinks[0];
+    let client = SinkClient::new(sink, &[addr.to_string().parse().unwrap()], 0, Arc::new(SystemClock::new())).unwrap();
+
+    let batches = ["allowed", "forbidden", "allowed"].map(|last_site| {
+        let delivery = |site: &str| {
+            let item = Item::new(None, WallTime::new(0), ItemContent::Test);
+            Delivery { site: site.parse().unwrap(), stream: 0, sequence: 0, item }
+        };
+        let mut batch = vec![delivery("allowed"); client.batch_max() - 1];
+        batch.push(delivery(last_site));
+        batch
+    });
+    // The second round reuses connections.
+    for _ in 0..2 {
+        let results = join_all(batches.iter().map(|batch| client.send(batch))).await;
+        let errors: Vec<_> = results.into_iter().map(|result| result.err().map(|error| error.to_string())).collect();
+        let refused = "the broker refused the message on twinmesh/forbidden/~/test: NotAuthorized";
+        assert_eq!(errors, [None, Some(refused.to_owned()), None]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_shows_its_certificate_to_a_self_signed_broker_and_hides_its_key() {
+    // As `openssl req -x509` makes it. It also issues the client's certificate.
+    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(DnType::CommonName, "broker");
+    let broker_key = KeyPair::generate().unwrap();
+    let ca = params.self_signed(&broker_key).unwrap().pem();
+    let key = KeyPair::generate().unwrap();
+    let certificate = CertificateParams::default().signed_by(&key, &Issuer::new(params, &broker_key)).unwrap().pem();
+    let key = key.serialize_pem();
+    let broker_key = broker_key.serialize_pem();
+
+    let addr = free_local();
+    let files = [("cafile", ca.as_str()), ("certfile", &ca), ("keyfile", &broker_key)];
+    let Some(_server) = mosquitto(addr, "require_certificate true", &files) else { return };
+    let store = store_sending_to(addr).await;
+    let url = format!("mqtts://{addr}");
+    let put = |mut sink: Value| {
+        sink["format"] = "mqtt".into();
+        store.client.put("sinks/bus", sink)
+    };
+    let error = || store.client.send("POST", "sinks/bus/test", &[], None).expect(200).json()["error"].take();
+    for (sink, pointer) in [
+        (json!({"url": url, "ca": "ca.pem"}), "/ca"),
+        (json!({"url": format!("mqtt://{addr}"), "ca": ca}), "/url"),
+        (json!({"url": url, "clientCertificate": certificate}), "/clientKey"),
+        (json!({"url": url, "clientKey": key}), "/clientCertificate"),
+        (json!({"url": url, "clientCertificate": certificate, "clientKey": broker_key}), "/clientCertificate"),
+        (
+            json!({"url": url, "clientCertificate": format!("{certificate}{key}"), "clientKey": key}),
+            "/clientCertificate",
+        ),
+    ] {
+        assert_eq!(put(sink.clone()).expect(422).json()["pointer"], pointer, "{sink}");
+    }
+    put(json!({"url": url, "ca": certificate})).expect(201);
+    assert!(error().as_str().unwrap().contains("not trusted; put it"), "{}", error());
+
+    put(json!({"ca": ca, "clientCertificate": certificate, "clientKey": key})).expect(200);
+    assert_eq!(error(), Value::Null);
+    // A sink as it is shown keeps its key, but not for another URL.
+    let mut shown = store.client.get("sinks/bus").json();
+    put(shown.clone()).expect(200);
+    assert_eq!(error(), Value::Null);
+    shown["url"] = format!("mqtts://other@{addr}").into();
+    assert_eq!(put(shown).expect(422).json()["pointer"], "/clientKey");
+    let backup = store.client.send("POST", "backup?keys=false", &[], None);
+    for response in [store.client.get("sinks"), store.client.get("audit"), backup] {
+        assert!(!String::from_utf8_lossy(&response.expect(200).body).contains(key.lines().nth(1).unwrap()));
+    }
+
+    put(json!({"ca": ca})).expect(200);
+    assert!(error().is_string());
+    store.world.node.shutdown().await;
+}

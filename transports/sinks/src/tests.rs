@@ -1,0 +1,156 @@
+//! The HTTP client against a receiver and a proxy on loopback. Only that proxy ever resolves `ops.example`.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rustls::ServerConfig;
+use rustls::pki_types::PrivateKeyDer;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpListener;
+use tokio::sync::Notify;
+use tokio_rustls::TlsAcceptor;
+use twin_automation::{DefinitionKind, DefinitionSet, Definitions, Item, ItemContent, SinkFormat, SinkTarget};
+use twin_core::clock::ManualClock;
+use twin_core::numbers::WallTime;
+
+use crate::connect::Stream;
+use crate::{Delivery, Endpoint, SendError, SinkClient};
+
+/// A receiver that is also a proxy to itself. It never answers a request about the twin `hangs`.
+struct Server {
+    addr: SocketAddr,
+    tls: TlsAcceptor,
+    certificate: String,
+    response: String,
+    /// The heads of all requests, in lower case.
+    heads: Mutex<Vec<String>>,
+    hanging: Notify,
+}
+
+impl Server {
+    async fn start(status: u16, body: &str) -> Arc<Self> {
+        let own = rcgen::generate_simple_self_signed(["ops.example".to_owned()]).unwrap();
+        let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
+        let config = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = Arc::new(Self {
+            addr: listener.local_addr().unwrap(),
+            tls: Arc::new(config.unwrap()).into(),
+            certificate: own.cert.pem(),
+            response: format!("HTTP/1.1 {status} Status\r\ncontent-length: {}\r\n\r\n{body}", body.len()),
+            heads: Mutex::default(),
+            hanging: Notify::new(),
+        });
+        let shared = server.clone();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(shared.clone().serve(Box::new(stream)));
+            }
+        });
+        server
+    }
+
+    /// Answers one request, and closes the connection without notice once the next one arrives.
+    async fn serve(self: Arc<Self>, stream: Box<dyn Stream>) -> std::io::Result<()> {
+        let mut stream = BufReader::new(stream);
+        loop {
+            let mut head = String::new();
+            while stream.read_line(&mut head).await? > "\r\n".len() {}
+            let head = head.to_lowercase();
+            self.heads.lock().push(head.clone());
+            let Some(length) = head.lines().find_map(|line| line.strip_prefix("content-length: ")) else {
+                stream.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").await?;
+                stream = BufReader::new(Box::new(self.tls.accept(stream).await?));
+                continue;
+            };
+            let mut body = String::new();
+            (&mut stream).take(length.parse().unwrap()).read_to_string(&mut body).await?;
+            if body.contains("hangs") {
+                self.hanging.notify_one();
+            } else {
+                stream.write_all(self.response.as_bytes()).await?;
+                stream.flush().await?;
+            }
+            return stream.read_u8().await.map(drop);
+        }
+    }
+
+    /// A client of a node that has this server for its proxy.
+    fn client(&self, url: &str, body: Value, allowed: &str) -> Result<SinkClient, SendError> {
+        let endpoint = Endpoint::parse(url, SinkFormat::Webhook).unwrap().to_string();
+        let target: SinkTarget = serde_json::from_value(json!([endpoint, url, "t0ken", null])).unwrap();
+        let mut set = DefinitionSet::first();
+        let body = serde_json::from_value(body).unwrap();
+        set.put(DefinitionKind::Sink, "ops".parse().unwrap(), body, Some(target)).unwrap();
+        let sink = &Definitions::compile(&set).unwrap().sinks[0];
+        let environment = |name: &str| name.starts_with("HTTP").then(|| format!("http://me:p%40ss@{}", self.addr));
+        let clock = Arc::new(ManualClock::new(WallTime::new(0)));
+        SinkClient::in_environment(sink, &[allowed.parse().unwrap()], 0, clock, &environment)
+    }
+
+    fn direct_client(&self, path: &str) -> SinkClient {
+        self.client(&format!("http://{}{path}", self.addr), json!({"format": "webhook"}), &self.addr.to_string())
+            .unwrap()
+    }
+}
+
+const PROXY_LOGIN: &str = "proxy-authorization: basic bwu6cebzcw==";
+
+async fn send(client: &SinkClient, twin: &str) -> Result<Option<u16>, String> {
+    let item = Item::new(twin.parse().ok(), WallTime::new(0), ItemContent::Test);
+    let batch = [Delivery { site: "store".parse().unwrap(), stream: 0, sequence: 0, item }];
+    client.send(&batch).await.map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn a_proxy_tunnels_tls_to_an_allowed_and_trusted_receiver_only() {
+    let server = Server::start(204, "").await;
+    let sink = json!({"format": "webhook", "ca": server.certificate});
+    let client = |url: &str, allowed: &str| server.client(url, sink.clone(), allowed);
+    assert!(client("https://ops.example/hook", &server.addr.to_string()).is_err());
+    assert_eq!(send(&client("https://ops.example/hook", "ops.example").unwrap(), "a").await, Ok(Some(204)));
+    let [tunnel, request] = server.heads.lock().clone().try_into().unwrap();
+    assert!(tunnel.starts_with("connect ops.example:443 ") && tunnel.contains(PROXY_LOGIN), "{tunnel}");
+    assert!(request.starts_with("post /hook ") && request.contains("host: ops.example\r"), "{request}");
+    assert!(!tunnel.contains("t0ken") && !request.contains("proxy-"), "{tunnel}{request}");
+
+    let error = send(&client("https://other.example", "other.example").unwrap(), "a").await.unwrap_err();
+    assert!(error.starts_with("TLS handshake with https://other.example failed"), "{error}");
+}
+
+#[tokio::test]
+async fn a_proxy_forwards_plain_requests() {
+    let server = Server::start(204, "").await;
+    let client = server.client("http://ops.example:81/hook?a=b", json!({"format": "chat"}), "ops.example:81").unwrap();
+    assert_eq!(send(&client, "a").await, Ok(Some(204)));
+    let head = server.heads.lock().remove(0);
+    assert!(head.starts_with("post http://ops.example:81/hook?a=b ") && head.contains(PROXY_LOGIN), "{head}");
+}
+
+#[tokio::test]
+async fn each_failure_has_the_receivers_reason_without_the_sinks_secrets() {
+    let said = format!("no database stores at /h/abc, 0123456789, k3y+1 or t0ken{}!", " ".repeat(1 << 20));
+    for status in [400, 404, 410] {
+        let client = Server::start(status, &said).await.direct_client("/h/abc/0123456789?db=stores&key=k3y%2B1");
+        let error = send(&client, "a").await.unwrap_err();
+        assert!(error.contains(&status.to_string()), "{error}");
+        assert!(error.ends_with(": no database stores at /h/abc, ***, *** or ***"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_hanging_cancelled_or_closed_request_does_not_affect_others() {
+    let server = Server::start(200, "").await;
+    let client = server.direct_client("/");
+    let other = async {
+        server.hanging.notified().await;
+        send(&client, "a").await
+    };
+    tokio::select! {
+        result = send(&client, "hangs") => panic!("{result:?}"),
+        result = other => assert_eq!(result, Ok(Some(200))),
+    }
+    assert_eq!(send(&client, "b").await, Ok(Some(200)));
+}
