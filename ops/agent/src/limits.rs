@@ -150,6 +150,10 @@ pub(crate) const MODBUS_HEARTBEAT: Duration = Duration::from_secs(300);
 pub(crate) const MQTT_PACKET_BYTES_MAX: usize = 256 << 10;
 /// Bytes that are read of the broker's CA file: a system's bundle fits.
 pub(crate) const BROKER_CA_BYTES_MAX: u64 = 1 << 20;
+/// Size of a read from the broker. Its messages share one write to the outbox.
+pub(crate) const MQTT_BUFFER_BYTES: usize = 16 << 10;
+/// Most commands, and most acknowledgements, that wait to be sent: as many as MQTT has packet ids.
+pub(crate) const MQTT_REQUESTS_MAX: usize = u16::MAX as usize;
 /// Interval of pings to the broker. It must answer within twice that.
 pub(crate) const MQTT_PING: Duration = Duration::from_secs(15);
 /// Longest wait to connect or write to the broker.

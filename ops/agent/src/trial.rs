@@ -91,7 +91,7 @@ async fn try_topics(broker: &Broker, rules: &[Rule], listen: Duration) -> anyhow
                 }
             }
         }
-        connection.acknowledge(&messages).await?;
+        connection.acknowledge(&messages)?;
     }
     Ok((is_heard || failed("mqtt", "no MQTT message matched the topic of a map")) && is_well)
 }

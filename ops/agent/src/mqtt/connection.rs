@@ -1,20 +1,26 @@
 //! An MQTT 3.1.1 connection to the store's broker.
 
+use std::future::{pending, ready};
+
 use anyhow::{Context as _, anyhow, bail, ensure};
-use bytes::{Buf as _, Bytes, BytesMut};
-use mqtt_proto::v3::{
-    Connect, ConnectReturnCode, Header, Packet, Publish, Subscribe, SubscribeReturnCode, Unsubscribe,
-};
-use mqtt_proto::{Pid, QoS, QosPid, TopicFilter, TopicName};
+use bytes::Bytes;
+use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use rumqttc_v4::{
+    AckMode, AsyncClient, ConnectionError, Event, EventLoop, ManualAck, MqttOptions, Packet, PubAck, PublishOptions,
+    QoS, StateError, SubscribeFilterInput, SubscribeReasonCode,
+};
+use tokio::io::{DuplexStream, duplex};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use super::Rule;
 use super::filters::Filters;
+use super::relay::relay;
 use super::tls::{BrokerStream, BrokerTls};
-use crate::limits::{MQTT_PACKET_BYTES_MAX, MQTT_PING, MQTT_TIMEOUT};
+use crate::limits::{MQTT_BUFFER_BYTES, MQTT_PACKET_BYTES_MAX, MQTT_PING, MQTT_REQUESTS_MAX, MQTT_TIMEOUT};
 
 /// The address and login of the broker.
 #[derive(Clone)]
@@ -56,17 +62,17 @@ pub(crate) struct Message {
     pub(super) payload: Option<Bytes>,
     pub(super) is_retained: bool,
     /// The id to acknowledge.
-    pub(super) id: Option<Pid>,
+    pub(super) id: Option<u16>,
 }
 
+/// The messages of one read, or the error that has ended the connection.
+type Received = anyhow::Result<Vec<Message>>;
+
+/// A connection that acknowledges nothing by itself, and never reconnects. It stops reading while nobody receives.
 pub(crate) struct Connection {
-    stream: Box<dyn BrokerStream>,
-    buffer: BytesMut,
-    /// Bytes of an oversized packet that are still to be discarded.
-    skipped: usize,
-    heard_at: Instant,
-    ping_at: Instant,
-    last_id: Pid,
+    client: AsyncClient,
+    received: mpsc::Receiver<Received>,
+    task: JoinHandle<()>,
 }
 
 impl Connection {
@@ -79,148 +85,216 @@ impl Connection {
                 Some(tls) => tls.connect(stream).await?,
                 None => Box::new(stream),
             };
-            let now = Instant::now();
-            let mut this = Self {
-                stream,
-                buffer: BytesMut::new(),
-                skipped: 0,
-                heard_at: now,
-                ping_at: now + MQTT_PING,
-                last_id: Pid::default(),
+            let mut options = MqttOptions::new(client_id, broker.address.as_str());
+            options.set_clean_session(is_clean);
+            match (broker.user.clone(), broker.password.clone()) {
+                (None, None) => &mut options,
+                (Some(user), None) => options.set_username(user),
+                (user, Some(password)) => options.set_credentials(user.unwrap_or_default(), password),
             };
-            let mut connect = Connect::new(client_id.into(), 4 * MQTT_PING.as_secs() as u16);
-            (connect.clean_session, connect.username, connect.password) =
-                (is_clean, broker.user.as_deref().map(Into::into), broker.password.clone().map(Into::into));
-            this.write([Packet::Connect(connect)]).await?;
-            let mut connack = [0; 4];
-            this.stream.read_exact(&mut connack).await?;
-            match Packet::decode(&connack) {
-                Ok(Some(Packet::Connack(answer))) => ensure!(
-                    answer.code == ConnectReturnCode::Accepted,
-                    "the broker refused the connection: {:?}",
-                    answer.code
-                ),
-                _ => bail!("the server is not an MQTT 3.1.1 broker"),
-            }
-            this.subscribe(Filters::of(rules)).await?;
-            Ok(this)
+            Self::over(stream, options, Filters::of(rules)).await
         };
-        timeout(MQTT_TIMEOUT, open)
+        timeout(MQTT_TIMEOUT, Box::pin(open))
             .await
             .unwrap_or_else(|_| Err(anyhow!("timed out")))
             .with_context(|| broker.address.clone())
     }
 
-    async fn subscribe(&mut self, Filters { wanted, covered }: Filters) -> anyhow::Result<()> {
-        let parse = |filters: Vec<String>| {
-            filters.iter().map(|filter| TopicFilter::try_from(filter.as_str())).collect::<Result<Vec<_>, _>>()
-        };
-        let topics = parse(wanted)?.into_iter().map(|filter| (filter, QoS::Level1)).collect();
-        let mut packets = vec![Packet::Subscribe(Subscribe::new(self.last_id, topics))];
-        if !covered.is_empty() {
-            self.last_id += 1;
-            packets.push(Packet::Unsubscribe(Unsubscribe::new(self.last_id, parse(covered)?)));
+    async fn over(stream: Box<dyn BrokerStream>, mut options: MqttOptions, filters: Filters) -> anyhow::Result<Self> {
+        let (client_end, relay_end) = duplex(MQTT_BUFFER_BYTES);
+        let client_end = Mutex::new(Some(client_end));
+        options
+            .set_socket_connector(move |_, _| {
+                ready(client_end.lock().take().ok_or(std::io::ErrorKind::NotConnected.into()))
+            })
+            .set_ack_mode(AckMode::Manual)
+            .set_keep_alive(4 * MQTT_PING.as_secs() as u16)
+            .set_max_packet_size(2 * MQTT_PACKET_BYTES_MAX, usize::MAX)
+            // The size of the buffer bounds a batch.
+            .set_read_batch_size(usize::MAX);
+        let (client, events) = AsyncClient::builder(options).capacity(MQTT_REQUESTS_MAX).build();
+        let (sender, received) = mpsc::channel(1);
+        let mut this = Self { client, received, task: tokio::spawn(run(events, stream, relay_end, sender)) };
+        // The broker's CONNACK.
+        this.receive().await?;
+        let wanted = filters.wanted.into_iter().map(|filter| SubscribeFilterInput::new(filter, QoS::AtLeastOnce));
+        this.client.try_subscribe_many(wanted)?;
+        if !filters.covered.is_empty() {
+            this.client.try_unsubscribe_many(filters.covered)?;
         }
-        self.write(packets).await
+        Ok(this)
     }
 
-    /// Waits for bytes, and returns the messages that are complete, which may be none. Cancel-safe.
-    pub(crate) async fn receive(&mut self) -> anyhow::Result<Vec<Message>> {
-        self.buffer.reserve(16 << 10);
-        if let Ok(read) = timeout_at(self.ping_at, self.stream.read_buf(&mut self.buffer)).await {
-            ensure!(read? > 0, "the broker closed the connection");
-            self.heard_at = Instant::now();
-        }
-        ensure!(self.heard_at.elapsed() < 2 * MQTT_PING, "the MQTT broker is not responding");
-        let mut messages = Vec::new();
-        loop {
-            let skipped = self.skipped.min(self.buffer.len());
-            self.buffer.advance(skipped);
-            self.skipped -= skipped;
-            let header = match Header::decode(&self.buffer) {
-                Ok(header) => header,
-                Err(_) if self.buffer.len() < 5 => return Ok(messages),
-                Err(error) => return Err(error.into()),
-            };
-            // `Header::decode` does not fill `total_len` with the length of the packet.
-            let length = mqtt_proto::total_len(header.remaining_len as usize)?;
-            if self.buffer.len() < length.min(MQTT_PACKET_BYTES_MAX) {
-                return Ok(messages);
-            } else if length > MQTT_PACKET_BYTES_MAX {
-                messages.push(oversized(&self.buffer[length - header.remaining_len as usize..], &header)?);
-                self.skipped = length;
-                continue;
-            }
-            match Packet::decode(&self.buffer.split_to(length))? {
-                Some(Packet::Publish(Publish { retain, qos_pid, topic_name, payload, .. })) => {
-                    messages.push(Message {
-                        topic: topic_name.to_string(),
-                        payload: Some(payload),
-                        is_retained: retain,
-                        id: qos_pid.pid(),
-                    });
-                }
-                Some(Packet::Suback(answer)) => {
-                    ensure!(
-                        !answer.topics.contains(&SubscribeReturnCode::Failure),
-                        "the broker refused a subscription"
-                    );
-                }
-                _ => {}
-            }
-        }
+    /// Waits for packets from the broker, and returns the messages among them, which may be none. Cancel-safe.
+    pub(crate) async fn receive(&mut self) -> Received {
+        self.received.recv().await.context("the MQTT client has ended")?
     }
 
-    /// Acknowledges messages, and pings the broker if that is due.
-    pub(crate) async fn acknowledge(&mut self, messages: &[Message]) -> anyhow::Result<()> {
-        let ping = (Instant::now() >= self.ping_at).then_some(Packet::Pingreq);
-        if ping.is_some() {
-            self.ping_at = Instant::now() + MQTT_PING;
+    /// Acknowledges messages.
+    pub(crate) fn acknowledge(&self, messages: &[Message]) -> anyhow::Result<()> {
+        for id in messages.iter().filter_map(|message| message.id) {
+            self.client.try_manual_ack(ManualAck::PubAck(PubAck::new(id)))?;
         }
-        self.write(messages.iter().filter_map(|message| message.id).map(Packet::Puback).chain(ping)).await
-    }
-
-    /// Keeps the connection alive while nothing is read from it.
-    pub(super) async fn keep_alive(&mut self) -> anyhow::Result<()> {
-        self.heard_at = Instant::now();
-        self.acknowledge(&[]).await
+        Ok(())
     }
 
     /// Publishes a command. It is never retained, or the device would repeat it whenever it reconnects.
-    pub(super) async fn publish(&mut self, topic: &str, payload: String) -> anyhow::Result<()> {
-        self.last_id += 1;
-        self.write([Packet::Publish(Publish::new(
-            QosPid::Level1(self.last_id),
-            TopicName::try_from(topic)?,
-            payload.into(),
-        ))])
-        .await
-    }
-
-    async fn write(&mut self, packets: impl IntoIterator<Item = Packet>) -> anyhow::Result<()> {
-        let mut bytes = Vec::new();
-        for packet in packets {
-            bytes.extend_from_slice(packet.encode()?.as_ref());
-        }
-        let written = async {
-            self.stream.write_all(&bytes).await?;
-            self.stream.flush().await
-        };
-        Ok(timeout(MQTT_TIMEOUT, written).await.context("timed out sending to the MQTT broker")??)
+    pub(super) fn publish(&self, topic: &str, payload: String) -> anyhow::Result<()> {
+        let queued = self.client.try_publish(topic, payload, PublishOptions::at_least_once());
+        queued.with_context(|| format!("cannot publish on {topic}"))
     }
 }
 
-/// Reads the topic and the id from the beginning of a PUBLISH.
-fn oversized(mut body: &[u8], header: &Header) -> anyhow::Result<Message> {
-    let topic_bytes = usize::from(body.try_get_u16()?);
-    let (topic, mut rest) = body.split_at_checked(topic_bytes).context("malformed MQTT packet from the broker")?;
-    let id = if header.qos == QoS::Level0 { None } else { Some(Pid::try_from(rest.try_get_u16()?)?) };
-    Ok(Message { topic: String::from_utf8_lossy(topic).into_owned(), payload: None, is_retained: header.retain, id })
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Runs the client and its relay until the connection is dropped.
+async fn run(mut events: EventLoop, broker: Box<dyn BrokerStream>, client: DuplexStream, out: mpsc::Sender<Received>) {
+    let mut cause = None;
+    // The client goes on to read the broker's last messages, such as the wills at its shutdown.
+    let relaying = async {
+        cause = Some(relay(broker, client).await);
+        pending().await
+    };
+    let error = tokio::select! {
+        error = Box::pin(poll(&mut events, &out)) => error,
+        never = relaying => never,
+    };
+    let error = match error.downcast_ref() {
+        Some(ConnectionError::ConnectionRefused(code)) => anyhow!("the broker refused the connection: {code:?}"),
+        Some(ConnectionError::MqttState(StateError::AwaitPingResp)) => anyhow!("the MQTT broker is not responding"),
+        // The message of a `ConnectionError` includes its sources.
+        _ => cause.unwrap_or_else(|| anyhow!("{error}")),
+    };
+    drop(out.send(Err(error)).await);
+    // Until then, the client must take the acknowledgements of the earlier messages.
+    out.closed().await;
+}
+
+/// Passes on each read's messages, and returns the first error.
+async fn poll(events: &mut EventLoop, out: &mpsc::Sender<Received>) -> anyhow::Error {
+    loop {
+        let (first, error) = events.poll().await.map_or_else(|error| (None, Some(error)), |event| (Some(event), None));
+        // The broker was told a longer interval, which leaves room for a busy box.
+        events.mqtt_options.set_keep_alive(MQTT_PING.as_secs() as u16);
+        let incoming = |event| if let Event::Incoming(packet) = event { Some(packet) } else { None };
+        let packets: Vec<Packet> =
+            first.into_iter().chain(events.state.events.drain(..)).filter_map(incoming).collect();
+        if !packets.is_empty() {
+            drop(out.send(messages(packets)).await);
+        }
+        if let Some(error) = error {
+            return error.into();
+        }
+    }
+}
+
+fn messages(packets: Vec<Packet>) -> Received {
+    let mut messages = Vec::new();
+    for packet in packets {
+        match packet {
+            Packet::Publish(publish) => messages.push(Message {
+                topic: String::from_utf8_lossy(&publish.topic).into_owned(),
+                is_retained: publish.retain,
+                id: Some(publish.pkid).filter(|_| publish.qos != QoS::AtMostOnce),
+                // With its header, a packet that the relay has cut is above the limit.
+                payload: (publish.size() <= MQTT_PACKET_BYTES_MAX).then_some(publish.payload),
+            }),
+            Packet::SubAck(answer) => {
+                ensure!(
+                    !answer.return_codes.contains(&SubscribeReasonCode::Failure),
+                    "the broker refused a subscription"
+                );
+            }
+            _ => {}
+        }
+    }
+    Ok(messages)
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::time::Instant;
+
     use super::*;
+
+    const PINGREQ: u8 = 0xc0;
+
+    /// A connection that has subscribed, and the broker's end of it. A real broker cannot run on a paused clock.
+    async fn subscribed() -> (Connection, DuplexStream) {
+        let (stream, mut broker) = duplex(1 << 20);
+        broker.write_all(&[0x20, 2, 0, 0]).await.unwrap();
+        let filters = Filters { wanted: vec!["t".to_owned()], covered: Vec::new() };
+        let connection = Connection::over(Box::new(stream), MqttOptions::new("box", "broker"), filters).await.unwrap();
+        assert_eq!([next_packet(&mut broker).await.0, next_packet(&mut broker).await.0], [0x10, 0x82]);
+        (connection, broker)
+    }
+
+    /// The type and the body of the client's next packet.
+    async fn next_packet(broker: &mut DuplexStream) -> (u8, Vec<u8>) {
+        let kind = broker.read_u8().await.unwrap();
+        let mut body = vec![0; broker.read_u8().await.unwrap().into()];
+        broker.read_exact(&mut body).await.unwrap();
+        (kind, body)
+    }
+
+    const fn message(id: u8) -> [u8; 7] {
+        [0x32, 5, 0, 1, b't', 0, id]
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_nobody_reads_stays_alive_and_acknowledges_only_when_told() {
+        let (mut connection, mut broker) = subscribed().await;
+        for id in 1..=10 {
+            broker.write_all(&message(id)).await.unwrap();
+            let since = Instant::now();
+            assert_eq!(next_packet(&mut broker).await.0, PINGREQ);
+            assert!(since.elapsed() < 2 * MQTT_PING);
+            broker.write_all(&[0xd0, 0]).await.unwrap();
+        }
+        let mut messages = Vec::new();
+        while messages.len() < 10 {
+            messages.extend(connection.receive().await.unwrap());
+        }
+        connection.acknowledge(&messages).unwrap();
+        let mut acknowledged = Vec::new();
+        while acknowledged.len() < 10 {
+            acknowledged.extend(Some(next_packet(&mut broker).await).filter(|(kind, _)| *kind != PINGREQ));
+        }
+        assert_eq!(acknowledged, (1..=10).map(|id| (0x40, vec![0, id])).collect::<Vec<_>>());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_broker_is_noticed_also_while_commands_are_sent() {
+        for (has_commands, pings) in [(false, 2), (true, 3)] {
+            let (mut connection, _broker) = subscribed().await;
+            let since = Instant::now();
+            let error = loop {
+                match timeout(MQTT_TIMEOUT, connection.receive()).await {
+                    Ok(received) => break received.unwrap_err(),
+                    Err(_) if has_commands => connection.publish("t", String::new()).unwrap(),
+                    Err(_) => {}
+                }
+            };
+            assert_eq!(error.to_string(), "the MQTT broker is not responding");
+            assert_eq!(since.elapsed().as_secs(), pings * MQTT_PING.as_secs());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_messages_of_a_broker_come_before_its_end() {
+        let (mut connection, mut broker) = subscribed().await;
+        broker.write_all(&message(1)).await.unwrap();
+        drop(broker);
+        let last = connection.receive().await.unwrap();
+        assert_eq!(last[0].id, Some(1));
+        connection.acknowledge(&last).unwrap();
+        assert_eq!(connection.receive().await.unwrap_err().to_string(), "the broker closed the connection");
+    }
 
     #[test]
     fn tls_needs_a_ca_and_a_ca_needs_tls() {

@@ -135,12 +135,12 @@ impl Session<'_, '_> {
             tokio::select! {
                 messages = self.connection.receive() => self.take(&messages?, Instant::now() < caught_up_at).await?,
                 notice = subscriber.next() => if let Notice::Desired(twin) = notice {
-                    self.send_commands(&twin, &BTreeSet::new()).await?;
+                    self.send_commands(&twin, &BTreeSet::new())?;
                 },
                 _ = ticks.tick() => {
                     self.driver.down_since = None;
                     for twin in self.driver.review(None).retries {
-                        self.send_commands(&twin, &BTreeSet::new()).await?;
+                        self.send_commands(&twin, &BTreeSet::new())?;
                     }
                 }
             }
@@ -153,21 +153,17 @@ impl Session<'_, '_> {
         for (topic, reason) in &batch.unreadable {
             self.agent.health.unreadable(&format!("mqtt topic {topic}"), reason);
         }
-        self.store(std::mem::take(&mut batch.reports), std::mem::take(&mut batch.events)).await?;
+        self.store(std::mem::take(&mut batch.reports), std::mem::take(&mut batch.events)).await;
         let heard = batch.commit(&mut self.agent.twins.lock());
-        self.connection.acknowledge(messages).await?;
+        self.connection.acknowledge(messages)?;
         for (twin, news) in heard {
-            self.send_commands(&twin, &news).await?;
+            self.send_commands(&twin, &news)?;
         }
         Ok(())
     }
 
     /// Puts reports and events into the outbox, and waits for as long as it is full.
-    async fn store(
-        &mut self,
-        mut reports: Vec<(TwinId, ReportPatch)>,
-        mut events: Vec<(TwinId, String, Value)>,
-    ) -> anyhow::Result<()> {
+    async fn store(&self, mut reports: Vec<(TwinId, ReportPatch)>, mut events: Vec<(TwinId, String, Value)>) {
         let agent = self.agent;
         loop {
             if reports.is_empty() || agent.report_from_driver(reports.clone()).await.is_ok() {
@@ -183,23 +179,22 @@ impl Session<'_, '_> {
                     result => matches!(result, Some(Err(_))),
                 });
                 if events.is_empty() {
-                    return Ok(());
+                    return;
                 }
             }
-            self.connection.keep_alive().await?;
             sleep_until(Instant::now() + TICK).await;
         }
     }
 
     /// Sends the commands that are due for a twin. `news` are the properties that its device has just reported.
-    async fn send_commands(&mut self, id: &TwinId, news: &BTreeSet<String>) -> anyhow::Result<()> {
+    fn send_commands(&self, id: &TwinId, news: &BTreeSet<String>) -> anyhow::Result<()> {
         let writes =
             roster::due_writes(self.driver.intake.rules, &mut self.agent.twins.lock(), id, news, Instant::now());
         for (property, revision, reason) in writes.rejections {
             self.agent.reject(id, &property, revision, &reason);
         }
         for (topic, payload) in writes.commands {
-            self.connection.publish(&topic, payload).await?;
+            self.connection.publish(&topic, payload)?;
         }
         Ok(())
     }

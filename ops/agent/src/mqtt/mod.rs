@@ -3,7 +3,7 @@
 //! `map` parses maps and the `presets.json` into rules, with the placeholders of `template`. A `rule` reads one message, with `payload` and
 //! `validity`. `intake` weighs these readings: `identity` keeps devices apart, and `evidence` tells news from cached and unknown values.
 //! `roster` follows each device's `presence` and the `bridges`, and `commands` decides what to send. None of them does I/O: `driver` runs
-//! them over a `connection` that subscribes to the `filters`.
+//! them over a `connection` that subscribes to the `filters`, and whose bytes pass the `relay`.
 
 mod bridges;
 mod commands;
@@ -16,6 +16,7 @@ mod intake;
 mod map;
 mod payload;
 mod presence;
+mod relay;
 mod roster;
 mod rule;
 mod template;

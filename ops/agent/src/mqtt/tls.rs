@@ -1,14 +1,11 @@
-//! TLS to the store's broker, which must show a certificate for its host from the given CA.
+//! TLS to the store's broker, which must show a certificate for its host that the given file has, or that a CA in it has issued.
 
-use std::sync::Arc;
-
-use anyhow::{Context as _, ensure};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use anyhow::{Context as _, anyhow};
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use twin_tls_client::{Trusted, client_config, explain};
 
 use crate::limits::BROKER_CA_BYTES_MAX;
 
@@ -29,20 +26,14 @@ impl BrokerTls {
         let pem = std::fs::File::open(ca_path)
             .and_then(read)
             .with_context(|| format!("cannot read the broker's CA {ca_path}"))?;
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(Result::ok));
-        ensure!(!roots.is_empty(), "the broker's CA {ca_path} has no certificate in PEM format");
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let trusted = Trusted::from_pem(pem.as_bytes()).map_err(|why| anyhow!("the broker's CA {ca_path} {why}"))?;
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
-        Ok(Self { connector: Arc::new(config).into(), name })
+        Ok(Self { connector: client_config(trusted, None).into(), name })
     }
 
-    pub(super) async fn connect(&self, stream: TcpStream) -> std::io::Result<Box<dyn BrokerStream>> {
+    pub(super) async fn connect(&self, stream: TcpStream) -> anyhow::Result<Box<dyn BrokerStream>> {
         // The handshake's state is large, and most brokers need none.
-        let stream = Box::pin(self.connector.connect(self.name.clone(), stream)).await?;
-        Ok(Box::new(stream))
+        let stream = Box::pin(self.connector.connect(self.name.clone(), stream)).await;
+        Ok(Box::new(stream.map_err(|error| anyhow!(explain(&error, "the file of ?ca=")))?))
     }
 }
