@@ -65,7 +65,10 @@ pub use moves::MoveBreakpoint;
 pub use mqtt_devices::{DeviceCells, MqttDevice, MqttDevices};
 pub use node::{AddressConflict, ClusterOptions, NodeHandle, RoundTrip, StartError};
 pub use registry::{CellView, FeatureError, RegistryHandle};
-pub use replica::{CellHandle, ClusterStats, FaultCount, MethodCall, SiteAlarm, SiteCounts, TwinPage, TwinQuery};
+pub use replica::{
+    CellHandle, ClusterStats, FaultCount, MethodCall, SiteAlarm, SiteCounts, TransferHold, TransferPermit, TwinPage,
+    TwinQuery,
+};
 pub use sessions::{GatewayBackend, UnmetUplinkRequirement, UplinkView};
 pub use sites::{DeletionHandle, DevicesChanged, GatewayView, NewGateway, PlacementView, SitePage, SiteView, Sites};
 pub use twin_hash::twin_hash;

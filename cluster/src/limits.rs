@@ -316,3 +316,7 @@ pub const SESSION_DELETIONS_MAX: usize = 256;
 
 /// Shared causes of offline devices, such as buses and brokers, that a site's counts keep apart.
 pub const OFFLINE_CAUSES_MAX: usize = 8;
+/// Most damaged twins that are counted for a site. Their ids are kept, since several checks may find the same twin.
+pub const DAMAGED_TWINS_MAX: usize = 1000;
+/// Most keys of deleted rows that a backup of several cells reads again at its end: those of about 150,000 twins, in 100 MB.
+pub const BACKUP_CONTESTED_ROWS_MAX: usize = 1_000_000;

@@ -6,15 +6,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redb::WriteTransaction;
+use redb::{ReadableTable as _, ReadableTableMetadata as _, WriteTransaction};
 use twin_core::numbers::CellId;
 
 use crate::codec;
 use crate::consensus::{Membership, ReplicaId, StoredMembership};
 use crate::disk::Disk;
 use crate::failure::DataFileKind;
+use crate::families::Family;
 use crate::guard::OpenDatabase;
-use crate::limits::{LOG_CACHE_BYTES, RESTORE_COMMIT_BYTES};
+use crate::limits::{LOG_CACHE_BYTES, RESTORE_COMMIT_BYTES, SCAN_ROWS_MAX};
 use crate::log;
 use crate::open::{claim_with, open_file};
 use crate::open_error::OpenError;
@@ -94,10 +95,7 @@ impl Restorer {
 
     /// Writes rows of a group; of the same row, the last counts.
     pub fn put(&mut self, group: CellId, rows: Vec<BackupRow>) -> Result<(), RestoreError> {
-        let write = match self.write.take() {
-            Some(write) => write,
-            None => self.state.begin_write().map_err(|error| self.failed(DataFileKind::State, error.into()))?,
-        };
+        let write = self.take_write()?;
         match put_rows(&write, self.state_seal.as_deref(), group, rows) {
             Ok(bytes) => self.unwritten_bytes += bytes,
             Err(error) => return Err(self.failed(DataFileKind::State, error)),
@@ -108,6 +106,46 @@ impl Restorer {
         }
         self.write = Some(write);
         Ok(())
+    }
+
+    /// Counts the rows of a family that were written, of all groups.
+    pub fn count(&mut self, family: Family) -> Result<u64, RestoreError> {
+        self.read(family, |table, _| table.len())
+    }
+
+    /// Reads the next keys of a group's family that follow `after`; none at the end.
+    pub fn keys(&mut self, group: CellId, family: Family, after: &[u8]) -> Result<Vec<Bytes>, RestoreError> {
+        let mut from = Vec::new();
+        state::put_row_key(&mut from, group.get(), after);
+        from.push(0);
+        self.read(family, |table, _| {
+            let mut keys = Vec::new();
+            for row in table.range(from.as_slice()..)?.take(SCAN_ROWS_MAX) {
+                keys.extend(row?.0.value().strip_prefix(&group.get().to_be_bytes()).map(Bytes::copy_from_slice));
+            }
+            Ok(keys)
+        })
+    }
+
+    /// Reads the values that were written under these keys.
+    pub fn values(
+        &mut self,
+        group: CellId,
+        family: Family,
+        keys: &[Bytes],
+    ) -> Result<Vec<Option<Bytes>>, RestoreError> {
+        let mut whole_key = Vec::new();
+        self.read(family, |table, seal| {
+            let read = |key: &Bytes| {
+                state::put_row_key(&mut whole_key, group.get(), key);
+                let Some(value) = table.get(whole_key.as_slice())? else { return Ok(None) };
+                Ok(Some(match seal {
+                    None => Bytes::copy_from_slice(value.value()),
+                    Some(seal) => seal.unseal(&[&[family.number()], &whole_key], value.value())?.into(),
+                }))
+            };
+            keys.iter().map(read).collect()
+        })
     }
 
     /// Ends a group after all its rows were put; `covered` came with their end.
@@ -127,11 +165,7 @@ impl Restorer {
 
     /// Writes what is left and that the files are of `node`, and closes them, durably. Nobody takes them for those of another one.
     pub fn finish(mut self, node: &str) -> Result<(), RestoreError> {
-        let write = match self.write.take() {
-            Some(write) => Ok(write),
-            None => self.state.begin_write(),
-        };
-        let mut write = write.map_err(|error| self.failed(DataFileKind::State, error.into()))?;
+        let mut write = self.take_write()?;
         // So that the first start opens it at once.
         write.set_quick_repair(true);
         let covered =
@@ -147,6 +181,26 @@ impl Restorer {
         }
         claim_with(&write, node).map_err(|error| self.failed(DataFileKind::Log, error))?;
         write.commit().map_err(|error| self.failed(DataFileKind::Log, error.into()))
+    }
+
+    fn take_write(&mut self) -> Result<WriteTransaction, RestoreError> {
+        let write = self.write.take().map_or_else(|| self.state.begin_write(), Ok);
+        write.map_err(|error| self.failed(DataFileKind::State, error.into()))
+    }
+
+    fn read<T>(
+        &mut self,
+        family: Family,
+        work: impl FnOnce(
+            &redb::Table<'_, &'static [u8], &'static [u8]>,
+            Option<&ValueCipher>,
+        ) -> Result<T, redb::StorageError>,
+    ) -> Result<T, RestoreError> {
+        let write = self.take_write()?;
+        let read =
+            state::rows_for_writing(&write, family).and_then(|table| Ok(work(&table, self.state_seal.as_deref())?));
+        self.write = Some(write);
+        read.map_err(|error| self.failed(DataFileKind::State, error))
     }
 
     fn failed(&self, file: DataFileKind, cause: redb::Error) -> RestoreError {

@@ -314,6 +314,11 @@ impl FeatureContext {
         self.cell.sites()
     }
 
+    /// See [`CellHandle::begin_transfer`].
+    pub async fn begin_transfer(&self) -> crate::TransferPermit {
+        self.cell.begin_transfer().await
+    }
+
     /// Refuses unless the site's twins can be read in this cell.
     pub fn check_site(&self, site: &SiteId) -> Result<(), Refusal> {
         self.cell.check_site(Some(site))

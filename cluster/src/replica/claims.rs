@@ -288,6 +288,7 @@ impl CellHandle {
     ) -> Result<ClaimResults, Refusal> {
         let registry = &self.node.registry;
         let lead = registry.lead()?;
+        let _no_backup_fixes_its_point = self.transfer_locks.claims.read().await;
         // From here on commands that may make a twin look for claims.
         registry.look_for_cells();
         let granted = IdGrantGuard::begin(&self.node.granting, &wanted);

@@ -16,6 +16,7 @@ use twin_storage::consensus::Raft;
 
 use super::claim_queue::ClaimQueue;
 use super::hosts::GroupHosts;
+use super::transfers::TransferLocks;
 use crate::auto_placement::DistanceMeasurements;
 use crate::cell::Cell;
 use crate::directory::{Directory, SiteGates};
@@ -48,6 +49,7 @@ pub struct CellState {
     pub(crate) waiting_for_claims: ClaimQueue,
     /// Read-modify-write of sites' lists of devices is done by one at a time.
     pub(crate) listing_devices: tokio::sync::Mutex<()>,
+    pub(crate) transfer_locks: TransferLocks,
     pub(crate) moving_sites: SiteMoveLocks,
     /// Rises when a site brings wills from another cell.
     pub(crate) arrivals_of_wills: std::sync::atomic::AtomicU64,

@@ -13,6 +13,7 @@ mod open;
 mod role;
 mod stale_reads;
 mod stats;
+mod transfers;
 mod twin_counts;
 mod twins;
 
@@ -26,4 +27,5 @@ pub use listing::{TwinPage, TwinQuery};
 pub use method_calls::MethodCall;
 pub(crate) use open::{OpenedCell, ReplicaOptions};
 pub use stats::ClusterStats;
+pub use transfers::{TransferHold, TransferPermit};
 pub use twin_counts::{FaultCount, SiteAlarm, SiteCounts};

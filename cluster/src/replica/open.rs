@@ -15,6 +15,7 @@ use twin_storage::{GroupStores as GroupFiles, Storage, StorageBudgets};
 use super::claim_queue::ClaimQueue;
 use super::handle::CellState;
 use super::hosts::GroupHosts;
+use super::transfers::TransferLocks;
 use crate::auto_placement::DistanceMeasurements;
 use crate::cell::{AdmissionControl, Cell};
 use crate::directory::{Directory, MemberRoster, SiteGates, gateway_address};
@@ -160,6 +161,7 @@ impl RunningCell {
             features: FeatureStates::default(),
             waiting_for_claims: ClaimQueue::default(),
             listing_devices: tokio::sync::Mutex::default(),
+            transfer_locks: TransferLocks::default(),
             moving_sites: SiteMoveLocks::default(),
             arrivals_of_wills: 0.into(),
             nearness: DistanceMeasurements::default(),

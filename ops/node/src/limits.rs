@@ -315,6 +315,16 @@ pub const BACKUP_CHUNKS_MAX: usize = 2;
 /// How long what was sent of a backup may wait to be taken: `twinctl` sends it on to an object store. It gives each part five minutes, begins
 /// to try again for one more, and gives the last try five minutes as well.
 pub const BACKUP_UNREAD_TIMEOUT: Duration = Duration::from_secs(700);
+/// How long a backup waits for transfers in progress, and then for the points of all cells. A message waits 3 s for another cell.
+pub const BACKUP_HOLD_WAIT: Duration = Duration::from_secs(10);
+/// Longest hold of a cell's transfers, after which they continue and the backup fails. Its node may have died.
+pub const BACKUP_HOLD_MAX: Duration = Duration::from_secs(20);
+/// How long a cell keeps its point for a backup of several cells. Meanwhile the state file grows by every page that is replaced.
+pub const BACKUP_POINT_KEPT_FOR: Duration = Duration::from_secs(120);
+/// How often the cells that a backup has copied are asked whether many rows have changed. At full load they reach their bound in ten seconds.
+pub const BACKUP_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Keys in one request to read rows again: at most 600 KB, which is below [`BODY_BYTES_MAX`].
+pub const BACKUP_REREAD_KEYS_MAX: usize = 4096;
 /// When to ask for a backup again while one is under way, or while there can be none.
 pub const BACKUP_RETRY_AFTER: Duration = Duration::from_secs(10);
 

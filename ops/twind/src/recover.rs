@@ -30,6 +30,9 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
     .await;
     bar.finish_and_clear();
     let recovered = recovered?;
+    for warning in &recovered.warnings {
+        eprintln!("warning: {warning}");
+    }
     for id in &recovered.missing_contents {
         eprintln!("content file {id} has no intact copy in the given data directories: upload it again");
     }

@@ -28,6 +28,9 @@ pub(crate) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
     bar.finish_and_clear();
     let restored = restored?;
     let manifest = &restored.manifest;
+    for warning in &restored.warnings {
+        eprintln!("warning: {warning}");
+    }
     for id in &restored.missing_contents {
         eprintln!("content file {id} has no intact copy in the folder `content` beside the backup: upload it again");
     }

@@ -225,8 +225,8 @@ impl Checkpointer {
     /// finds each row in either.
     fn publish(&self, frozen: Vec<FrozenRows>, base: CheckpointView) {
         {
-            let mut backup = self.shared.backup.lock();
-            if let Some(backup) = &mut *backup {
+            let mut backups = self.shared.backup.lock();
+            for backup in backups.values_mut() {
                 for frozen in &frozen {
                     backup.note(frozen.group.cell, &frozen.rows);
                 }
@@ -259,7 +259,7 @@ impl Checkpointer {
         self.change(|write| prefixes::drop_group(write, number, prefix))?;
         self.shared.groups.write().remove(&group.cell);
         self.shared.prefixes.lock().dropped(number);
-        if let Some(backup) = &mut *self.shared.backup.lock() {
+        for backup in self.shared.backup.lock().values_mut() {
             backup.replaced(group.cell);
         }
         let view = std::mem::replace(&mut *group.view.write(), GroupView { prefix, ..GroupView::default() });

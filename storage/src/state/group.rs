@@ -11,7 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use twin_core::numbers::CellId;
 
-use super::backup::BackupChangeTracker;
+use super::backup::BackupTrackers;
 use super::base::CheckpointView;
 use super::checkpoint::CheckpointCommand;
 use super::dirty::{BufferOwnership, DirtyRows};
@@ -32,8 +32,8 @@ pub(crate) struct StateShared {
     pub(crate) groups: RwLock<BTreeMap<CellId, Arc<GroupState>>>,
     /// The key prefixes under which the file holds rows. Only the checkpointer writes there, and a group that is made gets its number here.
     pub(crate) prefixes: Mutex<GroupKeyPrefixes>,
-    /// The change tracking of the backup under way, if there is one. This lock is taken before a group's and that of `base`.
-    pub(crate) backup: Mutex<Option<BackupChangeTracker>>,
+    /// The change tracking of the backups under way. This lock is taken before a group's and that of `base`.
+    pub(crate) backup: Mutex<BackupTrackers>,
     /// The file as of the last checkpoint. Read it only under a group's lock, see [`GroupView`].
     pub(crate) base: RwLock<Arc<CheckpointView>>,
     pub(crate) budgets: Arc<StorageBudgets>,

@@ -57,8 +57,8 @@ impl Checkpointer {
         });
         let (base, prefix) = installed.unwrap_or_else(|panic| Err(self.failed(contradiction(&*panic).into())))?;
         {
-            let mut backup = self.shared.backup.lock();
-            if let Some(backup) = &mut *backup {
+            let mut backups = self.shared.backup.lock();
+            for backup in backups.values_mut() {
                 backup.replaced(group.cell);
             }
             let mut view = group.view.write();

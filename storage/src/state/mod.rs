@@ -18,7 +18,7 @@ mod reader;
 mod snapshot;
 mod tables;
 
-pub use backup::{Backup, BackupChunk, BackupError, BackupRow, BackupSource, read_rows, write_rows};
+pub use backup::{Backup, BackupChunk, BackupError, BackupPart, BackupRow, BackupSource, read_rows, write_rows};
 pub use joined::{JoinedPage, RowBytes, SameKeyRows};
 pub use machine::{SnapshotBuilder, StateMachine};
 pub use reader::{GroupReader, ReadError, ScanPage, StateReader};

@@ -220,7 +220,7 @@ impl OpenedFiles {
         let state = Arc::new(StateShared {
             groups: RwLock::new(BTreeMap::new()),
             prefixes: Mutex::new(prefixes),
-            backup: Mutex::new(None),
+            backup: Mutex::default(),
             base: RwLock::new(Arc::new(base)),
             budgets: Arc::clone(&budgets),
             stats: Arc::clone(&stats),

@@ -1,4 +1,6 @@
 //! Forwards messages to other sites, at least once. It does so within a cell too, so a move changes no guarantee.
+//!
+//! A message that is forwarded to its sender's own site is on its way back: it lost its receiver while it waited in the mailbox.
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -50,6 +52,7 @@ async fn forward_all(leader: &Leader) {
 
 /// Sends a site's oldest messages for another site, and removes those that were answered.
 async fn forward(leader: &Leader, site: &SiteId, to_site: &SiteId) -> Result<Next, Refusal> {
+    let _transfer = leader.cell.begin_transfer().await;
     // Only applied messages leave, and only after this node has proven that it leads.
     leader.runtime.lead.confirmed().await?;
     let (epoch, own, other) = (leader.open_epoch(site), site.clone(), to_site.clone());
@@ -75,7 +78,8 @@ async fn forward(leader: &Leader, site: &SiteId, to_site: &SiteId) -> Result<Nex
             return false;
         }
         for (mail, receipt) in stored.into_iter().zip(receipts).filter(|(_, receipt)| *receipt != Receipt::Retry) {
-            let undeliverable = (receipt == Receipt::Undeliverable).then_some(mail.content);
+            let is_on_way_back = mail.content.from.as_ref().is_some_and(|from| from.site == *to_site);
+            let undeliverable = (receipt == Receipt::Undeliverable && !is_on_way_back).then_some(mail.content);
             batch.remove_mail((&RowType::REMOTE_MESSAGE, site), (mail.key, mail.bytes), undeliverable);
         }
         true
@@ -94,12 +98,30 @@ impl Automation {
         if self.cell.site_epoch(&site)?.is_none() {
             return Ok(vec![Receipt::Undeliverable; messages.len()]);
         }
-        let answers = join_all(messages.into_iter().map(|message| self.post_message(Some(&site), message, None))).await;
+        let take = async |message: Message| {
+            if message.from.as_ref().is_some_and(|from| from.site == site) {
+                self.take_back(&site, message).await
+            } else {
+                self.post_message(Some(&site), message, None).await
+            }
+        };
+        let answers = join_all(messages.into_iter().map(take)).await;
         let receipt = |answer: Result<TwinResponse, Refusal>| match answer {
             Ok(TwinResponse::Done) => Receipt::Accepted,
             Ok(_) | Err(Refusal::NotFound { .. }) => Receipt::Undeliverable,
             Err(_) => Receipt::Retry,
         };
         Ok(answers.into_iter().map(receipt).collect())
+    }
+
+    /// Returns a message to its sender in `site`. A full mailbox takes it too, since the site's turns send no more meanwhile.
+    async fn take_back(&self, site: &SiteId, message: Message) -> Result<TwinResponse, Refusal> {
+        let leader = self.leader()?;
+        let post = |batch: &mut Batch<'_>| {
+            leader.open_epoch(site).ok_or_else(owner_changed)?;
+            batch.return_to_sender(site, message);
+            Ok(TwinResponse::Done)
+        };
+        leader.runtime.write(post).await?
     }
 }

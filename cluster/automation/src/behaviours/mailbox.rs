@@ -95,8 +95,7 @@ impl Batch<'_> {
         }
         for message in sent {
             if let Some(to_site) = &message.to_site {
-                self.append(&RowType::REMOTE_MESSAGE, site, to_site.as_str(), encode(&message));
-                self.addressees.sites.push((site.clone(), to_site.clone()));
+                self.forward(site, to_site, &message);
             } else {
                 let (to, incarnation) = (message.to.clone(), self.incarnation_in(site, &message.to));
                 self.post(
@@ -108,7 +107,7 @@ impl Batch<'_> {
         }
     }
 
-    /// Removes mail that no turn consumes, unless it is gone. An `undeliverable` message returns to its sender, if that is in this site.
+    /// Removes mail that no turn consumes, unless it is gone. An `undeliverable` message returns to its sender.
     pub(super) fn remove_mail(
         &mut self,
         (row_type, site): (&RowType, &SiteId),
@@ -121,11 +120,23 @@ impl Batch<'_> {
         self.set(key, None);
         self.count_mail(site, row_type, |_, used| *used = used.saturating_sub(bytes));
         count(&self.runtime.settings.counters.messages_undeliverable, undeliverable.is_some().into());
-        if let Some((sender, item)) = undeliverable.and_then(Message::returned)
-            && sender.site == *site
-        {
-            self.post(site, &sender.twin, encode(&item));
+        if let Some(message) = undeliverable {
+            self.return_to_sender(site, message);
         }
+    }
+
+    /// Posts a message that is in `site` as undeliverable, or leaves it to the courier if its sender is elsewhere.
+    pub(super) fn return_to_sender(&mut self, site: &SiteId, message: Message) {
+        match message.clone().returned() {
+            Some((sender, item)) if sender.site == *site => self.post(site, &sender.twin, encode(&item)),
+            Some((sender, _)) => self.forward(site, &sender.site, &message),
+            None => {}
+        }
+    }
+
+    fn forward(&mut self, site: &SiteId, to_site: &SiteId, message: &Message) {
+        self.append(&RowType::REMOTE_MESSAGE, site, to_site.as_str(), encode(message));
+        self.addressees.sites.push((site.clone(), to_site.clone()));
     }
 
     fn post(&mut self, site: &SiteId, twin: &TwinId, item: Bytes) {

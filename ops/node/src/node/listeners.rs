@@ -186,6 +186,7 @@ fn rest_state(
             node: files.id.clone(),
             key: options.state_key.clone().filter(|_| files.is_sealed),
             random: Arc::clone(&options.cluster.random),
+            parts: <_>::default(),
         }),
         codes: Arc::new(ConsoleCodes::new(Arc::clone(&options.cluster.random))),
         summaries: SiteSummaries::default(),

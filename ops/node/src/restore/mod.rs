@@ -12,6 +12,7 @@ mod contents;
 mod directory;
 mod new_node;
 pub mod recover;
+mod whole_twins;
 
 use std::io::{self, BufReader};
 use std::path::PathBuf;
@@ -65,6 +66,8 @@ pub struct RestoreOutcome {
     pub sealed: bool,
     /// The contents for which no intact file was found.
     pub missing_contents: Vec<ContentId>,
+    /// The twins that need the operator: incomplete ones that were left out, and unfinished moves.
+    pub warnings: Vec<String>,
 }
 
 /// Why there is nothing restored. What was written is removed again.
@@ -189,6 +192,7 @@ pub fn restore(
         rows += node.take(frame)?;
         progress(&manifest, rows);
     }
+    let warnings = node.check_twins()?;
     // With the CA that was noted even where its files are left out: those of another node are not taken for them.
     let (id, identity) =
         identity::drawn(manifest.ca.as_deref()).map_err(|why| RestoreError::Incomplete(why.to_string()))?;
@@ -197,7 +201,7 @@ pub fn restore(
     directory.write(IDENTITY_FILE, 0o644, identity.as_bytes())?;
     directory.make_token()?;
     directory.keep()?;
-    Ok(RestoreOutcome { manifest, lineage, rows, sealed, missing_contents })
+    Ok(RestoreOutcome { manifest, lineage, rows, sealed, missing_contents, warnings })
 }
 
 pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {

@@ -11,12 +11,12 @@ use twin_cluster::recovery::LineageRecovery;
 use twin_cluster::{FIRST_CELL, OLD_DIRECTORY};
 use twin_core::content::ContentId;
 use twin_core::numbers::CellId;
-use twin_storage::families::content;
+use twin_storage::families::{Family, content};
 use twin_storage::{BackupRow, Restorer, SealOptions, StateKey, StorageOptions, read_rows};
 use twin_transports::tls::{CA_FILE, CA_KEY_FILE, CaKeyCipher};
 
-use super::RestoreError;
 use super::directory::RestoreDirectory;
+use super::{RestoreError, whole_twins};
 use crate::node::ca_seal;
 
 /// First format of the state in which the directory's rows are in the cell's group.
@@ -38,6 +38,8 @@ pub(super) struct NodeRestorer<'a> {
     ended: Vec<CellId>,
     /// The contents that have a row.
     contents: BTreeSet<ContentId>,
+    /// The families that have had a row.
+    families: BTreeSet<Family>,
 }
 
 impl<'a> NodeRestorer<'a> {
@@ -68,6 +70,7 @@ impl<'a> NodeRestorer<'a> {
             group: None,
             ended: Vec::new(),
             contents: BTreeSet::new(),
+            families: BTreeSet::new(),
         })
     }
 
@@ -146,6 +149,7 @@ impl<'a> NodeRestorer<'a> {
 
     fn raise(&mut self, row: BackupRow) -> Result<BackupRow, RestoreError> {
         let BackupRow { family, key, value } = row;
+        self.families.insert(family);
         let value = value.map(|value| self.recovery.row(family, &key, value)).transpose()?;
         if family == content::FAMILY
             && let Ok(id) = content::decode(&key)
@@ -160,6 +164,11 @@ impl<'a> NodeRestorer<'a> {
             self.recovery.gone(family, &key)?;
         }
         Ok(BackupRow { family, key, value })
+    }
+
+    /// Removes incomplete twins once all rows are written. Returns warnings for the operator.
+    pub(super) fn check_twins(&mut self) -> Result<Vec<String>, RestoreError> {
+        whole_twins::check(&mut self.restorer, &self.families)
     }
 
     /// Completes the data files, and returns the contents whose files the node needs.

@@ -68,6 +68,8 @@ pub struct RecoverOutcome {
     pub sealed: bool,
     /// The contents for which no intact file was found.
     pub missing_contents: Vec<ContentId>,
+    /// The twins that need the operator: incomplete ones that were left out, and unfinished moves.
+    pub warnings: Vec<String>,
 }
 
 /// Why there is no new cluster. What was written is removed again, and the old directory is as it was.
@@ -194,13 +196,14 @@ async fn write(
         rows += node.take(frame)?;
         progress(rows, about.max(rows));
     }
+    let warnings = node.check_twins()?;
     let (id, identity) = identity::drawn(NodeCaRecord::new(&options.from).known()?.as_deref())?;
     let sources: Vec<PathBuf> = [&options.from].into_iter().chain(&options.also).cloned().collect();
     let missing_contents = copy_contents(node.finish(&id)?, &sources, &options.to, (options.key.as_ref(), is_sealed))?;
     directory.write(IDENTITY_FILE, 0o644, identity.as_bytes())?;
     directory.make_token()?;
     directory.keep()?;
-    Ok(RecoverOutcome { lineage, rows, keys, sealed: is_sealed, missing_contents })
+    Ok(RecoverOutcome { lineage, rows, keys, sealed: is_sealed, missing_contents, warnings })
 }
 
 /// The rows of all cells, as those of the first one. `progress` gets how many there were so far.

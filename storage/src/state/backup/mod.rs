@@ -14,6 +14,8 @@
 //! does is to ask for a checkpoint, so everything that was acknowledged before it began is in it. Groups come with the directory last,
 //! so that what the cells refer to is in it.
 //!
+//! For a backup of several cells, the caller chooses the point of each [`part`].
+//!
 //! Events that are kept for observers are [left out](crate::Family::is_backed_up).
 //!
 //! **What it costs:** it reads the state file once through its page cache; the checkpointer waits for one chunk at most; a read
@@ -21,11 +23,13 @@
 //!
 //! [`BACKUP_END_BYTES_MAX`]: crate::limits::BACKUP_END_BYTES_MAX
 
+mod part;
 mod rows;
 mod source;
 mod tracking;
 
+pub use part::BackupPart;
 pub use rows::{BackupRow, read_rows, write_rows};
 pub use source::{Backup, BackupChunk, BackupError, BackupSource};
 
-pub(crate) use tracking::BackupChangeTracker;
+pub(crate) use tracking::BackupTrackers;

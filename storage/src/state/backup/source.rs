@@ -8,19 +8,23 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use twin_core::numbers::CellId;
 
+use super::part::BackupPart;
 use super::rows::{RowsChunk, row_bytes};
 use super::tracking::{BackupChangeTracker, BackupReadProgress, RowName};
 use crate::codec;
 use crate::failure::{DataFileKind, RESTORE_A_BACKUP, StorageFailure};
 use crate::families::{Family, cluster};
 use crate::limits::{
-    BACKUP_CHANGED_BYTES_MAX, BACKUP_CHUNK_BYTES, BACKUP_END_BYTES_MAX, BACKUP_END_ROWS_MAX, BACKUP_REREAD_DIVISOR,
-    BACKUP_REREAD_ROWS, BACKUP_ROUNDS_MAX, BACKUP_SAMPLE_ROWS, DISK_RETRY_INTERVAL,
+    BACKUP_CHANGED_BYTES_MAX, BACKUP_CHUNK_BYTES, BACKUP_END_BYTES_MAX, BACKUP_END_ROWS_MAX, BACKUP_REREAD_ROWS,
+    BACKUP_ROUNDS_MAX, BACKUP_SAMPLE_ROWS, DISK_RETRY_INTERVAL,
 };
 use crate::state::base::CheckpointView;
 use crate::state::checkpoint::CheckpointCommand;
 use crate::state::group::StateShared;
-use crate::state::tables::{CheckpointMetadata, row_key};
+use crate::state::tables::row_key;
+
+/// The number of the one backup that may be under way besides parts.
+const EXCLUSIVE: u64 = 0;
 
 /// The reason why a backup cannot begin or go on.
 #[derive(Debug, thiserror::Error)]
@@ -106,10 +110,12 @@ pub enum BackupChunk {
 /// A backup under way. Dropped, it ends.
 pub struct Backup {
     shared: Arc<StateShared>,
+    /// The key of its tracker.
+    number: u64,
     /// Still to be read, the directory last.
     groups: Vec<CellId>,
     /// The number under which the file holds the rows of the group under way. It stays: a backup ends where they are replaced.
-    prefix: u32,
+    pub(super) prefix: u32,
     phase: BackupPhase,
     /// Read already.
     ready: VecDeque<BackupChunk>,
@@ -139,25 +145,33 @@ impl BackupSource {
 
     /// Begins a backup. Everything applied before is in it.
     pub async fn begin(&self) -> Result<Backup, BackupError> {
-        self.begin_with(|_| true).await
+        self.begin_with(true, |_| true).await
     }
 
     /// Begins a backup of one group only.
     pub async fn begin_group(&self, group: CellId) -> Result<Backup, BackupError> {
-        self.begin_with(|other| other == group).await
+        self.begin_with(true, |other| other == group).await
     }
 
-    async fn begin_with(&self, wants: impl Fn(CellId) -> bool) -> Result<Backup, BackupError> {
+    /// Begins a group's part of a backup of several cells. Parts exclude no other backup, as one node may lead several cells.
+    pub async fn begin_part(&self, group: CellId) -> Result<BackupPart, BackupError> {
+        Ok(BackupPart::new(self.begin_with(false, |other| other == group).await?, group))
+    }
+
+    async fn begin_with(&self, is_exclusive: bool, wants: impl Fn(CellId) -> bool) -> Result<Backup, BackupError> {
         let backup = {
-            let mut tracking = self.shared.backup.lock();
-            if tracking.is_some() {
+            let mut trackers = self.shared.backup.lock();
+            let highest = trackers.keys().next_back().copied().unwrap_or(EXCLUSIVE);
+            let number = if is_exclusive { EXCLUSIVE } else { highest + 1 };
+            if trackers.contains_key(&number) {
                 return Err(BackupError::UnderWay);
             }
-            *tracking = Some(BackupChangeTracker::default());
+            trackers.insert(number, BackupChangeTracker::default());
             // By number, the highest first: group 0 is the directory.
             let groups = self.shared.groups.read().keys().copied().filter(|group| wants(*group)).collect();
             Backup {
                 shared: Arc::clone(&self.shared),
+                number,
                 groups,
                 prefix: 0,
                 phase: BackupPhase::Next,
@@ -165,6 +179,14 @@ impl BackupSource {
                 reread: false,
             }
         };
+        backup.checkpoint().await?;
+        Ok(backup)
+    }
+}
+
+impl Backup {
+    /// Waits for a checkpoint, so that the backup has everything that was applied before the call.
+    pub async fn checkpoint(&self) -> Result<(), BackupError> {
         let (reply, done) = oneshot::channel();
         self.shared.send(CheckpointCommand::Now { reply }).map_err(|_| BackupError::ShutDown)?;
         let mut done = pin!(done);
@@ -172,7 +194,7 @@ impl BackupSource {
             match tokio::time::timeout(DISK_RETRY_INTERVAL, &mut done).await {
                 Ok(done) => {
                     done.map_err(|_| BackupError::ShutDown)??;
-                    return Ok(backup);
+                    return Ok(());
                 }
                 // It may for days, and nobody else could take one.
                 Err(_) if self.shared.space.file_waits(DataFileKind::State) => return Err(BackupError::DiskFull),
@@ -180,9 +202,7 @@ impl BackupSource {
             }
         }
     }
-}
 
-impl Backup {
     /// About how many rows and bytes of rows there will be. Reads a little of the file.
     pub fn estimate(&self) -> Result<(u64, u64), BackupError> {
         let base = Arc::clone(&self.shared.base.read());
@@ -205,6 +225,22 @@ impl Backup {
 
     /// The next chunk; `None` after the last. Reads the file: call it off the runtime's threads. After an error there is no more.
     pub fn next_chunk(&mut self) -> Result<Option<BackupChunk>, BackupError> {
+        loop {
+            let chunk = self.next_before_point()?;
+            match self.phase {
+                BackupPhase::Settle(group, rounds) if chunk.is_none() => self.settle(group, rounds)?,
+                _ => return Ok(chunk),
+            }
+        }
+    }
+
+    /// Is the point of the last group fixed?
+    pub fn has_point(&self) -> bool {
+        matches!(self.phase, BackupPhase::Next) && self.groups.is_empty()
+    }
+
+    /// Like [`Self::next_chunk`], but also returns `None` where that would try to fix a group's point.
+    pub fn next_before_point(&mut self) -> Result<Option<BackupChunk>, BackupError> {
         self.shared.failure.check()?;
         loop {
             if let Some(chunk) = self.ready.pop_front() {
@@ -228,18 +264,18 @@ impl Backup {
                     }
                     self.phase = BackupPhase::Settle(group, 0);
                 }
-                BackupPhase::Settle(group, rounds) => self.settle(group, rounds)?,
+                BackupPhase::Settle(..) => return Ok(None),
             }
         }
     }
 
     /// Does `work` with what is noted and the checkpoint of this moment, which nobody replaces meanwhile.
-    fn tracking<T>(
+    pub(super) fn tracking<T>(
         &self,
         work: impl FnOnce(&mut BackupChangeTracker, Arc<CheckpointView>) -> Result<T, BackupError>,
     ) -> Result<T, BackupError> {
         let mut tracking = self.shared.backup.lock();
-        let tracking = tracking.as_mut().ok_or(BackupError::ShutDown)?;
+        let tracking = tracking.get_mut(&self.number).ok_or(BackupError::ShutDown)?;
         tracking.check()?;
         let base = Arc::clone(&self.shared.base.read());
         work(tracking, base)
@@ -251,7 +287,7 @@ impl Backup {
         // Never twice in a row, so that the reading gets on whatever happens behind it.
         let may_reread = !std::mem::replace(&mut self.reread, false);
         let (chunk, reread) = self.tracking(|tracking, base| {
-            if may_reread && tracking.changed_bytes() > BACKUP_CHANGED_BYTES_MAX / BACKUP_REREAD_DIVISOR {
+            if may_reread && tracking.is_crowded() {
                 let names = tracking.take(BACKUP_REREAD_ROWS);
                 return Ok((read_again(&base, prefix, &names)?, true));
             }
@@ -289,8 +325,7 @@ impl Backup {
         }
         self.ready.extend(rows_chunk(chunk));
         if were_all && done == names.len() {
-            let covered = base.covered(group.get()).map_err(BackupError::File)?;
-            self.ready.push_back(BackupChunk::End { group, covered: encode(&covered)? });
+            self.ready.push_back(end_chunk(&base, group)?);
             self.phase = BackupPhase::Next;
             return self.tracking(|tracking, _| {
                 tracking.end();
@@ -310,14 +345,16 @@ impl Backup {
 
 impl Drop for Backup {
     fn drop(&mut self) {
-        *self.shared.backup.lock() = None;
+        self.shared.backup.lock().remove(&self.number);
     }
 }
 
-fn encode(covered: &CheckpointMetadata) -> Result<Bytes, BackupError> {
-    let encoded =
-        codec::encode(covered, 256).map_err(|error| BackupError::File(redb::Error::Corrupted(error.to_string())))?;
-    Ok(encoded.into())
+/// The end of a group's rows, whose point is this checkpoint.
+pub(super) fn end_chunk(point: &CheckpointView, group: CellId) -> Result<BackupChunk, BackupError> {
+    let covered = point.covered(group.get()).map_err(BackupError::File)?;
+    let covered =
+        codec::encode(&covered, 256).map_err(|error| BackupError::File(redb::Error::Corrupted(error.to_string())))?;
+    Ok(BackupChunk::End { group, covered: covered.into() })
 }
 
 /// Estimates rows and bytes of twins' histories from those of the first group that has twins.
@@ -337,7 +374,7 @@ fn estimate_histories(base: &Arc<CheckpointView>) -> Result<(u64, u64), BackupEr
     Ok((sampled_bytes * count).checked_div(sampled).map_or((0, 0), |bytes| (count, bytes)))
 }
 
-fn rows_chunk(chunk: RowsChunk) -> Option<BackupChunk> {
+pub(super) fn rows_chunk(chunk: RowsChunk) -> Option<BackupChunk> {
     (chunk.count > 0).then(|| BackupChunk::Rows { count: chunk.count, bytes: chunk.bytes.freeze() })
 }
 

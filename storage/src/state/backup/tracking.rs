@@ -1,16 +1,19 @@
 //! Tracks the rows that changed after a backup read them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use twin_core::numbers::CellId;
 
 use super::BackupError;
 use crate::families::Family;
-use crate::limits::{BACKUP_CHANGED_BYTES_MAX, BACKUP_CHANGED_ROW_OVERHEAD_BYTES};
+use crate::limits::{BACKUP_CHANGED_BYTES_MAX, BACKUP_CHANGED_ROW_OVERHEAD_BYTES, BACKUP_REREAD_DIVISOR};
 use crate::state::dirty::DirtyRows;
 
 /// A row of the group under way.
 pub(super) type RowName = (Family, Box<[u8]>);
+
+/// The trackers of all backups under way, by their numbers.
+pub(crate) type BackupTrackers = BTreeMap<u64, BackupChangeTracker>;
 
 /// How far the group under way was read.
 #[derive(Debug, Default)]
@@ -120,9 +123,9 @@ impl BackupChangeTracker {
         }
     }
 
-    /// Memory that the names of the changed rows take, in bytes.
-    pub(super) fn changed_bytes(&self) -> u64 {
-        self.changed_bytes
+    /// Have so many rows changed that some should be read again now?
+    pub(super) fn is_crowded(&self) -> bool {
+        self.changed_bytes > BACKUP_CHANGED_BYTES_MAX / BACKUP_REREAD_DIVISOR
     }
 
     /// The next rows that changed, at most `count`, in key order.
@@ -174,7 +177,7 @@ mod tests {
         let noted: Vec<_> = tracking.take(100).into_iter().map(|(family, key)| (family, key[0])).collect();
         let (hot, home) = (Family::TwinHot, Family::Home);
         assert_eq!(noted, [(hot, b'a'), (hot, b'm'), (hot, b'z'), (home, b'a'), (home, b'm')]);
-        assert_eq!(tracking.changed_bytes(), 0);
+        assert_eq!(tracking.changed_bytes, 0);
         tracking.end();
         tracking.note(GROUP, &rows());
         assert!(tracking.is_unchanged(), "its point is fixed");
@@ -188,7 +191,7 @@ mod tests {
         let rows = BACKUP_CHANGED_BYTES_MAX / (200 + BACKUP_CHANGED_ROW_OVERHEAD_BYTES) + 1;
         tracking.note(GROUP, &dirty((0..rows).map(|n| (Family::TwinHot, format!("{n:0200}")))));
         assert!(matches!(tracking.check(), Err(BackupError::Overtaken)));
-        assert!(tracking.is_unchanged() && tracking.changed_bytes() == 0);
+        assert!(tracking.is_unchanged() && tracking.changed_bytes == 0);
         // Also for the groups that are left.
         tracking.begin(CellId::new(0));
         assert!(tracking.check().is_err());

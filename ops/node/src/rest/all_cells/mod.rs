@@ -34,7 +34,7 @@ use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::stale::STALENESS;
 use crate::rest::routing::forward::{CellRequest, ask_cell, unavailable};
 
-pub(crate) use backups::back_up_all_cells;
+pub(crate) use backups::{OpenParts, PartRequest, back_up_all_cells, continues_backup};
 pub(crate) use events::{EVENTS, EXISTENCE, observe};
 pub(crate) use exports::export;
 pub(crate) use lists::{list_sites, list_twins, summarize_sites};

@@ -7,9 +7,12 @@ use actix_web::http::{StatusCode, header};
 use actix_web::web::{Bytes, Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use ring::rand::SecureRandom;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Sender};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use twin_backup::{BackupFrame, BackupManifest, BackupWriter, MEDIA_TYPE};
+use twin_cluster::CellHandle;
 use twin_cluster::recovery::{LineageRecovery, RecoveryError};
 use twin_cluster::secrets::without_secrets;
 use twin_core::time_text::rfc3339;
@@ -17,9 +20,9 @@ use twin_storage::{Backup, BackupChunk, BackupError, BackupRow, BackupSource, St
 use twin_transports::auth::hex;
 
 use crate::features::features;
-use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_RETRY_AFTER};
+use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_HOLD_WAIT, BACKUP_RETRY_AFTER};
 use crate::rest::RestState;
-use crate::rest::all_cells::back_up_all_cells;
+use crate::rest::all_cells::{OpenParts, PartRequest, back_up_all_cells};
 use crate::rest::connections::strangers::AnonymousConnection;
 use crate::rest::request::body::bodiless;
 use crate::rest::request::once::keyless;
@@ -38,11 +41,13 @@ pub(crate) struct BackupContext {
     pub(crate) key: Option<StateKey>,
     /// Randomness for the backups' salts.
     pub(crate) random: Arc<dyn SecureRandom + Send + Sync>,
+    /// The parts that this node's cells contribute to a backup of several.
+    pub(crate) parts: OpenParts,
 }
 
 #[utoipa::path(
     post, path = "/api/v1/backup", tag = "nodes", operation_id = "backup", summary = "Streams an online backup",
-    description = "The backup contains everything acknowledged before the request, with a consistent snapshot of each Raft group. Writes \
+    description = "The backup contains everything acknowledged before the request, as one consistent snapshot of all cells. Writes \
                    continue meanwhile. The stream ends with a checksum and an end marker; `twind restore` refuses a backup without them. \
                    Unless `keys` is `false`, the backup contains the CA's private key (which allows impersonating the node), the keys of \
                    MQTT devices and Azure policies, and the URLs and secrets of sinks. If the node has a state key, the CA's key is \
@@ -70,30 +75,71 @@ pub(crate) async fn post(
         }
     };
     audit_detail(&request, if keys { "with the CA's key" } else { "without keys" });
+    if let Some(asked) = PartRequest::of(&request) {
+        return Box::pin(asked.answer(&request, payload, &rest, keys)).await;
+    }
     bodiless(payload, "a backup").await?;
     rest.cluster.cell()?.committed_before().await?;
     let is_part = wanted_part(&request).is_some();
     if rest.cluster.has_further_cells() && !is_part {
         return back_up_all_cells(&request, &rest, keys).await;
     }
+    // A node of an earlier release asks for a whole part at once.
     let backup = match rest.cell.filter(|_| is_part) {
         Some(cell) => rest.backups.source.begin_group(cell).await,
         None => rest.backups.source.begin().await,
     };
-    let backup = backup.map_err(refused)?;
+    let (mut backup, estimate) = estimated(&rest, backup.map_err(refused)?).await?;
+    let cell = rest.cluster.cell()?.clone();
+    let runtime = rest.runtime.clone();
+    // The files are those of the node that merges.
+    respond(&request, &rest, estimate, (keys, keys && !is_part), move || next_chunk(&mut backup, &cell, &runtime)).await
+}
+
+/// Returns a backup with the estimate of its rows and bytes.
+pub(crate) async fn estimated(rest: &RestState, backup: Backup) -> Result<(Backup, (u64, u64)), HttpProblem> {
+    let estimate = rest.runtime.spawn_blocking(move || backup.estimate().map(|estimate| (backup, estimate)));
+    estimate.await.map_err(|error| HttpProblem::internal(error.to_string()))?.map_err(refused)
+}
+
+/// Reads the next chunk of a single cell, whose point is fixed between its transfers. Blocks.
+fn next_chunk(backup: &mut Backup, cell: &CellHandle, runtime: &Handle) -> Result<Option<BackupChunk>, BackupError> {
+    let chunk = backup.next_before_point()?;
+    if chunk.is_some() || backup.has_point() {
+        return Ok(chunk);
+    }
+    // If this fails, as on a full disk, the point is still a state that the cell was in, with a transfer to repeat.
+    let _hold = runtime.block_on(async {
+        let hold = async { (cell.hold_transfers().await, backup.checkpoint().await) };
+        timeout(BACKUP_HOLD_WAIT, hold).await
+    });
+    backup.next_chunk()
+}
+
+/// Responds with the chunks of `next`, which may block, as a backup. For `keys` and `files`, see [`begin`].
+pub(crate) async fn respond(
+    request: &HttpRequest,
+    rest: &Data<RestState>,
+    estimate: (u64, u64),
+    (keys, files): (bool, bool),
+    next: impl FnMut() -> Result<Option<BackupChunk>, BackupError> + Send + 'static,
+) -> Result<HttpResponse, HttpProblem> {
     let (to_client, chunks) = mpsc::channel(BACKUP_CHUNKS_MAX);
     let data = rest.clone();
-    let lineage = rest.cluster.registry()?.lineage();
-    let recovery = BackupRowFilter::new(lineage, keys)?;
+    let filter = BackupRowFilter::new(rest.cluster.registry()?.lineage(), keys)?;
+    let is_part = wanted_part(request).is_some();
     let begun = rest.runtime.spawn_blocking(move || {
-        // The files are those of the node that merges.
-        let (writer, head) = begin(&data, &backup, (keys, keys && !is_part))?;
+        let (writer, head) = begin(&data, estimate, (keys, files))?;
         let closing = data.closing.clone();
-        data.runtime.spawn_blocking(move || run(backup, writer, recovery, head, &to_client, &closing));
+        data.runtime.spawn_blocking(move || {
+            if let Some(sent_bytes) = run(next, writer, filter, head, &to_client, &closing).filter(|_| !is_part) {
+                tracing::info!(sent_bytes, "backup completed");
+            }
+        });
         Ok::<_, HttpProblem>(())
     });
     begun.await.map_err(|error| HttpProblem::internal(format!("failed to start the backup: {error}")))??;
-    Ok(streamed(&request, chunks))
+    Ok(streamed(request, chunks))
 }
 
 /// The answer that a backup is sent in.
@@ -122,10 +168,9 @@ pub(crate) fn refused(error: BackupError) -> HttpProblem {
 /// Head of a backup, before its groups: `keys` is whether secrets are in it, and `files` whether those of the CA are. Blocks.
 pub(crate) fn begin(
     rest: &RestState,
-    backup: &Backup,
+    (rows_estimate, bytes_estimate): (u64, u64),
     (keys, files): (bool, bool),
 ) -> Result<(BackupWriter, Vec<u8>), HttpProblem> {
-    let (rows_estimate, bytes_estimate) = backup.estimate().map_err(refused)?;
     let sealed = match &rest.backups.key {
         Some(key) => {
             let mut salt = [0; SALT_BYTES];
@@ -161,40 +206,37 @@ pub(crate) fn begin(
     Ok((writer, head))
 }
 
-/// Sends the backup as fast as it is taken. Blocks.
+/// Sends the backup as fast as it is taken. Returns its size if all was sent. Blocks.
 fn run(
-    mut backup: Backup,
+    mut next_chunk: impl FnMut() -> Result<Option<BackupChunk>, BackupError>,
     mut writer: BackupWriter,
     mut checking: BackupRowFilter,
     head: Vec<u8>,
     to_client: &Sender<Bytes>,
     closing: &CancellationToken,
-) {
+) -> Option<u64> {
     let mut next = Bytes::from(head);
     let mut sent_bytes = 0;
     let why = loop {
         sent_bytes += next.len() as u64;
         if to_client.blocking_send(next).is_err() {
             tracing::warn!(sent_bytes, "backup aborted: the client disconnected");
-            return;
+            return None;
         }
         if closing.is_cancelled() {
             break "the node is stopping".to_owned();
         }
-        next = match backup.next_chunk() {
+        next = match next_chunk() {
             Ok(Some(chunk)) => match checking.pass(chunk) {
                 Ok(chunk) => writer.frame(&frame(chunk)).into(),
                 Err(why) => break why,
             },
             Ok(None) => {
                 // Before the end mark is sent, so that a client that has it may begin the next backup at once.
-                drop(backup);
+                drop(next_chunk);
                 let end = writer.end();
                 sent_bytes += end.len() as u64;
-                if to_client.blocking_send(end.into()).is_ok() {
-                    tracing::info!(sent_bytes, "backup completed");
-                }
-                return;
+                return to_client.blocking_send(end.into()).is_ok().then_some(sent_bytes);
             }
             Err(error) => break error.to_string(),
         };
@@ -202,6 +244,7 @@ fn run(
     tracing::error!(sent_bytes, %why, "backup failed");
     // If nobody reads it, nobody needs it.
     let _ = to_client.blocking_send(writer.failed(&why).into());
+    None
 }
 
 /// Checks and filters rows on their way into a backup.

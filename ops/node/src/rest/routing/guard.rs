@@ -18,6 +18,7 @@ use super::site_streams::SiteStreamPermit;
 use crate::audit::{Kind, Record, SecurityEventKind};
 use crate::limits::{ADMISSION_CHECK_INTERVAL, AUDIT_RETRY_AFTER};
 use crate::rest::RestState;
+use crate::rest::all_cells::continues_backup;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::tunnels;
 
@@ -72,7 +73,8 @@ pub(crate) async fn guard(
         (TokenScope::Edit | TokenScope::Steer, _) => Some(Kind::Steering),
         (TokenScope::Operate, _) => Some(Kind::Changes),
     };
-    let Some(kind) = kind.filter(|_| guarded.route != tunnels::USE_ROUTE) else {
+    let is_recorded_earlier = guarded.route == tunnels::USE_ROUTE || continues_backup(request.request());
+    let Some(kind) = kind.filter(|_| !is_recorded_earlier) else {
         return Ok(while_admitted(guarded.service.call(request).await?, admin, rest));
     };
     // Boxed, so that reads do not carry the room that this needs from hand to hand.

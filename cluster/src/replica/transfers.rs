@@ -1,0 +1,47 @@
+//! Lets a backup pause whatever is on its way between sites, so that it finds each thing in exactly one place.
+//!
+//! A **transfer** takes several commits, often in two cells: the move or replacement of a device, and the delivery of a message to another
+//! site. The leader that drives a transfer holds a permit from its first read to its last commit.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+
+use super::handle::CellHandle;
+
+/// The locks of a cell on this node.
+#[derive(Default)]
+pub(crate) struct TransferLocks {
+    transfers: Arc<RwLock<()>>,
+    /// Read while the first cell grants claims. A lock of its own, since the transfers that a hold waits for need claims.
+    pub(super) claims: Arc<RwLock<()>>,
+}
+
+/// A transfer in progress.
+#[derive(Debug)]
+pub struct TransferPermit {
+    _guard: OwnedRwLockReadGuard<()>,
+}
+
+/// Keeps transfers or claims waiting until it is dropped.
+#[derive(Debug)]
+pub struct TransferHold {
+    _guard: OwnedRwLockWriteGuard<()>,
+}
+
+impl CellHandle {
+    /// Waits until a transfer may begin. A transfer must not take a second permit.
+    pub async fn begin_transfer(&self) -> TransferPermit {
+        TransferPermit { _guard: self.transfer_locks.transfers.clone().read_owned().await }
+    }
+
+    /// Waits for the end of the transfers that this replica drives, and keeps new ones waiting.
+    pub async fn hold_transfers(&self) -> TransferHold {
+        TransferHold { _guard: self.transfer_locks.transfers.clone().write_owned().await }
+    }
+
+    /// Keeps twin ids from passing between cells. Call it on the first cell's leader, once the transfers of all cells are held.
+    pub async fn hold_claims(&self) -> TransferHold {
+        TransferHold { _guard: self.transfer_locks.claims.clone().write_owned().await }
+    }
+}

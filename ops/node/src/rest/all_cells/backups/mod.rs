@@ -1,0 +1,23 @@
+//! `POST /api/v1/backup` of several cells: the rows of all as those of one, so that it restores into the first cell of a new cluster.
+//!
+//! The first cell's leader is the [`coordinator`]. It leads each cell's leader through the steps of its [`part`], and the [`assembler`]
+//! merges the rows into one file:
+//!
+//! 1. The cells are copied one after the other. Each keeps track of the rows that change afterwards.
+//! 2. All cells hold their transfers, and the first cell its claims. Each cell fixes its point, the first cell last. Then the holds end.
+//! 3. Each cell sends the rows that differ at its point.
+//! 4. The rows that one cell has deleted are read from the other cells' points, since their twin may have moved there.
+//!
+//! **Invariant:** no device, twin id or message passes between cells from the first point to the last. So each is in exactly one part.
+//! A site's move cannot wait that briefly, and fails the backup instead.
+//!
+//! **Invariant:** the registry is never older than a further cell's part.
+//!
+//! **Invariant:** no hold waits for the client.
+
+mod assembler;
+mod coordinator;
+mod part;
+
+pub(crate) use coordinator::back_up_all_cells;
+pub(crate) use part::{OpenParts, PartRequest, continues_backup};
