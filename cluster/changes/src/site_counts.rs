@@ -141,7 +141,8 @@ impl Changes {
         for (ChangedTwin { twin, touched }, rows) in changed.into_iter().zip(&rows) {
             let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
             let readable = |error: ViewError| unreadable(&twin, error);
-            if stored.head.is_none() || stored.site().map_err(readable)? != site.as_str() {
+            let is_whole = stored.head.and(stored.hot).and(stored.desired).is_some();
+            if !is_whole || stored.site().map_err(readable)? != site.as_str() {
                 tally.add(TwinRolloutState::Gone, false);
                 continue;
             }

@@ -137,8 +137,8 @@ fn named_by(cell: &FeatureContext, site: &SiteId, keys: &[Bytes]) -> Result<Hash
         // Most twins name nothing, and need not be decoded.
         let may_name = twin.desired.is_some_and(|row| names_in_bytes(row).next().is_some());
         if may_name && twin.head.is_some() && twin.site().is_ok_and(|own| own == site.as_str()) {
-            let desired =
-                twin.value(SectionKind::Desired, &Path::root()).map_err(|error| unreadable("twins", error))?;
+            // A damaged twin must not keep contents from the site's other devices.
+            let desired = twin.value(SectionKind::Desired, &Path::root()).ok().flatten();
             named.extend(desired.iter().flat_map(names_in_value));
         }
     }

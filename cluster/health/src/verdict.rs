@@ -21,6 +21,8 @@ pub enum ProblemKind {
     SensorFaults,
     /// Boxes fail their self-test by a fault of their own.
     BoxFaults,
+    /// Twins have a missing or unreadable row.
+    DamagedTwins,
     /// Devices have rejected a desired value.
     Rejected,
     /// Devices have lacked a desired value for long.
@@ -35,12 +37,13 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     /// All kinds, the worst first.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Offline,
         Self::Alarms,
         Self::DevicesOffline,
         Self::SensorFaults,
         Self::BoxFaults,
+        Self::DamagedTwins,
         Self::Rejected,
         Self::Late,
         Self::PartlyOffline,
@@ -56,6 +59,7 @@ impl ProblemKind {
             Self::DevicesOffline => "devices-offline",
             Self::SensorFaults => "sensor-faults",
             Self::BoxFaults => "box-faults",
+            Self::DamagedTwins => "damaged-twins",
             Self::Rejected => "rejected",
             Self::Late => "late",
             Self::PartlyOffline => "partly-offline",
@@ -100,6 +104,7 @@ pub(crate) fn problems(facts: SiteFacts<'_>, now: WallTime) -> Vec<Problem> {
     if let Some(counts) = facts.counts {
         found.extend(counts.offline.iter().map(|(cause, offline)| offline_devices(cause, offline)));
         found.extend(counts.sensor_faults.as_ref().map(sensor_faults));
+        found.extend(damaged_twins(counts));
         found.extend(unapplied(gateways, counts));
     }
     if let [(name, failure), others @ ..] = facts.box_faults {
@@ -207,6 +212,15 @@ fn sensor_faults(FaultCount { devices, twin, availability }: &FaultCount) -> Pro
     let message = format!("{} a sensor fault, {including}{twin}: {fault}", devices_with(*devices, "has", "have"));
     let remedy = "Check the probe and its cable. Rules keep their state until the value returns.";
     Problem { twin: Some(twin.clone()), ..Problem::new(ProblemKind::SensorFaults, *devices, message, remedy) }
+}
+
+fn damaged_twins(counts: &SiteCounts) -> Option<Problem> {
+    let twin = counts.damaged.first()?;
+    let count = counts.damaged.len() as u64;
+    let message = format!("{} a damaged twin, which queries skip, such as {twin}.", devices_with(count, "has", "have"));
+    let remedy =
+        "Register the device again with a PUT. If that is refused, restore a backup, which removes incomplete twins.";
+    Some(Problem { twin: Some(twin.clone()), ..Problem::new(ProblemKind::DamagedTwins, count, message, remedy) })
 }
 
 fn unapplied(gateways: &[GatewayView], counts: &SiteCounts) -> impl Iterator<Item = Problem> {

@@ -7,8 +7,8 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::value::Members;
-use twin_core::view::TwinView;
-use twin_query::{GroupAggregator, ParsedQuery, QueryResultError, ResultShape, TopRows, row_bytes};
+use twin_core::view::{StoredTwin, TwinView};
+use twin_query::{GroupAggregator, ParsedQuery, QueryResultError, ResultShape, ScanScope, TopRows, row_bytes};
 use twin_storage::GroupReader;
 
 use crate::limits::ANSWER_PAGE_BYTES;
@@ -138,34 +138,26 @@ pub(crate) fn gather<'q>(
     let needs = NeededRows::of(question);
     let mut gathered = QueryAccumulator::new(question, cursor.as_ref().map_or(0, |cursor| cursor.given), *limit);
     let mut scan = TwinScan::new(reader, question, site.as_ref(), cursor.as_ref().map(|cursor| cursor.after.as_str()));
+    let is_of_one_twin = matches!(question.reach(), ScanScope::Twins(ids) if ids.len() == 1);
     while !scan.is_over() && !gathered.is_all() {
         if cancel.is_cancelled() {
             return Err(cancelled().into());
         }
         for rows in &scan.next_page()? {
-            let stored = needs.stored(rows);
             let id = String::from_utf8_lossy(&rows.key);
+            let stored = needs.stored(rows);
             let record = TwinRecord::new(&id, stored, beside);
-            if let Some(site) = site
-                && record.readable(stored.site())? != site.as_str()
-            {
-                continue;
+            match gathered.offer(&record, stored, site.as_ref()) {
+                Ok(true) => {}
+                Ok(false) => {
+                    // It is the first of the next page.
+                    let last = gathered.last();
+                    return Ok((gathered, Some(last)));
+                }
+                // The twin was logged, and is a problem of its site.
+                Err(_) if record.is_damaged() && !is_of_one_twin => {}
+                Err(error) => return Err(error),
             }
-            if !question.holds(&record)? {
-                continue;
-            }
-            if gathered.is_full() {
-                // It is the first of the next page.
-                let last = gathered.last();
-                return Ok((gathered, Some(last)));
-            }
-            gathered.add(&record, || {
-                let view = record.readable(stored.view())?;
-                let last_activity = record.readable(stored.heard_at())?.unwrap_or_default();
-                let (model_id, status_reason) = record.readable(stored.notes())?;
-                let (model_id, status_reason) = (model_id.to_owned(), status_reason.to_owned());
-                Ok(QueryRow::Twin { id: record.twin()?, view, last_activity, model_id, status_reason })
-            })?;
         }
         if gathered.is_full() && !scan.is_over() {
             let passed = scan.passed().map(|passed| passed.to_vec()).unwrap_or_default();
@@ -225,6 +217,34 @@ impl<'q> QueryAccumulator<'q> {
     /// Does the answer have all the rows that `TOP` allows?
     fn is_all(&self) -> bool {
         matches!(self.rows, AccumulatedRows::Plain(_)) && self.question.top().is_some_and(|top| self.given >= top)
+    }
+
+    /// Adds a twin if the query selects it. Returns `false` if the page has no room for it.
+    fn offer(
+        &mut self,
+        record: &TwinRecord<'_>,
+        stored: StoredTwin<'_>,
+        site: Option<&SiteId>,
+    ) -> Result<bool, QueryError> {
+        if let Some(site) = site
+            && record.readable(stored.site())? != site.as_str()
+        {
+            return Ok(true);
+        }
+        if !self.question.holds(record)? {
+            return Ok(true);
+        }
+        if self.is_full() {
+            return Ok(false);
+        }
+        self.add(record, || {
+            let view = record.readable(stored.view())?;
+            let last_activity = record.readable(stored.heard_at())?.unwrap_or_default();
+            let (model_id, status_reason) = record.readable(stored.notes())?;
+            let (model_id, status_reason) = (model_id.to_owned(), status_reason.to_owned());
+            Ok(QueryRow::Twin { id: record.twin()?, view, last_activity, model_id, status_reason })
+        })?;
+        Ok(true)
     }
 
     fn add(

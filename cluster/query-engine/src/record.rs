@@ -1,6 +1,6 @@
 //! A twin's fields, as a question names them.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 
 use twin_cluster::feature::FeatureContext;
 use twin_cluster::rows::unreadable;
@@ -79,6 +79,7 @@ pub(crate) struct TwinRecord<'a> {
     search_text: OnceCell<String>,
     registration: OnceCell<DeviceRegistration>,
     availability: OnceCell<Option<StoredAvailability>>,
+    is_damaged: Cell<bool>,
 }
 
 impl<'a> TwinRecord<'a> {
@@ -92,20 +93,31 @@ impl<'a> TwinRecord<'a> {
             search_text: OnceCell::new(),
             registration: OnceCell::new(),
             availability: OnceCell::new(),
+            is_damaged: Cell::new(false),
         }
     }
 
     /// Says which twin it was that cannot be read.
     pub(crate) fn readable<T>(&self, read: Result<T, ViewError>) -> Result<T, Refusal> {
-        read.map_err(|error| unreadable(self.id, error))
+        read.map_err(|error| self.damaged(error))
+    }
+
+    /// Has a read failed because of the twin's own rows?
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.is_damaged.get()
+    }
+
+    fn damaged(&self, error: impl std::fmt::Display) -> Refusal {
+        self.is_damaged.set(true);
+        unreadable(self.id, error)
     }
 
     pub(crate) fn twin(&self) -> Result<TwinId, Refusal> {
-        TwinId::new(self.id).map_err(|error| unreadable(self.id, error))
+        TwinId::new(self.id).map_err(|error| self.damaged(error))
     }
 
     fn site(&self) -> Result<SiteId, Refusal> {
-        SiteId::new(self.readable(self.stored.site())?).map_err(|error| unreadable(self.id, error))
+        SiteId::new(self.readable(self.stored.site())?).map_err(|error| self.damaged(error))
     }
 
     fn cell(&self) -> Result<&str, Refusal> {
@@ -143,7 +155,7 @@ impl<'a> TwinRecord<'a> {
         } else if !self.beside.is_active {
             return Ok("Unknown");
         }
-        let wrong = |error| unreadable(self.id, error);
+        let wrong = |error| self.damaged(error);
         let gateway =
             GatewayId { site: SiteId::new(site).map_err(wrong)?, name: GatewayName::new(name).map_err(wrong)? };
         Ok(if self.beside.cell.is_connected_through(&gateway, &self.twin()?) { "Connected" } else { "Disconnected" })

@@ -51,7 +51,9 @@ pub(crate) fn page(cell: &Cell, query: &TwinQuery) -> Result<TwinPage, Refusal> 
             if let Some(last) = twins.last().filter(|_| bytes >= LIST_PAGE_BYTES) {
                 return Ok(TwinPage { next: Some(format!("{}/{}", last.site, last.id)), twins });
             }
-            let document = match twin?.document() {
+            // A damaged twin was logged, and is a problem of its site.
+            let Ok(twin) = twin else { continue };
+            let document = match twin.document() {
                 Ok(document) => document,
                 // Deleted since the scan: left out.
                 Err(Refusal::NotFound { .. }) => continue,

@@ -1,6 +1,6 @@
 //! Counts the twins of each site, and those that lack a desired value or have a fault.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use twin_core::availability::StoredAvailability;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
+use twin_core::rows::{HomeRow, RowKind, decode};
 use twin_core::view::{StoredTwin, UnappliedDesired};
 use twin_storage::SameKeyRows;
 use twin_storage::families::{Family, twin_alarms, twin_head};
@@ -18,7 +19,8 @@ use twin_storage::families::{Family, twin_alarms, twin_head};
 use super::handle::CellHandle;
 use crate::grains::load_many;
 use crate::limits::{
-    ALARM_SHOWN_FOR, COUNT_PAUSE_TIMES, LATE_AFTER, LOAD_TWINS_MAX, OFFLINE_CAUSES_MAX, QUESTION_PAGE_TWINS,
+    ALARM_SHOWN_FOR, COUNT_PAUSE_TIMES, DAMAGED_TWINS_MAX, LATE_AFTER, LOAD_TWINS_MAX, OFFLINE_CAUSES_MAX,
+    QUESTION_PAGE_TWINS,
 };
 use crate::refusals::unreadable;
 
@@ -52,6 +54,8 @@ pub struct SiteCounts {
     pub offline: BTreeMap<String, FaultCount>,
     /// The other devices that have unknown values.
     pub sensor_faults: Option<FaultCount>,
+    /// The twins with a missing or unreadable row, up to [`DAMAGED_TWINS_MAX`].
+    pub damaged: BTreeSet<TwinId>,
 }
 
 /// The devices of a site that have one kind of fault.
@@ -152,6 +156,8 @@ impl CellHandle {
         let sites = tokio::task::spawn_blocking(move || directory.sites_in(cell));
         let sites = sites.await.unwrap_or_else(|_| Err(owner_changed()))?;
         let counts = self.count_pages(count_twins, BTreeMap::new()).await?;
+        let counts = self.count_pages(find_twins_without_home, counts).await?;
+        let counts = self.count_pages(find_twins_without_head, counts).await?;
         let mut counts = self.count_pages(count_alarms, counts).await?;
         for (site, of_site) in &mut counts {
             of_site.site_incarnation = sites.get(site).map_or(0, |row| row.incarnation);
@@ -189,26 +195,81 @@ fn count_twins(
     let page = reader.join(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &[], after, QUESTION_PAGE_TWINS);
     let page = page.map_err(|error| unreadable("twins", error))?;
     for rows in &page.rows {
-        let broken = |error: &dyn std::fmt::Display| unreadable(String::from_utf8_lossy(&rows.key), error);
-        let twin = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
-        let site = SiteId::new(twin.site().map_err(|error| broken(&error))?).map_err(|error| broken(&error))?;
-        let unapplied = twin.view().and_then(|view| view.unapplied()).map_err(|error| broken(&error))?;
-        let site_counts = counts.entry(site.clone()).or_default();
-        site_counts.add_twin(rows, unapplied, now)?;
-        let availability = twin.availability().map_err(|error| broken(&error))?;
-        if let Some(availability) = availability.filter(|stored| stored.declared.has_fault()) {
-            site_counts.add_fault(twin_head::decode(&rows.key).map_err(|error| broken(&error))?, availability);
-        }
-        if let Some((mqtt, _)) = &cell.node.options.mqtt_gateway
-            && twin.last_gateway().map_err(|error| broken(&error))?.is_some_and(|(_, name)| name == mqtt.as_str())
-        {
-            let id = twin_head::decode(&rows.key).map_err(|error| broken(&error))?;
-            let gateway = GatewayId { site, name: mqtt.clone() };
-            site_counts.mqtt += 1;
-            site_counts.mqtt_connected += u64::from(cell.is_connected_through(&gateway, &id));
+        if count_twin(cell, counts, rows, now).is_err() {
+            add_damaged(counts, site_in_head(rows.value(0)), &rows.key);
         }
     }
     Ok(page.next)
+}
+
+fn count_twin(cell: &CellHandle, counts: &mut CountsBySite, rows: &SameKeyRows, now: WallTime) -> Result<(), Refusal> {
+    let broken = |error: &dyn std::fmt::Display| unreadable(String::from_utf8_lossy(&rows.key), error);
+    let twin = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
+    let site = SiteId::new(twin.site().map_err(|error| broken(&error))?).map_err(|error| broken(&error))?;
+    let unapplied = twin.view().and_then(|view| view.unapplied()).map_err(|error| broken(&error))?;
+    let site_counts = counts.entry(site.clone()).or_default();
+    site_counts.add_twin(rows, unapplied, now)?;
+    let availability = twin.availability().map_err(|error| broken(&error))?;
+    if let Some(availability) = availability.filter(|stored| stored.declared.has_fault()) {
+        site_counts.add_fault(twin_head::decode(&rows.key).map_err(|error| broken(&error))?, availability);
+    }
+    if let Some((mqtt, _)) = &cell.node.options.mqtt_gateway
+        && twin.last_gateway().map_err(|error| broken(&error))?.is_some_and(|(_, name)| name == mqtt.as_str())
+    {
+        let id = twin_head::decode(&rows.key).map_err(|error| broken(&error))?;
+        let gateway = GatewayId { site, name: mqtt.clone() };
+        site_counts.mqtt += 1;
+        site_counts.mqtt_connected += u64::from(cell.is_connected_through(&gateway, &id));
+    }
+    Ok(())
+}
+
+/// Finds the twins in a page of head rows whose home row is missing or unreadable.
+fn find_twins_without_home(
+    cell: &CellHandle,
+    counts: &mut CountsBySite,
+    after: Option<&[u8]>,
+    _: WallTime,
+) -> Result<Option<Bytes>, Refusal> {
+    let page = cell.store.reader().join(&[Family::TwinHead, Family::Home], &[], after, QUESTION_PAGE_TWINS);
+    let page = page.map_err(|error| unreadable("twins", error))?;
+    for rows in page.rows.iter().filter(|rows| home(rows.value(1)).is_none()) {
+        add_damaged(counts, site_in_head(rows.value(0)), &rows.key);
+    }
+    Ok(page.next)
+}
+
+/// Finds the twins in a page of home rows whose head row is missing, unreadable or of another incarnation.
+fn find_twins_without_head(
+    cell: &CellHandle,
+    counts: &mut CountsBySite,
+    after: Option<&[u8]>,
+    _: WallTime,
+) -> Result<Option<Bytes>, Refusal> {
+    let page = cell.store.reader().join(&[Family::Home, Family::TwinHead], &[], after, QUESTION_PAGE_TWINS);
+    let page = page.map_err(|error| unreadable("twins", error))?;
+    for rows in &page.rows {
+        let incarnation = StoredTwin { head: rows.value(1), ..StoredTwin::default() }.incarnation().ok();
+        let home = home(rows.value(0)).filter(|home| Some(home.incarnation) != incarnation);
+        add_damaged(counts, home.map(|home| home.site), &rows.key);
+    }
+    Ok(page.next)
+}
+
+fn home(row: Option<&[u8]>) -> Option<HomeRow> {
+    decode(RowKind::Home, row?).ok()
+}
+
+fn site_in_head(head: Option<&[u8]>) -> Option<SiteId> {
+    SiteId::new(StoredTwin { head, ..StoredTwin::default() }.site().ok()?).ok()
+}
+
+fn add_damaged(counts: &mut CountsBySite, site: Option<SiteId>, key: &[u8]) {
+    let Some(site) = site else { return };
+    let damaged = &mut counts.entry(site).or_default().damaged;
+    if damaged.len() < DAMAGED_TWINS_MAX {
+        damaged.extend(twin_head::decode(key).ok());
+    }
 }
 
 /// Counts the open alarms of a page of those twins that ever raised one.
@@ -223,7 +284,8 @@ fn count_alarms(
     let scan = scan.map_err(|error| unreadable("alarms", error))?;
     let ids = scan.rows.iter().map(|(key, _)| twin_alarms::decode(key)).collect::<Result<Vec<TwinId>, _>>();
     for twin in load_many(reader, &ids.map_err(|error| unreadable("a twin's id", error))?)? {
-        let twin = twin?;
+        // A damaged twin was counted before.
+        let Ok(twin) = twin else { continue };
         let open = twin.alarms().and_then(|alarms| alarms.latest_open(before(now, ALARM_SHOWN_FOR)));
         // A twin that was deleted since the scan has no site.
         if let Some((site, taken)) = twin.site().zip(open) {

@@ -77,8 +77,8 @@ pub(crate) struct SiteSummaryBody {
 #[serde(rename_all = "camelCase")]
 #[schema(as = SiteProblem)]
 pub(crate) struct ProblemBody {
-    /// `offline`, `alarms`, `devices-offline`, `sensor-faults`, `box-faults`, `rejected`, `late`, `partly-offline`, `refused-devices` or
-    /// `backlog`. Later releases may add kinds.
+    /// `offline`, `alarms`, `devices-offline`, `sensor-faults`, `box-faults`, `damaged-twins`, `rejected`, `late`, `partly-offline`,
+    /// `refused-devices` or `backlog`. Later releases may add kinds.
     kind: &'static str,
     /// Number of affected gateways, devices, alarms or messages.
     count: u64,
