@@ -3,7 +3,8 @@
 //! With a `limit`, twins of other sites do not exist.
 
 use twin_automation::{
-    AlarmAction, AlarmSelector, NewReminder, ReminderView, SeriesPoints, SeriesView, TwinRequest, TwinResponse,
+    AlarmAction, AlarmSelector, HeldValue, NewReminder, ReminderView, SeriesPoints, SeriesView, TwinRequest,
+    TwinResponse,
 };
 use twin_cluster::FeatureError;
 use twin_consensus::refusals::owner_changed;
@@ -25,6 +26,14 @@ impl Automation {
     pub async fn reminders(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<ReminderView>, Refusal> {
         match self.ask_twin(twin, limit, TwinRequest::Reminders).await? {
             TwinResponse::Reminders(reminders) => Ok(reminders),
+            _ => Err(owner_changed()),
+        }
+    }
+
+    /// Lists the desired properties of a twin that rules hold.
+    pub async fn held_values(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<HeldValue>, Refusal> {
+        match self.ask_twin(twin, limit, TwinRequest::HeldValues).await? {
+            TwinResponse::HeldValues(held) => Ok(held),
             _ => Err(owner_changed()),
         }
     }

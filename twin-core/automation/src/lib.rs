@@ -37,5 +37,6 @@ pub use points::{Point, SeriesPoints};
 pub use request::{BehaviourView, NewReminder, ReminderView, SeriesView, TwinRequest, TwinResponse};
 pub use time::SiteTime;
 pub use turn::{
-    Effects, Environment, GatewayConnection, MailBytes, OfflineGateway, OutageChange, TurnCounts, TwinAutomation,
+    Effects, Environment, GatewayConnection, HeldValue, MailBytes, OfflineGateway, OutageChange, TurnCounts,
+    TwinAutomation,
 };

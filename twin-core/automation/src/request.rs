@@ -18,6 +18,7 @@ use crate::limits::{DURATION_MS_MAX, REMINDER_PAYLOAD_BYTES_MAX, REMINDER_PERIOD
 use crate::points::Point;
 use crate::store::{Assignment, SubmittedEdit, Verdict};
 use crate::time::SiteTime;
+use crate::turn::HeldValue;
 
 /// A request to one twin.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,6 +36,8 @@ pub enum TwinRequest {
     Reminders,
     /// Lists the series.
     Series,
+    /// Lists the desired properties that rules hold.
+    HeldValues,
     /// Creates or replaces a reminder.
     PutReminder(NewReminder),
     /// Deletes a reminder.
@@ -68,6 +71,8 @@ pub enum TwinResponse {
     Reminder(ReminderView, bool),
     /// The twin's series.
     Series(Vec<SeriesView>),
+    /// The desired properties that rules hold.
+    HeldValues(Vec<HeldValue>),
     /// The alarm after the action, and its site.
     Alarm(SiteId, Box<Alarm>),
     /// The revision of all definitions, and the twin's assignment under it.
@@ -161,7 +166,9 @@ impl TwinRequest {
     pub fn command(&self) -> TwinCommand {
         let class = match self {
             Self::Wake { .. } | Self::Edit(_) => HookRequestClass::Urgent,
-            Self::Reminders | Self::Series | Self::Assignment | Self::Behaviour => HookRequestClass::Read,
+            Self::Reminders | Self::Series | Self::HeldValues | Self::Assignment | Self::Behaviour => {
+                HookRequestClass::Read
+            }
             _ => HookRequestClass::Write,
         };
         TwinCommand::Hook(HookRequest { body: encode(self), class })

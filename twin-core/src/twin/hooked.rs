@@ -6,6 +6,7 @@ use super::{CommandEffect, StepContext, StepResult, Twin, refused};
 use crate::alarm::Alarm;
 use crate::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
 use crate::event::TwinEventKind;
+use crate::fleet_change::FleetChangedProperty;
 use crate::history::{Author, NewHistoryEntry};
 use crate::ids::{GatewayId, GatewayName};
 use crate::later_writes::OpenChanges;
@@ -67,6 +68,11 @@ impl<'a> HookedTurn<'a> {
     /// The turn's answer, changed rows and events so far.
     pub fn step(&self) -> &StepResult {
         &self.step
+    }
+
+    /// The properties that the turn's step of a change has recorded for a revert; none for other commands.
+    pub fn changed_properties_mut(&mut self) -> &mut [FleetChangedProperty] {
+        self.step.fleet_step.as_mut().map_or(&mut [], |done| &mut done.touched)
     }
 
     /// Takes the hook's row as it was loaded with the twin. Later calls return `None`.

@@ -140,6 +140,9 @@ impl Definitions {
         fn indexes<T>(all: &[T], selects: impl Fn(&T) -> bool) -> impl Iterator<Item = usize> {
             all.iter().enumerate().filter_map(move |(at, one)| selects(one).then_some(at))
         }
+        if twin.id().is_move_placeholder() {
+            return Selection::default();
+        }
         let (behaviour, twin) = (self.behaviour_of(twin), TwinFields::Live(twin));
         Selection {
             behaviour,

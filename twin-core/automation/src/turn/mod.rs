@@ -8,6 +8,7 @@ mod availability;
 mod behaviour;
 mod edits;
 mod effects;
+mod held;
 mod mail;
 mod readings;
 mod reminders;
@@ -17,4 +18,5 @@ mod turn;
 mod writes;
 
 pub use effects::{Effects, Environment, GatewayConnection, MailBytes, OfflineGateway, OutageChange, TurnCounts};
+pub use held::HeldValue;
 pub use state::TwinAutomation;

@@ -16,6 +16,7 @@ use twin_core::will::{WillChange, WillMessage};
 
 use super::availability::{DeclaredTimes, is_polled};
 use super::effects::{Effects, Environment};
+use super::held::{held_values, record_released, revert_to_rules};
 use super::mail::mailbox_full;
 use super::turn::{Cause, Report, Turn};
 use crate::agenda::Agenda;
@@ -71,9 +72,18 @@ impl TwinAutomation {
         }
         let is_delete = is_deletion(&command);
         let deleted_from = if is_delete { self.select(hooked.twin()).cloned() } else { None };
-        let command = self.without_retained_rule_values(command);
+        let mut command = self.without_retained_rule_values(command);
         let cause = self.cause_of(&command, hooked.twin());
+        let mut held = Vec::new();
+        let mut reverted = Vec::new();
+        if let TwinCommand::FleetStep(step) = command.bare_mut() {
+            held = held_values(hooked.twin(), &self.definitions, &self.agenda);
+            if let FleetChangeAction::Undo(changed) = &mut step.work {
+                reverted = revert_to_rules(changed, hooked.twin(), &self.definitions, &self.agenda);
+            }
+        }
         self.run(hooked, command, environment);
+        record_released(hooked.changed_properties_mut(), &held);
 
         let step = hooked.step();
         if matches!(step.answer, Err(_) | Ok(CommandAnswer::Duplicate))
@@ -93,6 +103,7 @@ impl TwinAutomation {
         if is_delete {
             turn.forget_twin();
         } else {
+            turn.hold_reverted(&reverted);
             turn.follow_command(&cause);
         }
         turn.finish()

@@ -15,6 +15,7 @@ use twin_core::used_keys::KeyedChange;
 
 use super::availability::DeclaredTimes;
 use super::effects::{Effects, Environment};
+use super::held::held_values;
 use crate::agenda::Agenda;
 use crate::definitions::{Definitions, ItemKind, Selection};
 use crate::item::{Item, ItemContent};
@@ -157,6 +158,9 @@ impl<'t, 'h> Turn<'t, 'h> {
     pub(super) fn handle_request(&mut self, request: TwinRequest) -> Result<TwinResponse, Refusal> {
         let response = match request {
             TwinRequest::Behaviour => return Ok(TwinResponse::Behaviour(self.behaviour_view())),
+            TwinRequest::HeldValues => {
+                return Ok(TwinResponse::HeldValues(held_values(self.hooked.twin(), self.definitions, self.agenda)));
+            }
             TwinRequest::Message(message) => self.take_message(message, None)?,
             TwinRequest::KeyedMessage(message, key, fingerprint) => {
                 self.take_message(message, Some(KeyedChange { key, fingerprint }))?

@@ -89,7 +89,7 @@ impl<'t> Turn<'t, '_> {
         })
     }
 
-    fn hold(&mut self, holder: usize, RuleProperty { path, otherwise, .. }: &RuleProperty) {
+    pub(super) fn hold(&mut self, holder: usize, RuleProperty { path, otherwise, .. }: &RuleProperty) {
         let version = self.version_at(path);
         let rules = &mut self.edit().rules;
         for held in rules.iter_mut().filter_map(|state| state.held.as_mut()) {

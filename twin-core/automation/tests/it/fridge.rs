@@ -12,6 +12,7 @@ use twin_automation::{
 };
 use twin_core::availability::{Declaration, DeviceAvailability};
 use twin_core::command::{ChangeKind, CommandAnswer, MessageSender, Precondition, SectionChange, TwinCommand};
+use twin_core::fleet_change::FleetChangedProperty;
 use twin_core::ids::{DefinitionName, GatewayId, SiteId, TwinId};
 use twin_core::json::to_compact;
 use twin_core::later_writes::OpenChanges;
@@ -79,6 +80,8 @@ pub(crate) struct Fridge {
     /// The agenda as it is stored. Each turn starts from it, as after a failover.
     agenda: Vec<u8>,
     pub(crate) is_site_token: bool,
+    /// The record of the last turn, if that was the step of a change.
+    pub(crate) changed: Vec<FleetChangedProperty>,
     pub(crate) wakes: BTreeSet<SiteTime>,
     /// The rows of open alarms, by number.
     open: BTreeMap<u64, String>,
@@ -109,6 +112,7 @@ impl Fridge {
             outages: Vec::new(),
             agenda: rmp_serde::to_vec(&Agenda::default()).unwrap(),
             is_site_token: false,
+            changed: Vec::new(),
             wakes: BTreeSet::new(),
             open: BTreeMap::new(),
             points: SeriesPoints::default(),
@@ -177,6 +181,7 @@ impl Fridge {
         let mut hooked =
             HookedTurn::new(&mut self.twin, context, &time, self.is_site_token).with_open_changes(&open_changes);
         let effects = automation.take_turn(&mut hooked, command, &self.cell);
+        self.changed = hooked.changed_properties_mut().to_vec();
         let answer = hooked.finish().0.answer;
         if let Some((_, effects)) = effects {
             self.writes += 1;

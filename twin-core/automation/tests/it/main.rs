@@ -8,6 +8,7 @@ mod edits;
 mod filters;
 mod fridge;
 mod health;
+mod held_values;
 mod readings;
 mod reminders;
 mod rules;

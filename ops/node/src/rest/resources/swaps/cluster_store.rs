@@ -5,11 +5,13 @@
 use actix_web::web::Bytes;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::de::DeserializeOwned;
+use twin_automation::HeldValue;
 use twin_cluster::rows::{decode, encode};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::numbers::CellId;
+use twin_core::record;
 use twin_core::refusal::Refusal;
 
 use super::store::{Snapshot, TwinStore, conflict};
@@ -26,6 +28,18 @@ const READ_PART: &str = "move-read";
 /// The part that deletes the twin under `If-Match`, and returns whether it did.
 const DELETE_PART: &str = "move-delete";
 
+/// The header by which a node asks for [`MovableTwin::held`], which earlier releases cannot decode.
+const HELD_HEADER: &str = "twinmesh-part-held";
+
+record! {
+    /// The answer to [`READ_PART`].
+    struct MovableTwin {
+        twin: Option<Snapshot>,
+        has_credentials: bool,
+        held: Vec<HeldValue> = Vec::new(),
+    }
+}
+
 /// The twins that a request may reach.
 pub(super) struct ClusterStore<'a> {
     pub(super) rest: &'a RestState,
@@ -36,7 +50,15 @@ impl ClusterStore<'_> {
     /// Answers the node that runs a move of a twin of this cell.
     pub(super) async fn answer_part(&self, twin: &TwinId, part: &str) -> Result<HttpResponse, HttpProblem> {
         let body = match (part, precondition(self.request)?) {
-            (READ_PART, _) => encode(&self.read_with_credentials(twin).await?),
+            (READ_PART, _) => {
+                let (twin, has_credentials) = self.read_with_credentials(twin).await?;
+                if self.request.headers().contains_key(HELD_HEADER) {
+                    let held = twin.iter().flat_map(|twin| twin.held.clone()).collect();
+                    encode(&MovableTwin { twin, has_credentials, held })
+                } else {
+                    encode(&(twin.map(|twin| Snapshot { desired: twin.released_desired(), ..twin }), has_credentials))
+                }
+            }
             (DELETE_PART, precondition @ Precondition::AnyOf(_)) => {
                 encode(&self.write(twin, TwinCommand::Delete { precondition }).await?)
             }
@@ -55,6 +77,23 @@ impl ClusterStore<'_> {
         let found = self.read(twin).await?;
         let credentials = self.rest.cluster.mqtt_devices()?.device_credentials(twin)?;
         Ok((found, credentials != DeviceCredentials::default()))
+    }
+
+    /// Like [`Self::read_with_credentials`], for a twin of another cell.
+    async fn read_in(&self, cell: CellId, twin: &TwinId) -> Result<(Option<Snapshot>, bool), HttpProblem> {
+        let headers = vec![(PART_HEADER, READ_PART.to_owned()), (HELD_HEADER, "true".to_owned())];
+        let MovableTwin { twin, has_credentials, held } = self.ask(cell, twin, headers).await?;
+        Ok((twin.map(|twin| Snapshot { held, ..twin }), has_credentials))
+    }
+
+    /// Carries out a command in this cell. This node's copy of the registry may still lack the claim of a twin that was just created here.
+    async fn call(&self, twin: &TwinId, command: TwinCommand, bytes: usize) -> Result<CommandAnswer, Refusal> {
+        let seems_elsewhere = matches!(self.other_cell_of(twin), Ok(Some(_)));
+        // A command that names a site claims the id by itself.
+        if seems_elsewhere && command.names_site().is_none() {
+            self.rest.cluster.confirm_registry().await?;
+        }
+        self.rest.cluster.call(twin, command, bytes).await
     }
 
     /// The cell that holds an id, unless it is this one.
@@ -84,9 +123,14 @@ impl ClusterStore<'_> {
 
 impl TwinStore for ClusterStore<'_> {
     async fn read(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
-        match self.rest.cluster.call(twin, TwinCommand::Read, 0).await {
-            Ok(CommandAnswer::Document { document, .. }) => Ok(Some((*document).into())),
-            Ok(other) => Err(HttpProblem::internal(format!("expected a document from the twin, got {other:?}"))),
+        let read = async {
+            let answer = self.call(twin, TwinCommand::Read, 0).await?;
+            // A rule that acts between the two reads changes the etag, so the swap reads again.
+            Ok((answer, self.rest.cluster.automation().held_values(twin).await?))
+        };
+        match Box::pin(read).await {
+            Ok((CommandAnswer::Document { document, .. }, held)) => Ok(Some(Snapshot { held, ..(*document).into() })),
+            Ok((other, _)) => Err(HttpProblem::internal(format!("expected a document from the twin, got {other:?}"))),
             Err(Refusal::NotFound { .. }) => Ok(None),
             Err(refusal) => Err(refusal.into()),
         }
@@ -99,8 +143,17 @@ impl TwinStore for ClusterStore<'_> {
         }
     }
 
+    async fn read_if_elsewhere(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
+        // The request of a site's token follows its site.
+        if self.rest.cluster.site_limit().is_some() {
+            return Ok(None);
+        }
+        let Some(cell) = self.other_cell_of(twin)? else { return Ok(None) };
+        Ok(self.read_in(cell, twin).await?.0)
+    }
+
     async fn write(&self, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem> {
-        took_effect(self.rest.cluster.call(twin, self.authored(command), SWAP_WRITE_BYTES).await.err())
+        took_effect(self.call(twin, self.authored(command), SWAP_WRITE_BYTES).await.err())
     }
 
     async fn write_guarded(&self, guard: &Snapshot, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem> {
@@ -120,7 +173,7 @@ impl TwinStore for ClusterStore<'_> {
 
     async fn read_movable(&self, twin: &TwinId, to: &SiteId) -> Result<Option<Snapshot>, HttpProblem> {
         let (found, has_credentials): (Option<Snapshot>, bool) = match self.other_cell_of(twin)? {
-            Some(cell) => self.ask(cell, twin, vec![(PART_HEADER, READ_PART.to_owned())]).await?,
+            Some(cell) => self.read_in(cell, twin).await?,
             // With several cells, even a move within one may need a claim, which credentials block.
             None if !self.rest.cluster.has_further_cells() => return self.read(twin).await,
             None => self.read_with_credentials(twin).await?,

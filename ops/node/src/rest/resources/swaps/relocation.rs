@@ -126,10 +126,10 @@ impl Relocation {
     }
 
     fn desired_of(&self, from: &Snapshot) -> Members {
-        self.desired.as_ref().unwrap_or(&from.desired).clone()
+        self.desired.clone().unwrap_or_else(|| from.released_desired())
     }
 
-    /// A hash, since the device's id may already have the greatest length.
+    /// A hash, since the device's id may already have the greatest length. See [`TwinId::is_move_placeholder`].
     fn placeholder_id(&self) -> Result<TwinId, HttpProblem> {
         let hash = digest(&SHA256, self.twin.as_str().as_bytes());
         TwinId::new(&format!("moving:{}", hex(&hash.as_ref()[..16])))

@@ -3,6 +3,7 @@
 //! **Invariant:** the old twin is deleted only at the etag that was copied, so the new twin has its last acknowledged write. A copy is written
 //! only while the old twin is unchanged, or to create the new one, so a slow request cannot undo a faster one.
 
+use twin_automation::HeldValue;
 use twin_core::command::TwinCommand;
 use twin_core::ids::TwinId;
 use twin_core::path::Path;
@@ -39,7 +40,7 @@ impl Replacement {
             let new = store.read_if_here(&self.new).await?;
             let replaced = new.as_ref().and_then(|new| self.replaced_incarnation(new));
             let old = match (old, replaced) {
-                (None, None) => return Err(Refusal::NotFound { twin: self.old.to_string() }.into()),
+                (None, None) => return self.finished_elsewhere(store).await,
                 (None, Some(_)) => return Ok(Vec::new()),
                 (Some(old), Some(replaced)) if *replaced != incarnation_tag(&old) => return self.already_done(&old),
                 (Some(old), _) => old,
@@ -80,6 +81,14 @@ impl Replacement {
         new.tags.get(REPLACES_INCARNATION).filter(|_| replaces == self.old.as_str())
     }
 
+    /// The answer if this cell has neither twin. The site may have moved since the replacement, without the id of the deleted twin.
+    async fn finished_elsewhere(&self, store: &impl TwinStore) -> Result<Vec<String>, HttpProblem> {
+        match store.read_if_elsewhere(&self.new).await? {
+            Some(new) if self.replaced_incarnation(&new).is_some() => Ok(Vec::new()),
+            _ => Err(Refusal::NotFound { twin: self.old.to_string() }.into()),
+        }
+    }
+
     /// The answer if the old id has a twin again. A gateway that still hears the old device creates a blank one, which must not be copied.
     fn already_done(&self, old: &Snapshot) -> Result<Vec<String>, HttpProblem> {
         if old.is_blank() {
@@ -105,7 +114,7 @@ impl Replacement {
         if new.site != old.site {
             return Err(self.in_other_site(old));
         }
-        if new.desired.is_empty() || self.is_forced {
+        if !new.has_own_desired() || self.is_forced {
             return Ok(());
         }
         let detail = format!(
@@ -142,11 +151,16 @@ impl Replacement {
             (Some(_), Some(_)) => true,
             _ => self.is_same_model,
         };
-        let (mut tags, mut desired, mut omitted) = (old.tags.clone(), old.desired.clone(), Vec::new());
+        let mut tags = old.tags.clone();
+        let mut desired = old.released_desired();
+        let mut omitted = Vec::new();
         if !is_same_model {
             // With the old model's tag, the next attempt or rollout would give the device that model's firmware.
             tags.remove(MODEL);
             remove_content(&mut desired, &Path::root(), &mut omitted);
+        }
+        if let Some(new) = new {
+            desired = new.with_held(desired, HeldValue::impose);
         }
         if let Some(model) = own_model {
             tags.insert(MODEL.into(), model.clone());

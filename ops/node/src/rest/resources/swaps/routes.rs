@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 use super::cluster_store::ClusterStore;
 use super::relocation::Relocation;
 use super::replacement::Replacement;
+use crate::limits::FORWARD_RETRY_AFTER;
 use crate::rest::RestState;
 use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::{AcceptedContentType, members, read_json, without_reserved};
@@ -97,7 +98,8 @@ pub(crate) async fn replace(
     audit_detail(&request, format!("by {new}{}", if is_forced { ", forced" } else { "" }));
     let replacement = Replacement { old, new, is_same_model, is_forced };
     let store = ClusterStore { rest: &rest, request: &request };
-    let omitted = Box::pin(replacement.run(&store)).await.map_err(|problem| without_other_site(&rest, problem))?;
+    let omitted = Box::pin(swap(&rest, async || replacement.run(&store).await)).await;
+    let omitted = omitted.map_err(|problem| without_other_site(&rest, problem))?;
     json(StatusCode::OK, &DeviceReplaced { omitted })
 }
 
@@ -141,8 +143,30 @@ pub(crate) async fn relocate(
     // Refused unless this cell serves the site, whose placeholder would otherwise seem to be missing.
     rest.cluster.site(&site).await.map_err(|refusal| at_site(refusal.into()))?;
     let relocation = Relocation { twin, site, desired };
-    let moved = Box::pin(relocation.run(&store)).await?;
-    json(StatusCode::OK, &DeviceMoved { moved })
+    let cell = rest.cluster.cell()?.feature_context();
+    let epoch = cell.site_epoch(&relocation.site)?;
+    let moved = Box::pin(swap(&rest, async || relocation.run(&store).await)).await;
+    // The site may have taken the placeholder to another cell, so that this one has not found it.
+    if cell.site_epoch(&relocation.site).ok() != Some(epoch) {
+        let detail =
+            format!("site {} is moving to another cell (Raft group); repeat the request to finish", relocation.site);
+        return Err(
+            HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail).retry_after(FORWARD_RETRY_AFTER)
+        );
+    }
+    json(StatusCode::OK, &DeviceMoved { moved: moved? })
+}
+
+/// Runs a swap as a transfer, so that no backup has half of it.
+///
+/// A missing twin counts only the second time: the reads follow a copy of the registry, and may have met an earlier request's writes.
+async fn swap<T>(rest: &RestState, run: impl AsyncFn() -> Result<T, HttpProblem>) -> Result<T, HttpProblem> {
+    let _transfer = rest.cluster.begin_transfer().await;
+    match run().await {
+        Err(problem) if problem.code() == "twin-not-found" => rest.cluster.confirm_registry().await?,
+        result => return result,
+    }
+    run().await
 }
 
 fn check_head(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {

@@ -2,10 +2,12 @@
 
 use actix_web::http::StatusCode;
 use serde::{Deserialize, Serialize};
+use twin_automation::HeldValue;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
-use twin_core::merge::strip_reserved;
+use twin_core::merge::{ops_of_patch, strip_reserved};
+use twin_core::op::Op;
 use twin_core::value::{Members, Value};
 
 use crate::limits::{FORWARD_RETRY_AFTER, SWAP_ATTEMPTS_MAX};
@@ -21,6 +23,9 @@ pub(super) struct Snapshot {
     pub(super) tags: Members,
     pub(super) desired: Members,
     pub(super) status_reason: String,
+    /// The desired properties that rules hold. Sent separately, as earlier releases refuse further fields.
+    #[serde(skip)]
+    pub(super) held: Vec<HeldValue>,
 }
 
 impl From<TwinDocument> for Snapshot {
@@ -38,6 +43,7 @@ impl From<TwinDocument> for Snapshot {
             tags: plain(document.tags),
             desired: plain(document.desired),
             status_reason: document.status_reason,
+            held: Vec::new(),
         }
     }
 }
@@ -45,7 +51,27 @@ impl From<TwinDocument> for Snapshot {
 impl Snapshot {
     /// Is the twin as a gateway creates it, without tags and desired properties?
     pub(super) fn is_blank(&self) -> bool {
-        self.tags.is_empty() && self.desired.is_empty()
+        self.tags.is_empty() && !self.has_own_desired()
+    }
+
+    /// Has the twin a desired property that no rule holds?
+    pub(super) fn has_own_desired(&self) -> bool {
+        let is_held = |op: &Op| self.held.iter().any(|held| op.path().covers(&held.path));
+        !self.desired.is_empty() && !ops_of_patch(Value::Object(self.desired.clone())).iter().all(is_held)
+    }
+
+    /// The desired properties for a copy of the twin, which its rules do not follow: as if they had ended.
+    pub(super) fn released_desired(&self) -> Members {
+        self.with_held(self.desired.clone(), HeldValue::release)
+    }
+
+    /// Applies each of the twin's held values to these desired properties.
+    pub(super) fn with_held(&self, desired: Members, apply: fn(&HeldValue, &mut Value)) -> Members {
+        let mut desired = Value::Object(desired);
+        for held in &self.held {
+            apply(held, &mut desired);
+        }
+        if let Value::Object(members) = desired { members } else { Members::new() }
     }
 
     /// The condition that the twin has not changed since.
@@ -61,6 +87,9 @@ pub(super) trait TwinStore {
 
     /// Like [`Self::read`], but an id that another cell holds counts as absent. Creating its twin is then refused with `other-site`.
     async fn read_if_here(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem>;
+
+    /// Reads a twin that another cell holds.
+    async fn read_if_elsewhere(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem>;
 
     /// Writes to a twin of this cell.
     async fn write(&self, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem>;

@@ -113,6 +113,10 @@ impl TwinStore for Memory {
         self.read(twin).await
     }
 
+    async fn read_if_elsewhere(&self, _: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
+        self.step(|| Ok(None)).await
+    }
+
     async fn write(&self, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem> {
         self.step(|| self.apply(twin, command)).await
     }

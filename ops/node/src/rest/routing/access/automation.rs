@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twin_automation::store::{EditPolicy, EditRecord, PolicyChange};
-use twin_automation::{AlarmAction, AlarmSelector, BehaviourView, NewReminder, ReminderView, SeriesView};
+use twin_automation::{AlarmAction, AlarmSelector, BehaviourView, HeldValue, NewReminder, ReminderView, SeriesView};
 use twin_automation_engine::{AlarmPage, AlarmQuery, Automation, AutomationSettings, ListedAlarm};
 use twin_cluster::FeatureError;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
@@ -116,6 +116,10 @@ impl AutomationAccess<'_> {
         once: Option<KeyedChange>,
     ) -> Result<Option<(String, bool)>, Refusal> {
         self.automation.send_message(twin, self.access.site_limit(), message, once).await
+    }
+
+    pub(crate) async fn held_values(&self, twin: &TwinId) -> Result<Vec<HeldValue>, Refusal> {
+        self.automation.held_values(twin, self.access.site_limit()).await
     }
 
     pub(crate) async fn series(&self, twin: &TwinId) -> Result<Vec<SeriesView>, Refusal> {

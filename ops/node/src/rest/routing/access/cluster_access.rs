@@ -256,6 +256,14 @@ impl ClusterAccess {
         self.cell.id()
     }
 
+    pub(crate) async fn begin_transfer(&self) -> twin_cluster::TransferPermit {
+        self.cell.begin_transfer().await
+    }
+
+    pub(crate) async fn confirm_registry(&self) -> Result<(), Refusal> {
+        self.cell.feature_context().confirm_registry().await
+    }
+
     pub(crate) fn has_further_cells(&self) -> bool {
         self.cell.registry().has_further_cells()
     }
