@@ -1,0 +1,228 @@
+//! Backups of three cells, taken while devices move and messages cross, have each device and each message exactly once.
+//!
+//! `TWINMESH_AUDIT_BACKUPS` sets how many are taken and restored.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use twin_backup::BackupReader;
+use twin_node::restore::{RestoreOptions, restore};
+use twin_node::{Node, NodeOptions, RunnerCommand};
+
+use crate::cells::{answered, put, three_with};
+use crate::cells_moves::move_to;
+use crate::http::{Client, read_chunk};
+use crate::looks::until;
+use crate::world::client_of;
+
+/// Each site and its cell.
+const SITES: [(&str, &str); 3] = [("store", "first"), ("east", "berlin"), ("west", "paris")];
+const CARTS: usize = 4;
+/// Twins of 28 KB that together are more than the connections buffer.
+const BULKY_TWINS: usize = 300;
+
+/// Numbers its messages to the other sites, and counts those of theirs that are missing, doubled or out of order.
+const POST_OFFICE: &str = "function turn({ message, state }) {
+    state ??= { sent: 0, wrong: 0, last: {}, closed: 0 };
+    if (message.name === 'letter') {
+        if (message.payload.number !== (state.last[message.from] ?? 0) + 1) state.wrong += 1;
+        state.last[message.from] = message.payload.number;
+        state.closed += message.payload.isLast ? 1 : 0;
+        return { state };
+    }
+    const payload = { number: ++state.sent, isLast: message.name === 'close' };
+    return { state, send: message.payload.map(site => ({ to: 'post-' + site, site, name: 'letter', payload })) };
+}";
+
+#[derive(Default)]
+struct Traffic {
+    is_over: AtomicBool,
+    moves: AtomicU64,
+    /// Moves that had to be repeated. A backup may have one of them unfinished.
+    interruptions: AtomicU64,
+}
+
+/// Ends the traffic, also if the test fails.
+struct StopTraffic<'a>(&'a Traffic);
+
+impl Drop for StopTraffic<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, Relaxed);
+    }
+}
+
+impl Traffic {
+    /// Visits the sites in turn, until the traffic is over.
+    fn tour(&self, first: usize, visit: impl Fn(&str)) {
+        for (site, _) in SITES.into_iter().cycle().skip(first).take_while(|_| !self.is_over.load(Relaxed)) {
+            visit(site);
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    fn move_cart(&self, client: &Client, cart: usize, site: &str) {
+        let attempt = || {
+            let answer = client.post(&format!("twins/cart-{cart}/move"), json!({"site": site, "keepDesired": true}));
+            assert!([200, 429, 503, 504].contains(&answer.status), "{}", answer.json());
+            self.interruptions.fetch_add(u64::from(answer.status != 200), Relaxed);
+            answer
+        };
+        answered(attempt, &[200]);
+        self.moves.fetch_add(1, Relaxed);
+    }
+}
+
+fn tell_post_office(client: &Client, site: &str, name: &str) {
+    let others: Vec<&str> = SITES.iter().map(|(other, _)| *other).filter(|other| *other != site).collect();
+    answered(|| client.post(&format!("twins/post-{site}/messages/{name}"), json!({ "payload": others })), &[202]);
+}
+
+/// Waits until all letters have arrived. Returns how many were sent, and how many were wrong.
+fn close_post_offices(client: &Client) -> [u64; 2] {
+    for (site, _) in SITES {
+        tell_post_office(client, site, "close");
+    }
+    let states = SITES.map(|(site, _)| {
+        let state = || answered(|| client.get(&format!("twins/post-{site}/behaviour")), &[200])["state"].clone();
+        until(state, |state| state["closed"].as_u64() >= Some(2))
+    });
+    ["sent", "wrong"].map(|name| states.iter().map(|state| state[name].as_u64().unwrap()).sum())
+}
+
+/// Takes a backup, and calls `meanwhile` before reading it.
+fn back_up(client: &Client, path: &Path, meanwhile: impl Fn()) {
+    let mut failures = Vec::new();
+    loop {
+        let (_, _, mut body) = until(|| client.open("POST", "backup"), |(status, ..)| *status == 200);
+        meanwhile();
+        let backup: Vec<u8> = std::iter::from_fn(|| read_chunk(&mut body)).flatten().collect();
+        let (mut reader, _) = BackupReader::begin(&backup[..]).unwrap();
+        let Some(error) = std::iter::from_fn(|| reader.next_frame().transpose()).find_map(Result::err) else {
+            return std::fs::write(path, &backup).unwrap();
+        };
+        // An election may break a backup off.
+        println!("{error}");
+        failures.push(error.to_string());
+        assert!(failures.len() < 10, "{failures:?}");
+    }
+}
+
+/// Restores a backup, and checks its devices. Returns the number of wrong letters, and of unfinished moves.
+async fn check_restored(from: PathBuf) -> (u64, u64) {
+    let folder = tempfile::tempdir().unwrap();
+    let data_dir = folder.path().join("restored");
+    let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
+    let warnings = tokio::task::block_in_place(|| restore(&options, |_, _| {})).unwrap().warnings;
+    assert!(warnings.iter().all(|warning| warning.contains("is unfinished")), "{warnings:?}");
+    let options = NodeOptions { runner: RunnerCommand::beside_test_binary(), ..NodeOptions::local(data_dir) };
+    let node = Node::start(options).await.unwrap();
+    node.ready().await;
+    let client = client_of(&node);
+    let carts = || {
+        let query = "SELECT deviceId, site, tags.cart AS cart FROM devices WHERE properties.desired.price = 2";
+        answered(|| client.post("query", json!({ "query": query })), &[200])["items"].as_array().unwrap().clone()
+    };
+    for placeholder in carts().iter().filter(|twin| twin["deviceId"].as_str().unwrap().starts_with("moving:")) {
+        let to = json!({"site": placeholder["site"], "keepDesired": true});
+        client.post(&format!("twins/cart-{}/move", placeholder["cart"]), to).expect(200);
+    }
+    let found: Vec<Value> = carts().iter().map(|twin| json!([twin["deviceId"], twin["cart"]])).collect();
+    assert_eq!(found, (0..CARTS).map(|cart| json!([format!("cart-{cart}"), cart])).collect::<Vec<_>>());
+    let nomad = answered(|| client.get("twins/nomad"), &[200, 404]);
+    assert_eq!(nomad["site"], nomad["properties"]["desired"]["site"], "{nomad}");
+    let [_, wrong] = close_post_offices(&client);
+    node.shutdown().await;
+    (wrong, warnings.len() as u64)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_message_exactly_once() {
+    let count: usize = std::env::var("TWINMESH_AUDIT_BACKUPS").map_or(3, |count| count.parse().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) =
+        three_with(folder.path(), |options| options.runner = RunnerCommand::beside_test_binary()).await;
+    let client = &clients[0];
+    for (cell, near) in [("berlin", "n2"), ("paris", "n3")] {
+        // 400: it was added, and the answer was lost.
+        answered(|| client.post("cells", json!({"name": cell, "near": near})), &[201, 400]);
+    }
+    put(
+        client,
+        "behaviours/post",
+        &json!({"where": "tags.post = true", "on": ["message"], "fromSites": ["*"], "code": POST_OFFICE}),
+    );
+    for (site, cell) in SITES {
+        put(client, &format!("sites/{site}"), &json!({"place": {"cell": cell}}));
+        put(client, &format!("twins/post-{site}"), &json!({"site": site, "tags": {"post": true}}));
+        until(|| client.get(&format!("twins/post-{site}/behaviour")).status, |status| *status == 200);
+    }
+    for cart in 0..CARTS {
+        put(
+            client,
+            &format!("twins/cart-{cart}"),
+            &json!({"site": "store", "tags": {"cart": cart}, "desired": {"price": 2}}),
+        );
+    }
+    let texts: serde_json::Map<String, Value> = (0..7).map(|at| (format!("t{at}"), json!("x".repeat(4000)))).collect();
+
+    let traffic = Traffic::default();
+    let backups: Vec<PathBuf> = (0..count).map(|number| folder.path().join(format!("{number}.twinbackup"))).collect();
+    std::thread::scope(|scope| {
+        let traffic = &traffic;
+        let _stop = StopTraffic(traffic);
+        for (cart, client) in (0..CARTS).zip(clients.iter().cycle()) {
+            scope.spawn(move || traffic.tour(cart, |site| traffic.move_cart(client, cart, site)));
+        }
+        scope.spawn(|| traffic.tour(0, |site| tell_post_office(client, site, "write")));
+        // An id also passes between cells without a move.
+        scope.spawn(|| {
+            traffic.tour(0, |site| {
+                answered(|| client.delete("twins/nomad"), &[204, 404]);
+                let create = || client.put("twins/nomad", json!({"site": site, "desired": {"site": site}}));
+                answered(create, &[200, 201, 409]);
+            });
+        });
+        let await_moves = |more: usize| {
+            let goal = traffic.moves.load(Relaxed) + more as u64;
+            until(|| traffic.moves.load(Relaxed), |moves| *moves >= goal);
+        };
+        for path in &backups[1..] {
+            await_moves(1);
+            back_up(client, path, || ());
+        }
+        // This backup stands still in its last cell, while the carts go around.
+        for number in 0..BULKY_TWINS {
+            put(client, &format!("twins/bulky-{number}"), &json!({ "desired": texts }));
+        }
+        back_up(client, &backups[0], || await_moves(4 * CARTS));
+    });
+    // A delivery that times out is repeated, in the running cluster as well.
+    let [letters, wrong_without_restore] = close_post_offices(client);
+
+    // The id of a replaced twin stays in the first cell when its site leaves.
+    put(client, "twins/old", &json!({"site": "store"}));
+    let replace = || client.post("twins/old/replace", json!({"by": "new"}));
+    answered(replace, &[200]);
+    move_to(client, "berlin");
+    assert_eq!(answered(replace, &[200, 404]), json!({"omitted": []}));
+    for node in nodes {
+        node.shutdown().await;
+    }
+
+    let interruptions = traffic.interruptions.load(Relaxed);
+    let mut unfinished_in_all = 0;
+    for backup in backups {
+        let (wrong, unfinished) = check_restored(backup.clone()).await;
+        assert!(wrong <= wrong_without_restore, "{wrong} wrong letters in {}", backup.display());
+        assert!(unfinished <= interruptions, "{unfinished} unfinished moves in {}", backup.display());
+        unfinished_in_all += unfinished;
+    }
+    println!(
+        "{count} backups; {} moves, {interruptions} interrupted, {unfinished_in_all} restored unfinished; {} letters, \
+         {wrong_without_restore} wrong without a restore",
+        traffic.moves.load(Relaxed),
+        2 * letters,
+    );
+}
