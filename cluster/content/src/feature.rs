@@ -19,6 +19,7 @@ use crate::counters::ContentCounters;
 use crate::error::{ContentError, unavailable};
 use crate::files::ContentSettings;
 use crate::limits::{FETCHES_MAX, REQUEST_TIMEOUT, SCAN_TIMER_STEP, UPLOADS_MAX};
+use crate::quota::Reserved;
 use crate::repair::SharedFetch;
 use crate::requests::{ContentRequest, ContentResponse};
 
@@ -38,6 +39,8 @@ pub struct ContentState {
     /// Held while rows are read, changed and written.
     pub(crate) writing: tokio::sync::Mutex<()>,
     pub(crate) uploads: Arc<Semaphore>,
+    /// The uploads in progress, by id and announced size.
+    pub(crate) reservations: Mutex<BTreeMap<(ContentId, u64), Reserved>>,
     pub(crate) fetch_permits: Semaphore,
     pub(crate) fetches: Mutex<BTreeMap<ContentId, SharedFetch>>,
     /// Files in which a read has found an error.
@@ -58,6 +61,7 @@ impl Default for ContentState {
         Self {
             writing: tokio::sync::Mutex::default(),
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
+            reservations: Mutex::default(),
             fetch_permits: Semaphore::new(FETCHES_MAX),
             fetches: Mutex::default(),
             damaged: Mutex::default(),

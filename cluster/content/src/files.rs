@@ -12,7 +12,7 @@ use twin_storage::StateKey;
 
 use crate::format::{FileCodec, HEADER_BYTES, corrupt};
 use crate::limits::DISK_RESERVE_BYTES;
-use crate::writer::FileWriter;
+use crate::writer::{FileWriter, lock_folder};
 
 /// The folder of content files, in a data directory and beside a backup. A file's name is its content's id.
 pub const CONTENT_FOLDER: &str = "content";
@@ -93,7 +93,10 @@ impl ContentSettings {
             let path = entry?.path();
             if path.extension().is_none_or(|extension| extension != PARTIAL_EXTENSION) {
                 ids.extend(path.file_name().and_then(|name| name.to_str()?.parse::<ContentId>().ok()));
-            } else if File::open(&path).is_ok_and(|file| file.try_lock().is_ok()) {
+                continue;
+            }
+            let _no_creation = lock_folder(&self.folder()?)?;
+            if File::open(&path).is_ok_and(|file| file.try_lock().is_ok()) {
                 // A failure is retried with the next listing.
                 let _ = fs::remove_file(&path);
             }
@@ -201,6 +204,26 @@ mod tests {
         // A directory opens, and then fails to be read, like a file on a failing disk.
         fs::create_dir(source.path().join(id.to_string())).unwrap();
         assert_eq!(failure(), io::ErrorKind::InvalidData);
+    }
+
+    #[test]
+    fn a_listing_never_removes_a_file_that_is_being_created() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = settings(&directory, None);
+        let folder = files.folder().unwrap();
+        fs::create_dir(&folder).unwrap();
+        // A writer between creating its file and locking it.
+        let creating = lock_folder(&folder).unwrap();
+        let file = File::create(folder.join("new.part")).unwrap();
+        std::thread::scope(|scope| {
+            let listing = scope.spawn(|| files.list().unwrap());
+            // A correct listing waits however long this is.
+            std::thread::sleep(std::time::Duration::from_millis(50));
+            file.lock().unwrap();
+            drop(creating);
+            listing.join().unwrap();
+        });
+        assert!(folder.join("new.part").exists());
     }
 
     #[test]

@@ -13,7 +13,6 @@ use twin_storage::consensus::ReplicaId;
 
 use crate::error::{ContentError, unavailable};
 use crate::feature::Contents;
-use crate::limits::CONTENTS_MAX;
 use crate::requests::{ContentRequest, ContentResponse};
 use crate::rows::ContentInfo;
 use crate::upload::UploadOptions;
@@ -39,31 +38,6 @@ impl Contents {
         self.ask_leader(FIRST_CELL, ContentRequest::Delete(id)).await.map(drop)
     }
 
-    /// This node's quota for all contents together, in bytes.
-    pub fn quota_bytes(&self) -> Result<u64, ContentError> {
-        Ok(self.files.quota_bytes()?)
-    }
-
-    /// Refuses a new content that would exceed a limit.
-    pub(crate) fn check_quota(&self, id: ContentId, size_bytes: u64) -> Result<(), ContentError> {
-        let (totals, quota) = (self.totals()?, self.quota_bytes()?);
-        let used = totals.size_bytes;
-        if self.info(id)?.is_some() {
-            Ok(())
-        } else if totals.count >= CONTENTS_MAX {
-            Err(ContentError::Full(format!(
-                "the limit of {CONTENTS_MAX} content files is reached; delete unused ones with `twinctl content rm`"
-            )))
-        } else if used.saturating_add(size_bytes) > quota {
-            Err(ContentError::Full(format!(
-                "the file has {size_bytes} bytes, and {used} bytes of the quota of {quota} are used; delete \
-                 content files, or raise --content-max"
-            )))
-        } else {
-            Ok(())
-        }
-    }
-
     pub(crate) async fn writing(&self) -> Result<WriteGuard<'_>, Refusal> {
         let lock = self.state.writing.lock().await;
         WriteGuard::new(self.cell.lead()?, lock)
@@ -76,12 +50,12 @@ impl Contents {
         source: ReplicaId,
     ) -> Result<ContentResponse, ContentError> {
         self.cell.confirm_committed().await?;
-        self.check_quota(received.id, received.size_bytes)?;
+        let _reservation = self.reserve(received.id, received.size_bytes)?;
         if !self.replicate(&received, source).await? {
             return Ok(ContentResponse::Pending);
         }
         let writing = self.writing().await?;
-        if let Err(error) = self.check_quota(received.id, received.size_bytes) {
+        if let Err(error) = self.check_quota(received.id, received.size_bytes, &[]) {
             writing.confirm().await?;
             return Err(error);
         }

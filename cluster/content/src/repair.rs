@@ -109,7 +109,9 @@ impl Contents {
     /// Answers the leader's request to store a file that is being uploaded.
     pub(crate) async fn store(&self, info: ContentInfo, source: ReplicaId) -> Result<ContentResponse, ContentError> {
         let id = info.id;
+        let size_bytes = info.size_bytes;
         let is_stored = self.blocking(move |contents| {
+            contents.claim_file(id, size_bytes);
             contents.state.orphans.lock().remove(&id);
             if !contents.has_intact(id) {
                 return Ok(false);

@@ -14,6 +14,7 @@ use crate::error::{ContentError, invalid, unavailable};
 use crate::feature::Contents;
 use crate::format::sha256;
 use crate::limits::{NAME_BYTES_MAX, REPLICATION_RATE_MIN, REPLICATION_WAIT, RETRY_AFTER_MS, UPLOADS_MAX};
+use crate::quota::Reservation;
 use crate::requests::{ContentRequest, ContentResponse, unexpected_response};
 use crate::rows::ContentInfo;
 use crate::writer::FileWriter;
@@ -39,6 +40,7 @@ pub struct ContentUpload {
     writer: Option<FileWriter>,
     chunk: Vec<u8>,
     received_bytes: u64,
+    reservation: Reservation,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -60,7 +62,7 @@ impl Contents {
             retry_after_ms: RETRY_AFTER_MS,
         })?;
         self.catch_up().await?;
-        self.check_quota(id, size_bytes)?;
+        let reservation = self.reserve(id, size_bytes)?;
         let writer = Some(self.create_file(id, size_bytes).await?);
         self.cell.require(ClusterFeature::CONTENT).await?;
         let contents = self.clone();
@@ -72,6 +74,7 @@ impl Contents {
             writer,
             chunk: Vec::new(),
             received_bytes: 0,
+            reservation,
             _permit: permit,
         })
     }
@@ -112,6 +115,7 @@ impl ContentUpload {
             self.write_chunk().await?;
         }
         let writer = self.take_writer()?;
+        self.reservation.expect_file();
         let info = ContentInfo {
             id: self.id,
             size_bytes: self.size_bytes,
@@ -127,7 +131,17 @@ impl ContentUpload {
         let started = self.contents.now();
         loop {
             let request = ContentRequest::Commit(Box::new(info.clone()), self.options.clone(), here);
-            match self.contents.ask_leader(FIRST_CELL, request).await? {
+            let response = self.contents.ask_leader(FIRST_CELL, request).await;
+            if let Err(error @ ContentError::Full(_)) = response {
+                // Uploads to other nodes have taken the room, or the leader's quota is smaller.
+                let reservation = self.reservation;
+                let discard = move |_| {
+                    reservation.discard_file();
+                    Err(error)
+                };
+                return self.contents.blocking(discard).await;
+            }
+            match response? {
                 // Each request restarts failed fetches, so fetches that fail slowly would stay pending for ever.
                 ContentResponse::Pending => {
                     check_replication_time(self.size_bytes, self.contents.now().saturating_sub(started))?;

@@ -5,7 +5,7 @@
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ring::digest::{Context, SHA256};
 use twin_core::content::ContentId;
@@ -36,9 +36,11 @@ impl FileWriter {
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
         // The header's salt makes the name unique.
         let path = folder.join(format!("{}.{PARTIAL_EXTENSION}", ContentId::new(sha256(&header))));
+        let creating = lock_folder(&folder)?;
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
         // The lock marks the file as in use. On a file system without locks, no partial file counts as abandoned.
         let _ = file.lock();
+        drop(creating);
         let mut writer =
             Self { settings, id, codec, file, path, hash: Context::new(&SHA256), index: Vec::new(), chunks: 0 };
         writer.file.write_all(&header)?;
@@ -75,6 +77,13 @@ impl Drop for FileWriter {
         // A finished file no longer has this name. Any other failure is retried when the folder is listed.
         let _ = fs::remove_file(&self.path);
     }
+}
+
+/// Locks the folder until the result is dropped. A partial file is created and locked under this lock, so it never looks abandoned.
+pub(crate) fn lock_folder(folder: &Path) -> io::Result<File> {
+    let folder = File::open(folder)?;
+    let _ = folder.lock();
+    Ok(folder)
 }
 
 /// Makes the names of the files durable, and that of their folder.

@@ -13,7 +13,6 @@ use twin_cluster::membership::joining::{JoinError, JoinRequest, SharedFiles, joi
 use twin_cluster::membership::role::NodeRole;
 use twin_cluster::peers::PeersOptions;
 use twin_cluster::{CellHandle, ClusterOptions, NodeHandle};
-use twin_content::ContentSettings;
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::refusal::Refusal;
@@ -23,7 +22,7 @@ use twin_testkit::until;
 use twin_transports::tls::{NodeCertificates, NodeKey, SERVER_NAME};
 use twin_wires::TestNetwork;
 
-use crate::world::features;
+use crate::world::{content_settings, features};
 use crate::world::{document, twin};
 
 /// Longer than anything here takes on a machine that does much else.
@@ -110,7 +109,7 @@ impl Member {
             Storage::open(StorageOptions { log_bytes_max: LOG_BYTES, ..StorageOptions::on_disk(disk) }).unwrap();
         let stats = storage.stats();
         let node_name = (!name.is_empty()).then(|| name.to_owned());
-        let features = features.with_settings(ContentSettings::new(directory.path()));
+        let features = features.with_settings(content_settings(directory.path()));
         let options = ClusterOptions { node_name, peers: Some(peers), features, ..ClusterOptions::default() };
         let cluster = NodeHandle::start(storage, options, clock).await.unwrap().first_cell();
         cluster.node().reached_at(format!("http://{name}"), format!("{name}:8443"));

@@ -47,7 +47,7 @@ impl World {
 
     /// Starts a node on this storage.
     pub async fn on(storage: StorageOptions, directory: tempfile::TempDir, options: ClusterOptions) -> Self {
-        let cluster = start(storage, options, ContentSettings::new(directory.path())).await;
+        let cluster = start(storage, options, content_settings(directory.path())).await;
         Self { directory, cluster }
     }
 
@@ -122,6 +122,13 @@ impl World {
 /// The features that test nodes run, unless a test gives others.
 pub fn features() -> Features {
     Features::default().with::<Changes>().with::<Automation>().with::<Contents>().with::<ContentDelivery>()
+}
+
+/// Each node's quota for contents.
+pub const QUOTA_BYTES: u64 = 64 << 20;
+
+pub(crate) fn content_settings(directory: &std::path::Path) -> ContentSettings {
+    ContentSettings { bytes_max: Some(QUOTA_BYTES), ..ContentSettings::new(directory) }
 }
 
 async fn start(storage: StorageOptions, options: ClusterOptions, content: ContentSettings) -> CellHandle {

@@ -1,5 +1,7 @@
 //! Contents in real clusters.
 
+mod quota;
+
 use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;

@@ -1,0 +1,101 @@
+//! The quota for contents, of which an upload reserves its part before it writes a byte.
+//!
+//! The receiving node holds a reservation for the whole upload, and the leader one while the other nodes fetch the file.
+
+use twin_core::content::ContentId;
+
+use crate::error::ContentError;
+use crate::feature::Contents;
+use crate::limits::CONTENTS_MAX;
+
+/// The reservations of one content on this node. A retry shares them with the attempt that it replaces.
+#[derive(Default)]
+pub(crate) struct Reserved {
+    holders: usize,
+    /// An upload has created the file, and the leader has not asked for it, so no majority counts on it.
+    is_file_unclaimed: bool,
+}
+
+/// A part of the quota, which is released on drop.
+pub(crate) struct Reservation {
+    contents: Contents,
+    key: (ContentId, u64),
+}
+
+impl Contents {
+    /// This node's quota for all contents together, in bytes.
+    pub fn quota_bytes(&self) -> Result<u64, ContentError> {
+        Ok(self.files.quota_bytes()?)
+    }
+
+    /// Refuses a new content that would exceed a limit, together with the uploads in progress.
+    pub(crate) fn reserve(&self, id: ContentId, size_bytes: u64) -> Result<Reservation, ContentError> {
+        let key = (id, size_bytes);
+        let mut reservations = self.state.reservations.lock();
+        if !reservations.contains_key(&key) {
+            let mut pending = Vec::new();
+            for (other, size_bytes) in reservations.keys() {
+                pending.extend(self.info(*other)?.is_none().then_some(*size_bytes));
+            }
+            self.check_quota(id, size_bytes, &pending)?;
+        }
+        reservations.entry(key).or_default().holders += 1;
+        Ok(Reservation { contents: self.clone(), key })
+    }
+
+    /// Refuses a new content that would exceed a limit, beside the committed ones and those of the `pending` sizes.
+    pub(crate) fn check_quota(&self, id: ContentId, size_bytes: u64, pending: &[u64]) -> Result<(), ContentError> {
+        let totals = self.totals()?;
+        let quota = self.quota_bytes()?;
+        let used = totals.size_bytes + pending.iter().sum::<u64>();
+        if self.info(id)?.is_some_and(|known| known.size_bytes == size_bytes) {
+            Ok(())
+        } else if totals.count + pending.len() as u64 >= CONTENTS_MAX {
+            Err(ContentError::Full(format!(
+                "the limit of {CONTENTS_MAX} content files is reached; delete unused ones with `twinctl content rm`"
+            )))
+        } else if used.saturating_add(size_bytes) > quota {
+            let running = if pending.is_empty() { "" } else { " or reserved by uploads in progress" };
+            Err(ContentError::Full(format!(
+                "the file has {size_bytes} bytes, and {used} bytes of the quota of {quota} are used{running}; delete \
+                 content files, or raise --content-max"
+            )))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Keeps a refused upload from deleting a file that is about to be reported to the leader as stored.
+    pub(crate) fn claim_file(&self, id: ContentId, size_bytes: u64) {
+        if let Some(reserved) = self.state.reservations.lock().get_mut(&(id, size_bytes)) {
+            reserved.is_file_unclaimed = false;
+        }
+    }
+}
+
+impl Reservation {
+    /// Notes that the upload is about to give its file its name.
+    pub(crate) fn expect_file(&self) {
+        if let Some(reserved) = self.contents.state.reservations.lock().get_mut(&self.key) {
+            reserved.is_file_unclaimed |= !self.contents.files.has(self.key.0);
+        }
+    }
+
+    /// Deletes the file of an upload that the leader has refused, unless it is claimed. Blocks.
+    pub(crate) fn discard_file(&self) {
+        let reservations = self.contents.state.reservations.lock();
+        if reservations[&self.key].is_file_unclaimed && matches!(self.contents.info(self.key.0), Ok(None)) {
+            // After a failure the file is an orphan, which a repair deletes.
+            let _ = self.contents.files.remove(self.key.0);
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.contents.state.reservations.lock().retain(|key, reserved| {
+            reserved.holders -= usize::from(*key == self.key);
+            reserved.holders > 0
+        });
+    }
+}
