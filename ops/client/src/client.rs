@@ -10,7 +10,7 @@ use crate::nodes::NodeSelector;
 use crate::options::Options;
 use crate::request::Request;
 use crate::response::{Response, Stream};
-use crate::retry::{Backoff, RetryDecision, RetryState, may_repeat};
+use crate::retry::{Backoff, RetryDecision, RetryState, may_have_stopped_node, may_repeat};
 use crate::transport::Transport;
 use crate::urls::Urls;
 
@@ -101,7 +101,7 @@ impl Client {
         loop {
             let round = self.nodes.ask(
                 reads,
-                || may_repeat(&request.safety, backoff.elapsed()),
+                || !request.is_costly && may_repeat(&request.safety, backoff.elapsed()),
                 |base| {
                     send(base, &request)
                         .inspect_err(|error| tries.is_in_doubt |= !reads && error.may_have_taken_effect())
@@ -113,6 +113,9 @@ impl Client {
             };
             if !self.retry_for.is_zero() {
                 self.avoid(&error);
+            }
+            if request.is_costly && may_have_stopped_node(&error) {
+                return Err(tries.outcome(error));
             }
             match tries.failed(&error, backoff.elapsed()) {
                 RetryDecision::WithoutKey => request.to_mut().safety = RetrySafety::Unsafe,

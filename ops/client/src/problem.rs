@@ -10,11 +10,13 @@ use crate::limits::EXCERPT_CHARS_MAX;
 
 /// The error code returned by a node that is not the leader and knows of no leader.
 pub const NO_ACTIVE_NODE: &str = "no-active-node";
+/// The code of a query whose node was lost while it ran.
+pub(crate) const QUERY_INTERRUPTED: &str = "query-interrupted";
 /// The code of a twin or a site that remembers as many idempotency keys as it can.
 pub(crate) const KEYS_USED_UP: &str = "idempotency-keys-used-up";
 /// The codes of status 503 that promise that nothing was changed.
-const NOTHING_CHANGED: [&str; 5] =
-    [NO_ACTIVE_NODE, "node-unreachable", "audit-unavailable", "staleness-unknown", "not-ready"];
+const NOTHING_CHANGED: [&str; 6] =
+    [NO_ACTIVE_NODE, QUERY_INTERRUPTED, "node-unreachable", "audit-unavailable", "staleness-unknown", "not-ready"];
 /// Explains a 413 without a problem body, which no node sends.
 const PROXY_BODY_LIMIT: &str = "the request exceeds the body size limit of a proxy in front of the node; raise that limit (nginx: client_max_body_size)";
 
@@ -63,9 +65,10 @@ impl Problem {
         problem
     }
 
-    /// Whether a later retry may succeed. False for storage failures, which persist across restarts.
+    /// Whether a later retry may succeed. False for storage failures, which persist across restarts, and for a query that may have
+    /// stopped its node.
     pub fn is_transient(&self) -> bool {
-        matches!(self.status, 429 | 503) && self.code.as_deref() != Some("storage-failed")
+        matches!(self.status, 429 | 503) && !self.is("storage-failed") && !self.is(QUERY_INTERRUPTED)
     }
 
     /// Whether the problem has this `code`.

@@ -14,8 +14,9 @@ use crate::progress::{BoxedReport, ProgressCallback};
 
 /// A request to any route, for [`Client::send`](crate::Client::send).
 ///
-/// After a lost response only a GET is retried, unless [`Self::key`], [`Self::only_reads`] or [`Self::repeatable`] marks the request as
-/// safe to retry.
+/// After a lost response only a GET is retried, unless [`Self::key`] or [`Self::repeatable`] marks the request as
+/// safe to retry. A request with [`Self::only_reads`] or a [`Self::file`] is retried only after a node's refusal: if the node was lost, the
+/// request may be the cause, and would stop the next node too.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub(crate) method: Method,
@@ -26,6 +27,8 @@ pub struct Request {
     pub(crate) file: Option<PathBuf>,
     pub(crate) progress: Option<ProgressCallback>,
     pub(crate) safety: RetrySafety,
+    /// The body decides how much work the node has, as that of a query or a file does.
+    pub(crate) is_costly: bool,
     /// Replaces the client's timeout for answers.
     pub(crate) timeout: Option<Duration>,
     /// Added to that timeout.
@@ -44,6 +47,7 @@ impl Request {
             file: None,
             progress: None,
             safety,
+            is_costly: false,
             timeout: None,
             longer: Duration::ZERO,
         }
@@ -68,6 +72,7 @@ impl Request {
     /// Sends a regular file as the body of a POST or PUT, without holding it in memory.
     pub fn file(mut self, media_type: &str, path: impl Into<PathBuf>) -> Self {
         self.file = Some(path.into());
+        self.is_costly = true;
         self.header("content-type", media_type)
     }
 
@@ -92,8 +97,9 @@ impl Request {
         self
     }
 
-    /// Marks a request other than GET as read-only.
+    /// Marks a request other than GET as read-only, such as a query or a preview.
     pub fn only_reads(mut self) -> Self {
+        self.is_costly |= self.method != Method::GET;
         self.safety = RetrySafety::Reads;
         self
     }

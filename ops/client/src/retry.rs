@@ -90,6 +90,15 @@ pub(crate) fn may_pass(error: &Error) -> bool {
     }
 }
 
+/// Did a node get the request, and then die or hang? A proxy reports that as 502 or 504.
+pub(crate) fn may_have_stopped_node(error: &Error) -> bool {
+    match error {
+        Error::Refused(problem) => matches!(problem.status, 502 | 504),
+        Error::Unreachable { cause, was_sent, .. } => *was_sent && matches!(cause, Cause::Connection | Cause::Timeout),
+        Error::Invalid(_) | Error::Answer { .. } => false,
+    }
+}
+
 /// Pauses that double, within the time that a call has for its retries.
 #[derive(Debug)]
 pub(crate) struct Backoff {
@@ -149,6 +158,7 @@ mod tests {
             (refused(504, "outcome-unknown"), false, true),
             (refused(504, "method-timed-out"), false, false),
             (refused(503, "storage-failed"), false, false),
+            (refused(503, "query-interrupted"), false, false),
             (refused(412, "precondition-failed"), false, false),
             (unreachable(Cause::Untrusted, false), false, false),
         ] {

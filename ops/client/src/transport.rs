@@ -134,9 +134,13 @@ pub(crate) fn broken_off(url: String, error: io::Error, note: &str) -> Error {
     Error::Unreachable { url, reason, cause: cause(&error.into()), was_sent: true }
 }
 
-/// The remark for a lost answer: none for a read; a change may or may not have been made.
+/// The remark for a lost answer.
 fn unknown_outcome(request: &Request) -> &'static str {
-    if request.safety == RetrySafety::Reads { "" } else { "; whether the request took effect is unknown" }
+    match (request.safety == RetrySafety::Reads, request.is_costly) {
+        (true, false) => "",
+        (true, true) => "; the request is not retried, because it may have stopped the node",
+        (false, _) => "; whether the request took effect is unknown",
+    }
 }
 
 /// Did the error occur before the request went out?

@@ -48,12 +48,17 @@ async function rowsOf(query, cursor) {
   return { columns, rows: rows.slice(0, ROWS_SHOWN), more: cursor !== null || rows.length > ROWS_SHOWN, next: cursor, missingCells };
 }
 
+/** Typed queries whose node was lost. They may be the cause, so only a reload runs them again. @type {Set<string>} */
+const interrupted = new Set();
+const interruption = () => new Refusal(500, 'query-interrupted', 'The node did not answer this query, which may have stopped it. Reload the page to run the query again.');
+
 /** @type {import('./types.d.ts').Screen<Answer>} */
 export const answer = {
   every: () => EVERY_MS,
   async load({ query }) {
     const question = query.get('q') ?? searchCondition(query.get('search') ?? ''), nothing = { question, columns: [], rows: [], more: false, next: null, sites: null, wrong: '' };
     if (!question.trim()) return nothing;
+    if (interrupted.has(question)) throw interruption();
     try {
       if (isWhole(question)) return { ...nothing, ...await rowsOf(question, query.get('after')) };
       const [{ items: sites, missingCells }] = await Promise.all([countBySite('/query?partial=true', question), loadTitles()]);
@@ -61,7 +66,10 @@ export const answer = {
       return { ...nothing, sites, missingCells, page };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 400) return { ...nothing, wrong: refusal.message };
-      throw refusal;
+      const isLost = refusal instanceof Refusal && ([0, 502, 504].includes(refusal.status) || refusal.code === 'query-interrupted');
+      if (!isLost || !query.has('q')) throw refusal;
+      interrupted.add(question);
+      throw interruption();
     }
   },
   draw(visit) {

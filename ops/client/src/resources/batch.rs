@@ -169,7 +169,7 @@ impl<'a, T> Batch<'a, T> {
         }
         let mut request = Request::new(Method::POST, ApiPath::new(self.route)).body(NDJSON, body);
         if items.iter().all(|(_, item)| item.tries.safety == RetrySafety::Reads) {
-            request = request.only_reads();
+            request.safety = RetrySafety::Reads;
         }
         let mut results = Vec::with_capacity(items.len());
         let response = self.client.retrying_for(Duration::ZERO).open(request, NDJSON);

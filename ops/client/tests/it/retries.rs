@@ -83,6 +83,33 @@ fn the_next_node_is_asked_where_one_is_lost_or_knows_of_no_active_node() {
 }
 
 #[test]
+fn a_query_or_a_file_that_may_have_stopped_its_node_is_not_retried() {
+    let world = World::start();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("list.csv");
+    std::fs::write(&file, "id,price\n").unwrap();
+    let query =
+        Request::new(Method::POST, ApiPath::new("query")).json(json!({"query": "SELECT * FROM devices"})).only_reads();
+    let list = Request::new(Method::POST, ApiPath::new("lists:preview")).file("text/csv", file).repeatable();
+    for request in [query, list] {
+        let losses = [
+            Fault::LoseAnswer,
+            Fault::Refuse(502, "", 0),
+            Fault::Refuse(504, "outcome-unknown", 0),
+            Fault::Refuse(503, "query-interrupted", 0),
+        ];
+        for fault in losses {
+            let [first, second] = [Some(fault), None].map(|fault| Proxy::start(world.address(), fault));
+            let error = world.client_at(&format!("{},{}", first.url, second.url)).send(&request).unwrap_err();
+            assert_eq!((first.asked().len(), second.asked().len()), (1, 0), "{error}");
+        }
+        let refusing =
+            Proxy::start(world.address(), [Fault::Refuse(503, "no-active-node", 0), Fault::Refuse(429, "busy", 0)]);
+        world.client_at(&refusing.url).send(&request).unwrap();
+    }
+}
+
+#[test]
 fn a_twin_is_changed_more_often_than_it_remembers_keys() {
     let world = World::start();
     world.register(&["t"]);

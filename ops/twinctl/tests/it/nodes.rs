@@ -56,6 +56,21 @@ fn a_request_without_an_answer_goes_to_another_node_only_if_it_may_be_repeated()
 }
 
 #[test]
+fn a_query_or_a_list_that_may_have_stopped_a_node_goes_to_no_other() {
+    let operator = Operator::new();
+    std::fs::write(operator.path("list.csv"), "id,price\n").unwrap();
+    for arguments in
+        [&["query", "SELECT * FROM devices"][..], &["change", "start", "c", "--from", "list.csv", "--dry-run"]]
+    {
+        let (first, second) = (Server::start([String::new()]), Server::start([json("200 OK", TWIN)]));
+        let urls = format!("{},{}", first.url(), second.url());
+        let ran = operator.run(&urls, arguments);
+        assert!(ran.code == 3 && ran.stderr.contains("may have stopped the node"), "{ran:?}");
+        assert_eq!(operator.run(&second.url(), &["twin", "get", "a"]).code, 0, "its only response is unused");
+    }
+}
+
+#[test]
 fn the_next_node_is_asked_where_one_knows_of_no_active_node() {
     let operator = Operator::new();
     let cut_off = || {

@@ -18,7 +18,8 @@ use crate::rest::request::document::render;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::questions::{check_cursor, unanswered};
 use crate::rest::routing::forward::{
-    CellAnswer, CellFailure, CellRequest, PART_HEADER, PART_SITE_HEADER, QUESTION, ask_cell, ask_cell_once, unavailable,
+    CellAnswer, CellFailure, CellRequest, PART_HEADER, PART_SITE_HEADER, QUESTION, ask_cell, ask_cell_once,
+    cell_query_interrupted, unavailable,
 };
 use crate::rest::routing::routes::API;
 
@@ -159,7 +160,7 @@ async fn ask_cell_of_site(
     let answer = Box::pin(ask_cell_once(rest, request, cell, &asked));
     match omissions.unless_down(rest, (cell, asked.is_stale), answer).await {
         Some(Ok(answer)) => Ok(Some((cell, answer))),
-        Some(Err(CellFailure::Lost(why))) => Err(unavailable(rest, cell, &why)),
+        Some(Err(CellFailure::Lost(why))) => Err(cell_query_interrupted(rest, cell, &why)),
         // The site may have moved.
         None | Some(Err(CellFailure::Unreached(_) | CellFailure::Refused(_))) => Ok(None),
     }

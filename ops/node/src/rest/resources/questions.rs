@@ -8,7 +8,6 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep_until};
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -19,14 +18,14 @@ use twin_query::{ParsedQuery, QueriedCollection, QueryParseError, QueryResultErr
 use twin_query_engine::{PartialAnswer, QueryError, QueryPage, QueryRequest, QueryRow};
 use utoipa::ToSchema;
 
-use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX, UNHEARD_MAX};
+use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX};
 use crate::rest::RestState;
 use crate::rest::all_cells::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
 use crate::rest::all_cells::{MissingCell, PARTIAL};
 use crate::rest::answer_memory::{answer_slot, counted_response};
 use crate::rest::azure::ask_device_jobs;
-use crate::rest::connections::strangers::AnonymousConnection;
 use crate::rest::request::body::{AcceptedContentType, members, read_json};
+use crate::rest::request::departure::{client_left, has_gone};
 use crate::rest::request::document::{ConnectionState, render, render_view};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
@@ -239,9 +238,7 @@ async fn while_waited_for<A>(
 ) -> Result<A, HttpProblem> {
     let answered = tokio::select! {
         answered = asked => answered,
-        () = has_gone(request) => {
-            return Err(HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", "the client has closed the connection"));
-        }
+        () = has_gone(request) => return Err(client_left()),
     };
     answered.map_err(unanswered)
 }
@@ -266,15 +263,6 @@ impl From<QueryError> for HttpProblem {
     fn from(error: QueryError) -> Self {
         unanswered(error)
     }
-}
-
-/// Resolves when nobody waits for the answer any more. A client may close its sending side and still read: it has some time for that.
-async fn has_gone(request: &HttpRequest) {
-    match request.conn_data::<AnonymousConnection>() {
-        Some(stranger) => stranger.left().await,
-        None => std::future::pending().await,
-    }
-    sleep_until(Instant::now() + UNHEARD_MAX).await;
 }
 
 /// Appends `"items": […], "next": …}`, with another name for the items where that is so.

@@ -4,6 +4,7 @@ mod accessible;
 mod automation;
 mod browser;
 mod live;
+mod lost_query;
 mod price_list;
 mod proxy;
 mod store_manager;

@@ -17,6 +17,7 @@ use twin_core::numbers::CellId;
 use super::bodies::{ForwardedRequestBody, ForwardedResponseBody};
 use super::connect::{connect, over};
 use super::heads::{CELL_HEADER, PART_HEADER, PART_SITE_HEADER};
+use super::send::query_interrupted;
 use crate::limits::{
     CELL_ANSWER_BYTES_MAX, CELL_STREAM_BYTES, FORWARD_REPEAT_INTERVAL, FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER,
 };
@@ -132,7 +133,7 @@ pub(crate) async fn ask_cell(
         let why = match ask_cell_once(rest, request, cell, asked).await {
             Ok(answer) => return Ok(answer),
             Err(CellFailure::Refused(problem)) => return Err(problem),
-            Err(CellFailure::Lost(why)) if asked.is_query() => return Err(unavailable(rest, cell, &why)),
+            Err(CellFailure::Lost(why)) if asked.is_query() => return Err(cell_query_interrupted(rest, cell, &why)),
             Err(CellFailure::Unreached(why) | CellFailure::Lost(why)) => why,
         };
         if Instant::now() >= give_up_at || rest.closing.is_cancelled() {
@@ -147,6 +148,11 @@ pub(crate) fn unavailable(rest: &RestState, cell: CellId, why: &str) -> HttpProb
     let name = rest.cluster.name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
     let detail = format!("failed to read from cell {name} (Raft group), so the response would be incomplete: {why}");
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail).retry_after(FORWARD_RETRY_AFTER)
+}
+
+/// The node that leads a cell was lost while it ran its part of a query.
+pub(crate) fn cell_query_interrupted(rest: &RestState, cell: CellId, why: &str) -> HttpProblem {
+    query_interrupted(unavailable(rest, cell, why).detail())
 }
 
 /// Sends a request to the node that leads a cell, once.

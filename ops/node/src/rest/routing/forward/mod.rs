@@ -7,7 +7,7 @@
 //! **Invariant:** a change without an idempotency key is sent on once. If its answer is lost, this node cannot know whether it took effect, and
 //! says so. A request takes one hop: what a standby sent on is answered or refused, never sent on again.
 //!
-//! **Invariant:** a query whose answer was lost is not resent, to the active node or to a cell. If it ended that node, it would end the next one.
+//! **Invariant:** a query, preview or list file whose answer was lost is not resent, to the active node or to a cell. If it ended that node, it would end the next one.
 
 mod ask;
 mod bodies;
@@ -23,7 +23,8 @@ mod tests;
 pub(crate) use ask::{ask, look};
 pub(crate) use bodies::ForwardedResponseBody;
 pub(crate) use cell::{
-    CellAnswer, CellFailure, CellRequest, QUESTION, ask_cell, ask_cell_once, unavailable, wanted_part, wanted_site,
+    CellAnswer, CellFailure, CellRequest, QUESTION, ask_cell, ask_cell_once, cell_query_interrupted, unavailable,
+    wanted_part, wanted_site,
 };
 pub(crate) use heads::{CELL_HEADER, PART_HEADER, PART_SITE_HEADER};
 pub(crate) use lead::{another_leads, lead_lost, until_another_leads};

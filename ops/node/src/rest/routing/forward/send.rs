@@ -19,10 +19,13 @@ use crate::rest::RestState;
 use crate::rest::connections::forwarded::FromStandbyMarker;
 use crate::rest::connections::strangers::AnonymousConnection;
 use crate::rest::request::body::read_bytes;
+use crate::rest::request::departure::{client_left, has_gone};
 use crate::rest::request::once::KEY;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::node_name;
 use crate::rest::routing::routes::API;
+
+const LIST_PREVIEW: &str = "/api/v1/lists:preview";
 
 /// Why there is no answer of the active node.
 enum ForwardFailure {
@@ -42,9 +45,19 @@ enum ResendableBody {
     Kept(Bytes),
 }
 
-/// Is the request a query, of the admin REST or of Azure's?
+/// Does the request change nothing, but give the node work that its body decides: a query, a preview, or a test of a rule or behaviour?
 fn is_query(request: &ServiceRequest) -> bool {
-    *request.method() == Method::POST && matches!(request.match_info().as_str(), "/api/v1/query" | "/devices/query")
+    let path = request.match_info().as_str();
+    let is_test = path.ends_with("/behaviour/test") || path.starts_with("/api/v1/rules/") && path.ends_with("/test");
+    *request.method() == Method::POST
+        && (is_test || matches!(path, "/api/v1/query" | "/devices/query" | "/api/v1/changes:preview" | LIST_PREVIEW))
+}
+
+/// Does the request carry a price list?
+fn is_list_file(request: &ServiceRequest) -> bool {
+    let path = request.match_info().as_str();
+    path == LIST_PREVIEW
+        || *request.method() == Method::PUT && path.starts_with("/api/v1/changes/") && path.ends_with("/list")
 }
 
 impl ResendableBody {
@@ -53,7 +66,7 @@ impl ResendableBody {
         if matches!(*request.method(), Method::GET | Method::HEAD) {
             return Ok(Some(Self::Nothing));
         }
-        if is_query(request) || !request.headers().contains_key(KEY) {
+        if is_query(request) || is_list_file(request) || !request.headers().contains_key(KEY) {
             return Ok(None);
         }
         let length = request.get_header::<ContentLength>().map(|length| *length);
@@ -94,7 +107,12 @@ pub(crate) async fn forward(rest: &RestState, request: &mut ServiceRequest) -> O
         Err(problem) => return Some(HttpResponse::from_error(problem)),
     };
     let payload = content.as_ref().map_or_else(|| request.take_payload(), ResendableBody::payload);
-    let problem = match send(rest, &node, request, payload).await {
+    let sent = tokio::select! {
+        sent = send(rest, &node, request, payload) => sent,
+        // Closing the stream ends the active node's work on the file.
+        () = has_gone(request.request()), if is_list_file(request) => return Some(client_left().response()),
+    };
+    let problem = match sent {
         Ok(answer) => return Some(answer),
         Err(ForwardFailure::Broken(error)) => {
             HttpProblem::bad_request("broken-body", format!("failed to read the request body: {error}"))
@@ -108,7 +126,8 @@ pub(crate) async fn forward(rest: &RestState, request: &mut ServiceRequest) -> O
             tracing::debug!(node = node.name, %error, "lost the connection to the active node before it responded");
             match content {
                 Some(content) => return repeat(rest, request, &content).await,
-                None => lost(is_query(request)),
+                None if is_query(request) => query_interrupted("the active node was lost before it responded"),
+                None => lost(false),
             }
         }
     };
@@ -186,6 +205,14 @@ pub(crate) async fn forward_to_named(rest: &RestState, request: &mut ServiceRequ
 /// Names no node: it may answer a client whose token was not checked.
 fn no_active_node(detail: &str) -> HttpProblem {
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "no-active-node", detail)
+}
+
+/// The problem of a query whose node was lost. Clients do not retry it.
+pub(super) fn query_interrupted(loss: &str) -> HttpProblem {
+    let detail = format!(
+        "{loss}. Nothing was changed. The request may have caused the loss: check that node's log before you retry"
+    );
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "query-interrupted", detail).retry_after(FORWARD_RETRY_AFTER)
 }
 
 fn lost(reads: bool) -> HttpProblem {

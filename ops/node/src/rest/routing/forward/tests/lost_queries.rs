@@ -8,11 +8,13 @@ async fn a_query_whose_answer_was_lost_is_not_resent() {
     let client = two.client();
     let query = json!({"query": "SELECT COUNT() FROM devices"});
     let opened = || two.link.opened.load(Ordering::Relaxed);
-    for headers in [&[][..], &[("Idempotency-Key", "k")]] {
-        let before = opened();
-        two.link.lose_next(1);
-        assert_eq!(client.json("POST", "query", headers, query.clone()).problem(503), "no-active-node");
-        assert_eq!(opened(), before + 1);
+    for path in ["query", "changes:preview", "lists:preview", "rules/r/test", "twins/t/behaviour/test"] {
+        for headers in [&[][..], &[("Idempotency-Key", "k")]] {
+            let before = opened();
+            two.link.lose_next(1);
+            assert_eq!(client.json("POST", path, headers, query.clone()).problem(503), "query-interrupted", "{path}");
+            assert_eq!(opened(), before + 1);
+        }
     }
     client.post("query", query).expect(200);
     two.stop().await;
