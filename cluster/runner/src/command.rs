@@ -1,6 +1,6 @@
 //! The command that starts the child process.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The hidden subcommand for which a program must call [`child_main`](crate::child_main).
 pub const SUBCOMMAND: &str = "behaviour-runner";
@@ -24,6 +24,11 @@ impl RunnerCommand {
     /// Another program, such as an installed `twind`. Give a path: the child's environment has no `PATH`.
     pub fn new(program: impl Into<PathBuf>) -> Self {
         Self { program: program.into() }
+    }
+
+    /// The program's path.
+    pub fn program(&self) -> &Path {
+        &self.program
     }
 
     /// For tests of other crates: this crate's binary `twin-runner`, in the target directory of the running test binary.

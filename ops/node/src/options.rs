@@ -63,7 +63,7 @@ pub struct NodeOptions {
     pub sink_hosts: Vec<AllowedHost>,
     /// The bytes of contents that the node sends to all gateways in a second; 0 pauses.
     pub content_rate: u64,
-    /// The program that runs behaviours. By default it is this one, which must then have the runner's subcommand.
+    /// The program that runs behaviours and parses workbooks. By default it is this one, which must then have both subcommands.
     pub runner: RunnerCommand,
     /// Name of the node, caps and budgets. The addresses in it are filled in by the node.
     pub cluster: ClusterOptions,

@@ -48,6 +48,9 @@ pub(crate) enum Command {
     /// Run user scripts (behaviours) for the node that started this process
     #[command(name = twin_runner::SUBCOMMAND, hide = true)]
     BehaviourRunner,
+    /// Parse an xlsx file for the node that started this process
+    #[command(name = twin_price_list::SUBCOMMAND, hide = true)]
+    WorkbookReader,
 }
 
 /// Options of `twind compact`.

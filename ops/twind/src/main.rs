@@ -37,6 +37,7 @@ fn main() -> ExitCode {
             Some(clap_mangen::generate_to(Cli::command(), folder).map_err(anyhow::Error::from))
         }
         Command::BehaviourRunner => return twin_runner::child_main(),
+        Command::WorkbookReader => return twin_price_list::child_main(),
         Command::Serve(_) | Command::Demo(_) | Command::Recover(_) => None,
     };
     if let Some(outcome) = without_runtime {
@@ -57,6 +58,7 @@ fn main() -> ExitCode {
             | Command::Restore(_)
             | Command::Compact(_)
             | Command::BehaviourRunner
+            | Command::WorkbookReader
             | Command::Completions { .. }
             | Command::Manual { .. } => Ok(()),
         }

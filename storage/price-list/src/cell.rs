@@ -3,9 +3,10 @@
 use twin_core::value::{Number, Value};
 use twin_table_file::{DecimalSeparator, NumberSpelling, cell};
 
+use crate::currency::split_amount;
 use crate::sheet::{Cell, CellKind};
 
-impl Cell<'_> {
+impl<'a> Cell<'a> {
     /// Does the cell leave its property alone? `NaN` is what data tools write for a missing value; `NAN` may be a name.
     pub(crate) fn is_placeholder(self) -> bool {
         let is_word = ["n/a", "null"].iter().any(|word| word.eq_ignore_ascii_case(self.text))
@@ -32,6 +33,9 @@ impl Cell<'_> {
 
     /// Reads a number. Without a decimal mark, only one that both marks agree on.
     pub(crate) fn number(self, mark: Option<DecimalSeparator>) -> Option<Value> {
+        if self.kind == CellKind::Amount {
+            return Cell { text: &split_amount(self.text)?.1, kind: CellKind::Plain }.number(mark);
+        }
         let mark = match mark {
             _ if matches!(self.kind, CellKind::Number | CellKind::Rounded) => DecimalSeparator::Point,
             Some(mark) => mark,
@@ -81,17 +85,39 @@ impl Cell<'_> {
             || text.split_once(['e', 'E']).is_some_and(|(before, after)| is_digits(before) && is_digits(after))
     }
 
-    /// Is this a number with a currency, such as `2,49 €` or `USD 3`?
+    /// Is this a number with a currency or in cents, such as `2,49 €`, `USD 3` or `99 ct`?
     pub(crate) fn is_amount(self) -> bool {
-        const CURRENCIES: [&str; 11] = ["$", "€", "£", "¥", "EUR", "USD", "GBP", "CHF", "kr", "zł", "ct"];
-        let without = |sign| self.text.strip_prefix(sign).or_else(|| self.text.strip_suffix(sign));
-        CURRENCIES.into_iter().filter_map(without).any(|text| Cell { text: text.trim(), ..self }.spelling().is_some())
+        let cents = self.text.strip_suffix("ct").map(str::trim);
+        self.currency().is_some() || cents.is_some_and(|text| Cell { text, ..self }.spelling().is_some())
+    }
+
+    /// Makes an amount a number, if its whole column has the same currency.
+    pub(crate) fn in_column(self, has_currency: bool) -> Self {
+        let is_amount = has_currency && self.kind != CellKind::Masked && self.currency().is_some();
+        if is_amount { Self { kind: CellKind::Amount, ..self } } else { self }
+    }
+
+    fn currency(self) -> Option<&'a str> {
+        let (currency, text) = split_amount(self.text)?;
+        Cell { text: &text, kind: CellKind::Plain }.spelling().map(|_| currency)
     }
 
     fn either_of(self, pairs: &[(&str, &str)]) -> Option<bool> {
         let is = |word: &str| word.eq_ignore_ascii_case(self.text);
         pairs.iter().find_map(|(yes, no)| (is(yes) || is(no)).then(|| is(yes)))
     }
+}
+
+/// Do the cells have amounts in one currency, and no number without it?
+pub(crate) fn has_one_currency<'a>(cells: impl Iterator<Item = Cell<'a>>) -> bool {
+    let mut common = None;
+    for cell in cells {
+        let is_other = cell.currency().is_some_and(|currency| *common.get_or_insert(currency) != currency);
+        if is_other || cell.spelling().is_some() {
+            return false;
+        }
+    }
+    common.is_some()
 }
 
 fn is_dash(c: char) -> bool {

@@ -43,12 +43,15 @@ pub(crate) fn is_serial_number(cell: Cell<'_>) -> bool {
 pub(crate) fn is_short_date(text: &str) -> bool {
     let mut parts = text.split(['.', '-', '/', ' ']).filter(|part| !part.is_empty());
     let (Some(first), Some(second), None) = (parts.next(), parts.next(), parts.next()) else { return false };
-    [(first, second), (second, first)].into_iter().any(|(number, month)| {
-        number.len() <= 2 && number.parse::<u8>().is_ok() && {
-            let month = month.to_lowercase();
-            MONTHS.split(' ').any(|known| known == month)
-        }
-    })
+    [(first, second), (second, first)]
+        .into_iter()
+        .any(|(number, month)| number.len() <= 2 && number.parse::<u8>().is_ok() && is_month(month))
+}
+
+/// Is this the abbreviation of a month?
+pub(crate) fn is_month(word: &str) -> bool {
+    let word = word.to_lowercase();
+    MONTHS.split(' ').any(|known| known == word)
 }
 
 /// Could this be the serial number of such a date? `1.05` becomes a day of the current year, taken to be from 2020 to 2049.

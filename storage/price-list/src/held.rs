@@ -7,6 +7,7 @@ use twin_core::view::Scalar;
 use crate::columns::ListField;
 use crate::dates::{is_date_or_time, is_short_date};
 use crate::magnitude::{Magnitude, numeric_value};
+use crate::respelled::{NumericDate, is_iso_date, without_time};
 
 /// Shorter names differ by one letter too often to call that a typo.
 const TYPO_NAME_BYTES_MIN: usize = 5;
@@ -52,7 +53,8 @@ pub struct HeldValues {
     pub(crate) other_case: Option<Vec<Box<str>>>,
     /// The keys of a property whose name differs by a typo.
     pub(crate) similar: Option<Vec<Box<str>>>,
-    /// A twin that holds or reports a date or a time, as text.
+    /// A twin that holds or reports a date or a time, as text. A date follows in parentheses: `label-1 (2027-01-05)`. It has no field
+    /// of its own, because earlier releases refuse a summary with more fields.
     pub(crate) dated_twin: Option<String>,
     /// The size of the numbers, including those held as text.
     #[serde(default)]
@@ -102,7 +104,7 @@ impl HeldValues {
         }
         self.other_case = self.other_case.take().or(other.other_case);
         self.similar = self.similar.take().or(other.similar);
-        self.dated_twin = self.dated_twin.take().or(other.dated_twin);
+        other.dated_twin.into_iter().for_each(|twin| self.note_dated(twin));
         self.magnitude = self.magnitude.merged(other.magnitude);
     }
 
@@ -116,16 +118,34 @@ impl HeldValues {
         if self.stored.is_empty() { &self.reported } else { &self.stored }
     }
 
+    /// A date that a twin holds, in ISO 8601 if any is.
+    pub(crate) fn date(&self) -> Option<&str> {
+        date_of(self.dated_twin.as_deref()?)
+    }
+
+    fn note_dated(&mut self, twin: String) {
+        let rank = |twin: &str| date_of(twin).map(is_iso_date);
+        if self.dated_twin.as_deref().is_none_or(|known| rank(known) < rank(&twin)) {
+            self.dated_twin = Some(twin);
+        }
+    }
+
     fn note_value(&mut self, value: Scalar<'_>, twin: &str) {
         if let Some(number) = numeric_value(value) {
             self.magnitude = self.magnitude.with(number);
         }
-        if self.dated_twin.is_none()
-            && matches!(value, Scalar::Text(text) if is_date_or_time(text) || is_short_date(text))
-        {
-            self.dated_twin = Some(twin.to_owned());
+        let Scalar::Text(text) = value else { return };
+        let date = without_time(text);
+        if NumericDate::parse(date).is_some() {
+            self.note_dated(format!("{twin} ({date})"));
+        } else if self.dated_twin.is_none() && (is_date_or_time(text) || is_short_date(text)) {
+            self.note_dated(twin.to_owned());
         }
     }
+}
+
+fn date_of(dated_twin: &str) -> Option<&str> {
+    dated_twin.rsplit_once(" (")?.1.strip_suffix(')')
 }
 
 /// Is one letter missing, added, swapped with the next, or replaced inside a word? A digit, or another letter at a word's edge, more often

@@ -2,30 +2,37 @@
 //!
 //! [`PriceList::read`] finds the header and the role of each column. The caller then looks up the twins, and collects the [`HeldValues`] of
 //! each column. From these, [`PriceList::column_readings`] gives each column one type and one number format, with which
-//! [`PriceList::patches`] converts a row.
+//! [`PriceList::patches`] converts a row. A node starts with [`UnpackedFile`], which parses a workbook in a child process.
 //!
 //! **Invariant:** nothing is guessed. An ambiguous file or column is a [`ListProblem`] that rejects the whole list. A cell that does not
 //! fit its column rejects only its line.
 
 mod cell;
+mod child;
 mod columns;
 mod csv_file;
+mod currency;
 mod dates;
 mod encoding;
 mod held;
 pub mod limits;
 mod list;
 mod magnitude;
+mod number_format;
 mod options;
 mod problem;
+mod respelled;
 mod sheet;
+mod shown;
 mod typing;
 mod workbook;
 
+pub use child::{SUBCOMMAND, UnpackedFile, child_main};
 pub use columns::{ListField, ListKeys};
 pub use held::HeldValues;
 pub use list::{PriceList, RowPatches};
 pub use options::{ColumnType, ListOptions};
 pub use problem::{LineFaults, ListProblem};
+pub use respelled::DateOrder;
 pub use twin_table_file::DecimalSeparator;
 pub use typing::ColumnReading;

@@ -1,5 +1,7 @@
 //! Every bound of price lists, with its reason.
 
+use std::time::Duration;
+
 /// Largest file, and most text in a sheet, in bytes: 500 stores with 5,000 labels each take about 75 MB.
 pub const FILE_BYTES_MAX: usize = 128 << 20;
 /// Most rows: four times those of an Excel sheet.
@@ -26,9 +28,15 @@ pub const METADATA_BYTES_MAX: u64 = 4 << 20;
 pub const PARTS_MAX: usize = 10_000;
 /// Most visible sheets that are searched for the list.
 pub const SHEETS_MAX: usize = 32;
+/// Most address space of the process that parses a workbook: the file, its shared strings, and the sheet while its buffers grow.
+pub const CHILD_MEMORY_BYTES_MAX: u64 = 1 << 30;
+/// Most CPU time of that process, in seconds: a few times what a million rows take.
+pub const CHILD_CPU_S_MAX: u64 = 40;
+/// Longest wait for that process, which a busy machine may give little CPU time.
+pub(crate) const CHILD_TIMEOUT: Duration = Duration::from_secs(300);
+/// Most bytes of its reply: a sheet's text, and the largest encodings of its cells and rows.
+pub(crate) const CHILD_REPLY_BYTES_MAX: u64 = (FILE_BYTES_MAX + 7 * CELLS_MAX + 12 * ROWS_MAX) as u64;
 /// Rejected lines that are named; all are counted.
 pub const FAULTS_NAMED_MAX: usize = 100;
 /// Characters of a cell that a message quotes.
 pub(crate) const QUOTED_CHARS_MAX: usize = 60;
-/// Bytes of non-ASCII lines from which a code page is detected.
-pub(crate) const DETECTED_BYTES_MAX: usize = 256 << 10;

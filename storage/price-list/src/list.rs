@@ -3,13 +3,14 @@
 use twin_core::value::Value;
 use twin_table_file::DecimalSeparator;
 
+use crate::cell::has_one_currency;
 use crate::columns::{self, Column, ColumnRole, HeaderTest, ListField, ListKeys};
 use crate::held::HeldValues;
 use crate::limits::{FILE_BYTES_MAX, KEY_BYTES_MAX, ROW_BYTES_MAX};
-use crate::options::ListOptions;
+use crate::options::{ColumnType, ListOptions};
 use crate::problem::{LineFaults, ListProblem, quoted};
 use crate::sheet::{Cell, CellKind, Sheet};
-use crate::typing::{ColumnEvidence, ColumnReading, check_name, convert, error_value};
+use crate::typing::{ColumnEvidence, ColumnReading, check_name, check_shown, convert, error_value};
 use crate::{csv_file, encoding, workbook};
 
 /// A list whose columns have roles, but no types yet. Its rows are numbered from 0, in the order of their keys.
@@ -36,7 +37,7 @@ pub struct RowPatches {
 }
 
 impl PriceList {
-    /// Reads a CSV or xlsx file.
+    /// Reads a CSV or xlsx file in this process. For a file from outside, use [`UnpackedFile`](crate::UnpackedFile).
     pub fn read(bytes: &[u8], options: &ListOptions) -> Result<Self, ListProblem> {
         if bytes.len() > FILE_BYTES_MAX {
             return Err(ListProblem::too_large("bytes", FILE_BYTES_MAX));
@@ -48,10 +49,17 @@ impl PriceList {
         } else {
             csv_file::read(&encoding::decode(bytes, options.encoding.as_deref())?, &header)?
         };
+        Self::of_sheet(sheet, options)
+    }
+
+    pub(crate) fn of_sheet(sheet: Sheet, options: &ListOptions) -> Result<Self, ListProblem> {
+        let settings = options.column_settings()?;
+        let header = HeaderTest(&settings);
         if sheet.len() == 0 || !header.accepts(sheet.texts(0)) {
             return Err(columns::no_header());
         }
         let columns = columns::read(sheet.texts(0), &header).map_err(|problem| problem.at_line(sheet.line(0)))?;
+        check_formulas(&sheet, &columns)?;
         let is_key = |index: &usize| !matches!(columns[*index].role, ColumnRole::Value(_) | ColumnRole::Ignored);
         let mut key_columns: Vec<usize> = (0..columns.len()).filter(is_key).collect();
         key_columns.sort_by_key(|index| columns[*index].role != ColumnRole::Site);
@@ -138,15 +146,18 @@ impl PriceList {
                 ColumnRole::Ignored => ("ignored", None),
             };
             let mut value_type = None;
+            let mut has_currency = false;
             if let ColumnRole::Value(field) = &column.role
                 && let Some(held) = held.next()
             {
+                has_currency = has_one_currency(cells_of(index, false).map(|(_, cell)| cell));
+                let read = |(line, cell)| (line, Cell::in_column(cell, has_currency));
                 let evidence = ColumnEvidence {
                     column,
                     field,
                     held,
-                    cells: cells_of(index, false),
-                    all_cells: cells_of(index, true),
+                    cells: cells_of(index, false).map(read),
+                    all_cells: cells_of(index, true).map(read),
                     decimal: self.decimal,
                     quotes_mark_text,
                     lacks_site_key: self.keys().is_some_and(|keys| !keys.has_site),
@@ -158,7 +169,7 @@ impl PriceList {
                     Err(problem) => problems.push(problem),
                 }
             }
-            readings.push(ColumnReading { header: column.header.clone(), role, property, value_type });
+            readings.push(ColumnReading { header: column.header.clone(), role, property, value_type, has_currency });
         }
         if problems.is_empty() { Ok(readings) } else { Err(problems) }
     }
@@ -181,8 +192,10 @@ impl PriceList {
             let cell = self.sheet.cell(self.rows[row] as usize, index);
             let value = match readings[index].value_type {
                 _ if self.is_remove_marker(cell) => Value::Null,
-                Some((column_type, _)) if !cell.is_placeholder() => convert(cell, &self.columns[index], column_type)
-                    .map_err(|problem| problem.at_line(self.line(row)))?,
+                Some((column_type, _)) if !cell.is_placeholder() => {
+                    convert(cell.in_column(readings[index].has_currency), &self.columns[index], column_type)
+                        .map_err(|problem| problem.at_line(self.line(row)))?
+                }
                 _ => continue,
             };
             let section = if field.is_tag { &mut patches.tags } else { &mut patches.desired };
@@ -243,6 +256,7 @@ impl PriceList {
     fn check_row(&self, row: u32) -> Result<(), ListProblem> {
         for index in &self.key_columns {
             let (cell, column) = (self.sheet.cell(row as usize, *index), &self.columns[*index]);
+            check_shown(cell, column, ColumnType::Text)?;
             if cell.is_error() {
                 return Err(error_value(cell, column));
             } else if cell.text.is_empty() {
@@ -263,6 +277,21 @@ impl PriceList {
         }
         Ok(())
     }
+}
+
+/// Refuses formulas without a calculated result, in the header or in a column that is read.
+fn check_formulas(sheet: &Sheet, columns: &[Column]) -> Result<(), ListProblem> {
+    let is_read = |index: usize| columns.get(index).is_some_and(|column| column.role != ColumnRole::Ignored);
+    let matters = |(index, line): &(&usize, &u64)| is_read(**index) || **line == sheet.line(0);
+    let Some((index, line)) = sheet.uncomputed.iter().filter(matters).min_by_key(|(_, line)| **line) else {
+        return Ok(());
+    };
+    let detail = format!(
+        "the formula in the sheet's column {} has no calculated result: open the file in a spreadsheet program, recalculate it and save it, or \
+         write values instead of formulas",
+        index + 1
+    );
+    Err(ListProblem::new("spreadsheet-error", detail).at_line(*line))
 }
 
 fn insert(patch: &mut Value, keys: &[Box<str>], value: Value) {

@@ -3,6 +3,7 @@
 use twin_table_file::DecimalSeparator;
 
 use crate::problem::{ListProblem, quoted};
+use crate::respelled::DateOrder;
 
 /// The options that override how a list is read.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +31,8 @@ pub enum ColumnType {
     Number(Option<DecimalSeparator>),
     /// `true` and `false`.
     Boolean,
+    /// Strings, of which dates in a regional form are converted to ISO 8601.
+    Date(DateOrder),
 }
 
 impl ColumnType {
@@ -41,12 +44,15 @@ impl ColumnType {
             Self::Number(Some(DecimalSeparator::Point)) => "decimal-point",
             Self::Number(Some(DecimalSeparator::Comma)) => "decimal-comma",
             Self::Boolean => "boolean",
+            Self::Date(DateOrder::DayFirst) => "day-first",
+            Self::Date(DateOrder::MonthFirst) => "month-first",
         }
     }
 
     fn named(name: &str) -> Option<Self> {
         let numbers = [None, Some(DecimalSeparator::Point), Some(DecimalSeparator::Comma)].map(Self::Number);
-        numbers.into_iter().chain([Self::Text, Self::Boolean]).find(|known| known.name() == name)
+        let dates = [DateOrder::DayFirst, DateOrder::MonthFirst].map(Self::Date);
+        numbers.into_iter().chain(dates).chain([Self::Text, Self::Boolean]).find(|known| known.name() == name)
     }
 }
 
@@ -81,7 +87,8 @@ impl ListOptions {
                 None if is_role => settings[index].role.replace(value.to_owned()).is_some(),
                 None => {
                     return Err(invalid(
-                        "the setting must be id, site, ignore, text, number, decimal-point, decimal-comma, boolean, desired.NAME or tags.NAME",
+                        "the setting must be id, site, ignore, text, number, decimal-point, decimal-comma, boolean, day-first, \
+                         month-first, desired.NAME or tags.NAME",
                     ));
                 }
             };

@@ -1,15 +1,18 @@
 //! The reasons why a list or a line is rejected.
 
+use std::borrow::Cow;
 use std::fmt;
+
+use serde::{Deserialize, Serialize};
 
 use crate::limits::{FAULTS_NAMED_MAX, QUOTED_CHARS_MAX};
 
 /// The reason why a list, or one of its lines, is rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ListProblem {
     /// The kind of problem, for programs.
-    pub code: &'static str,
+    pub code: Cow<'static, str>,
     /// The line of a CSV file or the row of a sheet, from 1.
     pub line: Option<u64>,
     /// The column's header.
@@ -19,13 +22,13 @@ pub struct ListProblem {
     /// The explanation, for people.
     pub detail: String,
     /// The options that would decide it, any one of them, each as a name and a value.
-    pub options: Vec<(&'static str, String)>,
+    pub options: Vec<(Cow<'static, str>, String)>,
 }
 
 impl ListProblem {
     /// A problem of the whole file.
     pub fn new(code: &'static str, detail: impl Into<String>) -> Self {
-        Self { code, line: None, column: None, twin: None, detail: detail.into(), options: Vec::new() }
+        Self { code: code.into(), line: None, column: None, twin: None, detail: detail.into(), options: Vec::new() }
     }
 
     /// Names the line.
@@ -43,7 +46,7 @@ impl ListProblem {
     }
 
     pub(crate) fn decided_by(mut self, option: &'static str, value: impl Into<String>) -> Self {
-        self.options.push((option, value.into()));
+        self.options.push((option.into(), value.into()));
         self
     }
 

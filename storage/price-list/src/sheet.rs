@@ -1,21 +1,36 @@
 //! The cells of a CSV file or a worksheet, packed in memory.
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
 use crate::limits::{CELLS_MAX, COLUMNS_MAX, FILE_BYTES_MAX, ROWS_MAX};
 use crate::problem::ListProblem;
 
-/// The type that the file declares for a cell.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The type that the file declares for a cell. The child process sends one for each cell, hence the short names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CellKind {
     /// Nothing.
+    #[serde(rename = "p")]
     Plain,
     /// In quotes that CSV did not require, or a string in a worksheet.
+    #[serde(rename = "q")]
     Quoted,
     /// Explicitly text, as in `'-` or `="007"`: never a placeholder.
+    #[serde(rename = "l")]
     Literal,
     /// A worksheet's number, written with a decimal point.
+    #[serde(rename = "n")]
     Number,
-    /// A worksheet's number that its format shows rounded.
+    /// A worksheet's number that its format rounds, scales or hides.
+    #[serde(rename = "r")]
     Rounded,
+    /// A worksheet's text or date that its format hides, wholly or in part.
+    #[serde(rename = "m")]
+    Masked,
+    /// A number with the currency that its whole column has.
+    #[serde(skip)]
+    Amount,
 }
 
 /// A cell, without surrounding white space.
@@ -26,7 +41,7 @@ pub(crate) struct Cell<'a> {
 }
 
 /// Rows of cells, the header first. Blank rows are left out.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Sheet {
     text: String,
     /// For each cell, the end of its text.
@@ -34,14 +49,16 @@ pub(crate) struct Sheet {
     kinds: Vec<CellKind>,
     /// For each row, its line and the end of its cells.
     rows: Vec<(u32, u32)>,
+    /// For each column, the line of its first formula without a reliable result.
+    pub(crate) uncomputed: BTreeMap<usize, u64>,
 }
 
 impl Sheet {
     /// Appends a cell to the unfinished row.
     pub(crate) fn push(&mut self, text: &str, kind: CellKind) -> Result<(), ListProblem> {
         let (text, kind) = match unescaped(text.trim()) {
-            Some(literal) => (literal, CellKind::Literal),
-            None => (text.trim(), kind),
+            Some(literal) if kind != CellKind::Masked => (literal, CellKind::Literal),
+            _ => (text.trim(), kind),
         };
         if self.text.len() + text.len() > FILE_BYTES_MAX {
             return Err(ListProblem::too_large("bytes of text", FILE_BYTES_MAX));

@@ -10,6 +10,7 @@ use crate::held::{HeldType, HeldValues};
 use crate::magnitude::{Magnitude, numeric_value};
 use crate::options::ColumnType;
 use crate::problem::{ListProblem, quoted};
+use crate::respelled::{NumericDate, is_iso_date, may_be_date, proven_order, without_time};
 use crate::sheet::{Cell, CellKind};
 
 /// Whole numbers with this many digits are more often barcodes than amounts.
@@ -31,6 +32,8 @@ pub struct ColumnReading {
     pub property: Option<String>,
     /// The type of a value column, and its source: `option`, `twins` or `cells`.
     pub value_type: Option<(ColumnType, &'static str)>,
+    /// Do all of the column's numbers have the same currency?
+    pub(crate) has_currency: bool,
 }
 
 /// A cell with its line.
@@ -72,7 +75,7 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
             (None, []) => (self.type_of_cells()?, "cells"),
             (None, [(HeldType::Text, _)]) => {
                 self.check_dates()?;
-                (ColumnType::Text, "twins")
+                (self.type_of_dates()?, "twins")
             }
             (None, [(HeldType::Number, _)]) => (ColumnType::Number(None), "twins"),
             (None, [(HeldType::Boolean, _)]) => (ColumnType::Boolean, "twins"),
@@ -177,15 +180,37 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         Err(self.problem("serial-date", line, detail, &["ignore", "text"]))
     }
 
+    /// Keeps the form of the twins' dates. Only dates whose column proves the order of day and month are converted, and only to ISO 8601.
+    fn type_of_dates(&self) -> Result<ColumnType, ListProblem> {
+        let Some(held) = self.held.date() else { return Ok(ColumnType::Text) };
+        let is_iso = is_iso_date(held);
+        let form = |text| NumericDate::parse(without_time(text)).map(|date| date.form);
+        let has_held_form = |text| if is_iso { is_iso_date(text) } else { form(text) == form(held) };
+        let respelled = self.all_cells.clone().filter(|(_, cell)| may_be_date(cell.text) && !has_held_form(cell.text));
+        let Some((line, cell)) = respelled.clone().next() else { return Ok(ColumnType::Text) };
+        if let Some(order) = proven_order(respelled.map(|(_, cell)| cell.text)).filter(|_| is_iso) {
+            return Ok(ColumnType::Date(order));
+        }
+        let detail = format!(
+            "{} is not written like the twins' dates in {}, such as {held}: write the column in their form, or set its type",
+            quoted(cell.text),
+            self.field
+        );
+        let is_convertible = is_iso && NumericDate::parse(cell.text).is_some();
+        let choices: &[&str] = if is_convertible { &["day-first", "month-first", "text"] } else { &["ignore", "text"] };
+        Err(self.problem("date-format", line, detail, choices))
+    }
+
     /// Types a property that no twin has yet.
     fn type_of_cells(&self) -> Result<ColumnType, ListProblem> {
         let cells = || self.cells.clone();
         if cells().all(|(_, cell)| cell.boolean().is_some()) {
             return Ok(ColumnType::Boolean);
         }
-        if let Some((line, amount)) = cells().next().filter(|_| cells().all(|(_, cell)| cell.is_amount())) {
+        let has_other_currency = |cell: Cell<'_>| cell.kind != CellKind::Amount && cell.is_amount();
+        if let Some((line, amount)) = cells().next().filter(|_| cells().all(|(_, cell)| has_other_currency(cell))) {
             let detail = format!(
-                "{} is not a number: remove the currency, or set the column's type to text if the devices expect text",
+                "the amounts, such as {}, are in cents or in several currencies: write plain numbers, or set the column's type to text if the devices expect text",
                 quoted(amount.text)
             );
             return Err(self.problem("type-conflict", line, detail, &["text"]));
@@ -294,16 +319,17 @@ pub(crate) fn convert(cell: Cell<'_>, column: &Column, column_type: ColumnType) 
     if cell.is_error() {
         return Err(error_value(cell, column));
     }
-    if cell.kind == CellKind::Rounded && column.given_type.is_none() {
-        let detail = format!(
-            "the spreadsheet cell stores {}, but displays a rounded number: apply ROUND in the spreadsheet, or set the column's type to \
-             use the stored value",
-            cell.text
-        );
-        return Err(ListProblem::new("rounded-number", detail).decided_by_column(&column.header, &[column_type.name()]));
-    }
+    check_shown(cell, column, column_type)?;
     match column_type {
         ColumnType::Text => Ok(cell.text.into()),
+        ColumnType::Date(_) if is_iso_date(cell.text) || !(may_be_date(cell.text) || is_serial_number(cell)) => {
+            Ok(cell.text.into())
+        }
+        ColumnType::Date(order) => {
+            let date = NumericDate::parse(cell.text).and_then(|date| date.to_iso(order));
+            let expected = || format!("a {} date with a year of four digits and no time", column_type.name());
+            date.map(|date| date.as_str().into()).ok_or_else(|| conflict("date-format", &expected()))
+        }
         ColumnType::Boolean => cell.flag().map(Value::Bool).ok_or_else(|| conflict("type-conflict", "true or false")),
         ColumnType::Number(mark) => cell.number(mark).ok_or_else(|| match mark.filter(|_| cell.spelling().is_some()) {
             Some(DecimalSeparator::Point) => {
@@ -315,6 +341,19 @@ pub(crate) fn convert(cell: Cell<'_>, column: &Column, column_type: ColumnType) 
             None => conflict("text-for-number", "a number"),
         }),
     }
+}
+
+/// Refuses a cell whose format shows another value than it stores, unless an option gives the column's type.
+pub(crate) fn check_shown(cell: Cell<'_>, column: &Column, column_type: ColumnType) -> Result<(), ListProblem> {
+    if !matches!(cell.kind, CellKind::Rounded | CellKind::Masked) || column.given_type.is_some() {
+        return Ok(());
+    }
+    let detail = format!(
+        "the spreadsheet cell stores {}, but its format shows a rounded or different value: apply ROUND or change the format, or set the \
+         column's type to use the stored value",
+        quoted(cell.text)
+    );
+    Err(ListProblem::new("rounded-number", detail).decided_by_column(&column.header, &[column_type.name()]))
 }
 
 pub(crate) fn error_value(cell: Cell<'_>, column: &Column) -> ListProblem {

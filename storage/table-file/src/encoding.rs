@@ -1,10 +1,12 @@
 //! Encodings of files. Few say theirs: most that spreadsheets save are in UTF-8, in the code page of Windows, or in UTF-16.
 
+use std::borrow::Cow;
 use std::io::{self, Read};
 
-use encoding_rs::{UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use crate::limits::READ_BYTES;
+use crate::western::decode_western;
 
 /// The encoding of a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +45,29 @@ impl TextEncoding {
         }
         let is_windows = mark_bytes == 0 && counts.other > 0 && counts.beyond_ascii == 0 && !counts.has_none;
         Ok(if is_windows { Self::Other(WINDOWS_1252) } else { Self::Utf8 { mark_bytes } })
+    }
+}
+
+/// Does nothing suggest that a text is in UTF-16 or Windows-1252? Reads all of it, in bounded memory.
+pub fn is_utf_8(text: impl Read) -> io::Result<bool> {
+    Ok(!matches!(TextEncoding::of(text)?, TextEncoding::Other(_)))
+}
+
+/// Decodes a text as Windows saves it: UTF-8 or UTF-16 with or without a byte-order mark, or clearly Western European Windows-1252.
+pub fn decode_text(bytes: &[u8]) -> io::Result<Cow<'_, str>> {
+    let encoding = match TextEncoding::of(bytes)? {
+        TextEncoding::Other(encoding) if encoding == WINDOWS_1252 => {
+            return decode_western(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error));
+        }
+        TextEncoding::Other(encoding) => encoding,
+        TextEncoding::Utf8 { .. } | TextEncoding::Workbook => UTF_8,
+    };
+    match encoding.decode_with_bom_removal(bytes) {
+        (text, false) => Ok(text),
+        (_, true) => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("not {} text: is it the right file?", encoding.name()),
+        )),
     }
 }
 

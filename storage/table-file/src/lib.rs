@@ -13,10 +13,12 @@ pub mod limits;
 mod rows;
 mod start;
 mod text;
+mod western;
 
 pub use backwards::{ReverseRowReader, RowBlockIndex};
 pub use decimal::{DecimalSeparator, NumberSpelling, is_of_accounts};
-pub use encoding::detect_utf_16;
+pub use encoding::{decode_text, detect_utf_16, is_utf_8};
 pub use rows::{RowError, RowPosition, RowProblem, TableRows};
 pub use start::TableStart;
 pub use text::{TableText, TextError};
+pub use western::{UncertainEncoding, decode_western};

@@ -10,6 +10,8 @@ pub const HEAD_BYTES_MAX: usize = 2 * ROW_BYTES_MAX as usize;
 pub const HEAD_ROWS_MAX: usize = 200;
 /// Largest file that is not in UTF-8, in bytes. It is held in memory, and a spreadsheet's million rows have less.
 pub const RECODED_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Bytes of non-ASCII lines from which a code page is detected.
+pub(crate) const DETECTED_BYTES_MAX: usize = 256 << 10;
 /// Rows held in memory at once where a table is read from its end.
 pub const BLOCK_ROWS: usize = 4096;
 /// Bytes of such rows at about which it is enough.

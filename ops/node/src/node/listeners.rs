@@ -179,6 +179,7 @@ fn rest_state(
         long_lists: Arc::new(Semaphore::new(LONG_LISTS_MAX)),
         exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
         list_files: Arc::new(Semaphore::new(crate::limits::LIST_FILES_MAX)),
+        workbook_reader: options.runner.program().into(),
         content_downloads: Arc::new(Semaphore::new(crate::limits::CONTENT_DOWNLOADS_MAX)),
         public_downloads: Arc::new(Semaphore::new(crate::limits::CONTENT_DOWNLOADS_MAX)),
         backups: Arc::new(BackupContext {

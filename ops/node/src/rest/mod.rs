@@ -88,6 +88,8 @@ pub(crate) struct RestState {
     pub(crate) exports: Arc<Semaphore>,
     /// Permits to hold a price list in memory.
     pub(crate) list_files: Arc<Semaphore>,
+    /// The program that parses workbooks.
+    pub(crate) workbook_reader: Arc<std::path::Path>,
     /// Bounds the downloads of contents with a token.
     pub(crate) content_downloads: Arc<Semaphore>,
     /// Bounds the downloads of public contents.

@@ -68,8 +68,8 @@ pub(crate) struct ChangeStartArgs {
     /// as `price`, are desired properties.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["condition", "desired", "tags"])]
     pub(crate) from: Option<PathBuf>,
-    /// How to read a column of the price list: id, site, ignore, text, number, decimal-point, decimal-comma, boolean, desired.NAME or
-    /// tags.NAME. Repeatable; '*=ignore' ignores all other value columns.
+    /// How to read a column of the price list: id, site, ignore, text, number, decimal-point, decimal-comma, boolean, day-first,
+    /// month-first, desired.NAME or tags.NAME. Repeatable; '*=ignore' ignores all other value columns.
     #[arg(long = "column", value_name = "HEADER=SETTING", requires = "from", conflicts_with = "condition")]
     pub(crate) columns: Vec<String>,
     /// The sheet to read from an xlsx file.

@@ -60,3 +60,4 @@ mod unit;
 mod unit_runner;
 mod unread_log;
 mod way_in;
+mod workbooks;

@@ -16,7 +16,7 @@ use twin_visible_skip::skipped;
 use crate::door::RestEndpoint;
 
 /// Longest wait for anything.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The `twind` of this build.
 pub fn program() -> &'static Path {
@@ -72,6 +72,10 @@ impl Twind {
         let client = self.door.client(&self.token, 2 * TIMEOUT);
         let mut connection = EventConnection::open(&client, ApiPath::new("events"), None).unwrap();
         std::iter::from_fn(move || connection.next_event().ok()).filter_map(|event| event.json().ok())
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     /// A client of this node, without retries.

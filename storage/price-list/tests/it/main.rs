@@ -2,5 +2,7 @@
 
 mod columns;
 mod files;
+mod formats;
 mod reading;
+mod respelled;
 mod workbooks;

@@ -13,7 +13,7 @@ use crate::reading::read;
 const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="0000"/></numFmts><cellXfs><xf numFmtId="0"/>
     <xf numFmtId="164"/><xf numFmtId="2"/><xf numFmtId="14"/><xf numFmtId="9"/></cellXfs></styleSheet>"#;
 
-/// A cell is `'text`, a number with an optional `@style`, an error such as `#N/A`, or `=` for a formula without a result.
+/// A cell is `'text`, a number with an optional `@style`, an error such as `#N/A`, or a formula as `=` and its stored result.
 fn sheet(rows: &str) -> String {
     let mut xml = String::from("<worksheet><sheetData>");
     for (row, cells) in (1..).zip(rows.lines()) {
@@ -23,7 +23,7 @@ fn sheet(rows: &str) -> String {
             let content = match value.split_at(1) {
                 ("'", text) => format!(r#"t="inlineStr"><is><t>{text}</t></is>"#),
                 ("#", _) => format!(r#"t="e"><v>{value}</v>"#),
-                ("=", _) => "><f>1+1</f><v/>".to_owned(),
+                ("=", result) => format!("><f>1+1</f><v>{result}</v>"),
                 _ => format!("><v>{value}</v>"),
             };
             write!(xml, r#"<c r="{column}{row}" s="{style}" {content}</c>"#).unwrap();
@@ -34,7 +34,11 @@ fn sheet(rows: &str) -> String {
     xml + "</sheetData>" + merged + "</worksheet>"
 }
 
-fn workbook(sheets: &[(&str, &str)], styles: &str) -> Vec<u8> {
+pub(crate) fn workbook(sheets: &[(&str, &str)], styles: &str) -> Vec<u8> {
+    workbook_with(sheets, styles, "")
+}
+
+fn workbook_with(sheets: &[(&str, &str)], styles: &str, settings: &str) -> Vec<u8> {
     let relationship = |id: &str, kind: &str, target: &str| {
         format!(
             r#"<Relationship Id="{id}" Type="http://schemas.openxmlformats.org/officeDocument/2006/relationships/{kind}" Target="{target}"/>"#
@@ -52,7 +56,10 @@ fn workbook(sheets: &[(&str, &str)], styles: &str) -> Vec<u8> {
             "_rels/.rels",
             format!("<Relationships>{}</Relationships>", relationship("book", "officeDocument", "xl/workbook.xml")),
         ),
-        ("xl/workbook.xml", format!(r#"<workbook xmlns:r="{namespace}"><sheets>{listed}</sheets></workbook>"#)),
+        (
+            "xl/workbook.xml",
+            format!(r#"<workbook xmlns:r="{namespace}"><sheets>{listed}</sheets>{settings}</workbook>"#),
+        ),
         ("xl/_rels/workbook.xml.rels", format!("<Relationships>{related}</Relationships>")),
         ("xl/styles.xml", styles.to_owned()),
     ];
@@ -81,6 +88,28 @@ fn cells_are_read_as_the_spreadsheet_shows_them() {
         let styles = STYLES.replace("0000", scaling);
         assert_eq!(read(workbook(&[("One", "'id;'price\n'a;2490@1")], &styles), "{}", ""), "rounded-number 2 price");
     }
+}
+
+#[test]
+fn formulas_that_no_spreadsheet_has_calculated_hold_the_list() {
+    let read =
+        |rows: &str, settings: &str, options| read(workbook_with(&[("One", rows)], STYLES, settings), "{}", options);
+    let (zero, price) = ("'id;'price\n'a;=0", "'id;'price\n'a;=2.49");
+    let xlsx_writer = r#"<calcPr calcId="124519" fullCalcOnLoad="1"/>"#;
+    for stale in
+        [xlsx_writer, r#"<calcPr calcMode="manual" calcOnSave="0"/>"#, r#"<calcPr calcCompleted="false"></calcPr>"#]
+    {
+        assert_eq!([read(zero, stale, ""), read(price, stale, "")], ["held: spreadsheet-error 2"; 2], "{stale}");
+    }
+    for calculated in [r#"<calcPr calcId="191029"/>"#, r#"<calcPr calcMode="manual" fullCalcOnLoad="0"/>"#] {
+        assert_eq!(read(zero, calculated, ""), r#"a {"price":0}"#);
+        assert_eq!(read("'id;'price\n'a;=", calculated, ""), "held: spreadsheet-error 2");
+    }
+    assert_eq!([read(zero, "", ""), read(price, "", "")], ["held: spreadsheet-error 2", r#"a {"price":2.49}"#]);
+    assert_eq!(read("'id;'price\n=0;1", xlsx_writer, ""), "held: spreadsheet-error 2");
+    assert_eq!(read("'id;'price;=\n'a;1;2", xlsx_writer, ""), "held: spreadsheet-error 1");
+    let unread = ";=0\n'id;'price;'margin\n'a;1;=0;=0";
+    assert_eq!(read(unread, xlsx_writer, "column margin=ignore"), r#"a {"price":1}"#);
 }
 
 #[test]

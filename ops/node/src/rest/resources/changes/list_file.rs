@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use twin_changes::{ChangePreview, ListReport, wave_sizes};
 use twin_core::refusal::Refusal;
 use twin_price_list::limits::FILE_BYTES_MAX;
-use twin_price_list::{ColumnReading, DecimalSeparator, ListOptions, ListProblem, PriceList};
+use twin_price_list::{ColumnReading, DecimalSeparator, ListOptions, ListProblem, PriceList, UnpackedFile};
 use utoipa::{IntoParams, ToSchema};
 
 use super::plan;
@@ -20,6 +20,7 @@ use super::view::ChangeBody;
 use crate::limits::{BODY_TIMEOUT, LIST_FILE_TIMEOUT, LIST_FILES_MAX};
 use crate::rest::RestState;
 use crate::rest::request::body::malformed;
+use crate::rest::request::departure::{client_left, has_gone};
 use crate::rest::request::document::json;
 use crate::rest::request::once::keyless;
 use crate::rest::request::problem::HttpProblem;
@@ -42,7 +43,7 @@ const OPTIONS: [&str; 5] = ["column", "sheet", "encoding", "decimal", "removeMar
 #[expect(dead_code, reason = "documents parameters that are read by hand")]
 struct ListParameters {
     /// `HEADER=SETTING`, repeated for each setting: `id`, `site`, `ignore`, `text`, `number`, `decimal-point`, `decimal-comma`, `boolean`,
-    /// `desired.NAME` or `tags.NAME`. `*=ignore` ignores all value columns without a setting.
+    /// `day-first`, `month-first`, `desired.NAME` or `tags.NAME`. `*=ignore` ignores all value columns without a setting.
     column: Option<Vec<String>>,
     /// The sheet of an xlsx file.
     sheet: Option<String>,
@@ -102,7 +103,7 @@ struct ColumnBody<'a> {
     role: &'a str,
     /// The property that the column refers to, such as `desired.price`.
     property: Option<&'a str>,
-    /// `text`, `number`, `decimal-point`, `decimal-comma` or `boolean`.
+    /// `text`, `number`, `decimal-point`, `decimal-comma`, `boolean`, `day-first` or `month-first`.
     r#type: Option<&'a str>,
     /// How the column's type was determined: by an `option`, from the `twins`' current values, or from the file's `cells`.
     type_from: Option<&'a str>,
@@ -131,7 +132,7 @@ pub(crate) struct ListPreviewBody<'a> {
 impl<'a> From<&'a ListReport> for ReportBody<'a> {
     fn from(report: &'a ListReport) -> Self {
         let problem = |problem: &'a ListProblem| ProblemBody {
-            code: problem.code,
+            code: &problem.code,
             line: problem.line,
             column: problem.column.as_deref(),
             device_id: problem.twin.as_deref(),
@@ -280,6 +281,14 @@ async fn read_file(
         Ok(bytes)
     };
     let bytes = timeout(LIST_FILE_TIMEOUT, receive).await.map_err(timed_out)??;
-    let read = tokio::task::spawn_blocking(move || (PriceList::read(&bytes, &options), permit)).await;
+    let file = tokio::select! {
+        file = UnpackedFile::unpack(bytes, &options, &rest.workbook_reader) => file,
+        () = has_gone(request) => return Err(client_left()),
+    };
+    let file = file.map_err(|error| {
+        let detail = format!("failed to start the process that reads workbooks: {error}");
+        HttpProblem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail)
+    })?;
+    let read = tokio::task::spawn_blocking(move || (file.read(&options), permit)).await;
     read.map_err(|_| HttpProblem::bad_request("bad-workbook", "the file is corrupt: save it again"))
 }

@@ -1,0 +1,98 @@
+//! Dates that a spreadsheet has saved in its regional form, such as `05.01.2027` for `2027-01-05`.
+
+use crate::dates::is_month;
+
+/// The order of day and month in dates that end with the year.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DateOrder {
+    /// `24.12.2026`
+    DayFirst,
+    /// `12/24/2026`
+    MonthFirst,
+}
+
+/// Three numbers, of which the first or the last is a year of four digits.
+#[derive(Clone, Copy)]
+pub(crate) struct NumericDate {
+    numbers: [u16; 3],
+    /// The separator, and whether the year comes first.
+    pub(crate) form: (char, bool),
+}
+
+impl NumericDate {
+    /// Reads a date without a time.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let separator = text.chars().find(|c| !c.is_ascii_digit()).filter(|c| matches!(c, '-' | '.' | '/'))?;
+        let mut parts = text.trim_end_matches('.').split(separator).map(str::trim);
+        let (Some(first), Some(second), Some(third), None) = (parts.next(), parts.next(), parts.next(), parts.next())
+        else {
+            return None;
+        };
+        let is_year_first = match [first.len(), second.len(), third.len()] {
+            [4, 1 | 2, 1 | 2] => true,
+            [1 | 2, 1 | 2, 4] => false,
+            _ => return None,
+        };
+        let numbers = [first.parse().ok()?, second.parse().ok()?, third.parse().ok()?];
+        Some(Self { numbers, form: (separator, is_year_first) })
+    }
+
+    /// The date as in ISO 8601; `None`: there is no such day.
+    pub(crate) fn to_iso(self, order: DateOrder) -> Option<String> {
+        let [first, second, third] = self.numbers;
+        let (year, month, day) = match (self.form, order) {
+            ((_, true), _) => (first, second, third),
+            (_, DateOrder::DayFirst) => (third, second, first),
+            (_, DateOrder::MonthFirst) => (third, first, second),
+        };
+        let days = match month {
+            2 => 28 + u16::from(year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)),
+            4 | 6 | 9 | 11 => 30,
+            1..=12 => 31,
+            _ => return None,
+        };
+        (1..=days).contains(&day).then(|| format!("{year:04}-{month:02}-{day:02}"))
+    }
+}
+
+/// The part of a date before its time.
+pub(crate) fn without_time(text: &str) -> &str {
+    let mut starts = text.match_indices(['T', ' ']).map(|(start, _)| start);
+    // A space may also follow each point, as in `5. 1. 2027`.
+    starts.find(|start| !text[..*start].ends_with('.')).map_or(text, |start| &text[..start])
+}
+
+/// Is this a date as in ISO 8601, with or without a time?
+pub(crate) fn is_iso_date(text: &str) -> bool {
+    let date = without_time(text);
+    date.len() == 10 && NumericDate::parse(date).is_some_and(|date| date.form == ('-', true))
+}
+
+/// Could this be a date in any regional form: `5.1.27`, `5-Jan-27`, `January 5, 2027`?
+pub(crate) fn may_be_date(text: &str) -> bool {
+    let numbers = || text.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty());
+    let has_month = || text.split(|c: char| !c.is_alphabetic()).any(is_month);
+    match numbers().count() {
+        0 => false,
+        1 => has_month(),
+        2 => has_month() || numbers().any(|digits| digits.len() == 4 && digits.starts_with("20")),
+        _ => true,
+    }
+}
+
+/// The order under which all of these dates exist, if they have one form and no other order gives other dates.
+pub(crate) fn proven_order<'a>(texts: impl Iterator<Item = &'a str>) -> Option<DateOrder> {
+    let (mut form, mut day_first, mut month_first, mut is_same) = (None, true, true, true);
+    for text in texts {
+        let date = NumericDate::parse(text).filter(|date| *form.get_or_insert(date.form) == date.form)?;
+        let [one, other] = [DateOrder::DayFirst, DateOrder::MonthFirst].map(|order| date.to_iso(order));
+        day_first &= one.is_some();
+        month_first &= other.is_some();
+        is_same &= one == other;
+    }
+    match (day_first, month_first) {
+        (true, _) if is_same || !month_first => Some(DateOrder::DayFirst),
+        (false, true) => Some(DateOrder::MonthFirst),
+        _ => None,
+    }
+}

@@ -1,0 +1,112 @@
+//! Dates and amounts as a spreadsheet writes them to a CSV file.
+
+use serde::Deserialize;
+use twin_core::json::parse;
+use twin_price_list::{HeldValues, ListOptions, PriceList};
+
+use crate::reading::read;
+
+const ISO: &str = r#"{"x": "2026-12-01"}"#;
+
+/// The values of a column with these cells.
+fn column(cells: &[&str], held: &str, options: &str) -> String {
+    let lines: Vec<String> = cells.iter().zip('a'..).map(|(cell, id)| format!("{id};{cell}")).collect();
+    let result = read(format!("id;x\n{}", lines.join("\n")), held, options);
+    let values =
+        result.split("; ").map(|row| row.split_once(r#"{"x":"#).map_or(row, |(_, value)| value.trim_end_matches('}')));
+    values.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn dates_whose_column_proves_their_order_become_iso_dates() {
+    for cells in [
+        ["05.01.2027", "24.12.2026"],
+        ["5. 1. 2027", "24. 12. 2026"],
+        ["1/5/2027", "12/24/2026"],
+        ["2027/1/5", "2026/12/24"],
+        ["2027-01-05", "24-12-2026"],
+    ] {
+        assert_eq!(column(&cells, ISO, ""), r#""2027-01-05" "2026-12-24""#);
+    }
+    assert_eq!(column(&["01.01.2027", "never"], ISO, ""), r#""2027-01-01" "never""#);
+    assert_eq!(
+        column(&["29.02.2028"], &format!(r#"{{"x": "06:00"}}|{{"x": "1.2.2027"}}|{ISO}"#), ""),
+        r#""2028-02-29""#
+    );
+}
+
+#[test]
+fn other_respelled_dates_hold_the_list() {
+    for cells in [
+        &["05.01.2027"][..],
+        &["1/5/2027", "2/2/2027"],
+        &["24/12/2026", "12/24/2026"],
+        &["1/5/2027", "24.12.2026"],
+        &["29.02.2027"],
+        &["31.04.2027"],
+        &["24.12.26"],
+        &["24.12.2026 06:00"],
+        &["24-Dec-26"],
+        &["24. Dez"],
+        &["Thursday, December 24, 2026"],
+    ] {
+        assert_eq!(column(cells, ISO, ""), "held: date-format 2 x", "{cells:?}");
+    }
+    let german = r#"{"x": "01.12.2026"}"#;
+    assert_eq!(column(&["5.1.2027"], german, ""), r#""5.1.2027""#);
+    assert_eq!(column(&["12/24/2026"], german, ""), "held: date-format 2 x");
+    assert_eq!(column(&["2026-12-24"], german, ""), "held: date-format 2 x");
+}
+
+#[test]
+fn an_option_decides_the_order_of_dates() {
+    let cells = ["05.01.2027", "2027-03-04", "13.13.2027", "46392"];
+    let faults = "date-format 4 x date-format 5 x";
+    assert_eq!(column(&cells, ISO, "column x=day-first"), format!(r#""2027-01-05" "2027-03-04" {faults}"#));
+    assert_eq!(column(&cells, "{}", "column x=month-first"), format!(r#""2027-05-01" "2027-03-04" {faults}"#));
+    assert_eq!(column(&cells[..1], ISO, "column x=text"), r#""05.01.2027""#);
+}
+
+#[test]
+fn an_earlier_release_reads_the_summary_of_dates() {
+    type Types = Vec<(String, String)>;
+    #[derive(Deserialize)]
+    #[expect(dead_code, reason = "the released layout")]
+    struct Released(Types, Types, Option<Vec<String>>, Option<Vec<String>>, Option<String>, (u64, bool));
+    let field = &PriceList::read(b"id,x\na,1", &ListOptions::default()).unwrap().fields()[0];
+    let mut held = HeldValues::default();
+    held.add(field, "label-1", &parse(ISO.as_bytes(), "held").unwrap(), None);
+    let released: Released = rmp_serde::from_slice(&rmp_serde::to_vec(&held).unwrap()).unwrap();
+    assert_eq!(released.4.as_deref(), Some("label-1 (2026-12-01)"));
+}
+
+#[test]
+fn a_column_of_amounts_in_one_currency_is_read_as_numbers() {
+    let price = r#"{"x": 1.99}"#;
+    for (cells, values) in [
+        (["2,49 €", "1.299,50\u{a0}€"], "2.49 1299.5"),
+        (["$2.49", "-$1,299.50"], "2.49 -1299.5"),
+        (["(£2.49)", "£ 3"], "-2.49 3"),
+        (["Fr. 1'299.50", "Fr. 2.–"], "1299.5 2"),
+        (["2,- zł", "1 299,50 zł"], "2 1299.5"),
+        (["EUR 2,49", "3 EUR"], "2.49 3"),
+    ] {
+        for held in [price, "{}"] {
+            assert_eq!(column(&cells, held, ""), values);
+        }
+    }
+    assert_eq!(column(&["2,49 €", "ask"], price, ""), "2.49 text-for-number 3 x");
+    assert_eq!(column(&["2,49 €"], r#"{"x": "1,99 €"}"#, ""), r#""2,49 €""#);
+    assert_eq!(column(&["1.250 €"], price, ""), "held: decimal-mark 2 x");
+    assert_eq!(column(&["1.250 €"], price, "column x=decimal-comma"), "1250");
+}
+
+#[test]
+fn cents_and_mixed_currencies_are_refused() {
+    let price = r#"{"x": 1.99}"#;
+    for cells in [["2,49 €", "3 CHF"], ["99 ct", "49 ct"], ["2 k€", "3 k€"], ["2 T€", "3 T€"], ["€ 2 k", "€ 3 k"]]
+    {
+        assert_eq!(column(&cells, price, ""), "text-for-number 2 x text-for-number 3 x");
+    }
+    assert_eq!(column(&["2,49 €", "3"], price, ""), "text-for-number 2 x 3");
+}
