@@ -22,7 +22,7 @@ pub(crate) struct InvitedBox {
 }
 
 fn read_serial(path: &Path) -> anyhow::Result<String> {
-    let text = std::io::read_to_string(std::io::Read::take(std::fs::File::open(path)?, SERIAL_FILE_BYTES_MAX))?;
+    let text = twin_small_file::read_given_text(path, SERIAL_FILE_BYTES_MAX)?;
     // A device tree ends its strings with NUL.
     Ok(text.trim_matches(|c: char| c == '\0' || c.is_whitespace()).to_owned())
 }

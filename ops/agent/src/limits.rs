@@ -101,8 +101,8 @@ pub(crate) const WRITE_FAILURES_MAX: u8 = 3;
 
 /// Longest pause between two requests to enrol: 500 waiting boxes cost a node 33 handshakes a second.
 pub(crate) const ENROL_PAUSE_MAX: Duration = Duration::from_secs(15);
-/// Bytes that are read of the file with the serial number: more than a valid one has.
-pub(crate) const SERIAL_FILE_BYTES_MAX: u64 = 256;
+/// Largest file with the serial number: an EEPROM pads it with NUL.
+pub(crate) const SERIAL_FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Lines of the log that are kept in memory.
 pub(crate) const LOG_LINES_MAX: usize = 1000;
@@ -148,8 +148,8 @@ pub(crate) const MODBUS_HEARTBEAT: Duration = Duration::from_secs(300);
 
 /// Largest MQTT packet that is read. Zigbee2MQTT's device list may be larger, and is skipped.
 pub(crate) const MQTT_PACKET_BYTES_MAX: usize = 256 << 10;
-/// Bytes that are read of the broker's CA file: a system's bundle fits.
-pub(crate) const BROKER_CA_BYTES_MAX: u64 = 1 << 20;
+/// Largest file of certificates: a system's bundle fits.
+pub(crate) const PEM_BYTES_MAX: u64 = 1 << 20;
 /// Size of a read from the broker. Its messages share one write to the outbox.
 pub(crate) const MQTT_BUFFER_BYTES: usize = 16 << 10;
 /// Most commands, and most acknowledgements, that wait to be sent: as many as MQTT has packet ids.

@@ -1,6 +1,5 @@
 //! `twin-agent try`: prints what maps would report. It writes to no device, and needs no node.
 
-use std::io::Read as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -35,10 +34,8 @@ pub(crate) async fn run(args: TryArgs) -> anyhow::Result<bool> {
 }
 
 fn read_maps(args: &TryArgs) -> anyhow::Result<Maps> {
-    let mut text = String::new();
-    std::fs::File::open(&args.file)?.take(MAPS_BYTES_MAX + 1).read_to_string(&mut text)?;
-    ensure!(text.len() as u64 <= MAPS_BYTES_MAX, "the file has more than {MAPS_BYTES_MAX} bytes");
-    let desired = as_desired(text.trim_start_matches('\u{feff}')).context("a node would refuse the file")?;
+    let text = twin_small_file::read_given_text(&args.file, MAPS_BYTES_MAX)?;
+    let desired = as_desired(&text).context("a node would refuse the file")?;
     let maps = Maps::parse(&desired, &args.site).map_err(|error| anyhow!(error))?;
     ensure!(!(maps.buses.is_empty() && maps.rules.is_empty()), "the file has neither Modbus units nor MQTT maps");
     Ok(maps)

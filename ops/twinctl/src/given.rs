@@ -3,11 +3,14 @@
 //! A pipe is waited for, as its writer may come later; but not in silence, as none may come at all.
 
 use std::fs::{self, File};
-use std::io::{self, IsTerminal as _, Read};
+use std::io::{self, Cursor, IsTerminal as _, Read};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread;
+
+use twin_table_file::limits::RECODED_BYTES_MAX;
+use twin_table_file::{TextError, decode_text, detect_utf_16, is_utf_8};
 
 use crate::limits::GIVEN_SILENCE_MAX;
 
@@ -16,6 +19,8 @@ pub(crate) struct InputReader {
     source: Box<dyn Read>,
     notice: Option<SlowInputNotice>,
     length: Option<u64>,
+    /// The input is not in UTF-8, so a position in what is read is none in the input.
+    pub(crate) is_recoded: bool,
 }
 
 impl InputReader {
@@ -25,7 +30,7 @@ impl InputReader {
             let stdin = io::stdin();
             let notice =
                 stdin.is_terminal().then(|| SlowInputNotice::begin("standard input (end with Ctrl-D)".to_owned()));
-            return Ok(Self { source: Box::new(stdin.lock()), notice, length: None });
+            return Ok(Self { source: Box::new(stdin.lock()), notice, length: None, is_recoded: false });
         }
         let file_type = fs::metadata(path)?.file_type();
         if file_type.is_dir() {
@@ -37,7 +42,26 @@ impl InputReader {
         let notice = is_pipe.then(|| SlowInputNotice::begin(format!("a writer on the pipe {}", path.display())));
         let file = File::open(path)?;
         let length = file.metadata().ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len());
-        Ok(Self { source: Box::new(file), notice, length })
+        Ok(Self { source: Box::new(file), notice, length, is_recoded: false })
+    }
+
+    /// Opens a text of any length, to be read as UTF-8. Another encoding is converted in memory. A pipe is judged by its first bytes, which
+    /// reveal UTF-16 but not Windows-1252.
+    pub(crate) fn open_text(path: &Path) -> io::Result<Self> {
+        let mut input = Self::open(path)?;
+        let mut bytes = Vec::new();
+        input.by_ref().take(2).read_to_end(&mut bytes)?;
+        input.is_recoded =
+            if input.length.is_some() { !is_utf_8(File::open(path)?)? } else { detect_utf_16(&bytes).is_some() };
+        if !input.is_recoded {
+            return Ok(Self { source: Box::new(Cursor::new(bytes).chain(input.source)), ..input });
+        }
+        input.by_ref().take(RECODED_BYTES_MAX).read_to_end(&mut bytes)?;
+        if bytes.len() as u64 > RECODED_BYTES_MAX {
+            return Err(io::Error::other(TextError::TooLarge));
+        }
+        let text = decode_text(&bytes)?.into_owned();
+        Ok(Self { length: input.length.map(|_| text.len() as u64), source: Box::new(Cursor::new(text)), ..input })
     }
 
     /// Of a file: how long it is.

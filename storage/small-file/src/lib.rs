@@ -11,7 +11,7 @@ mod read;
 mod trusted;
 
 pub use read::{
-    SmallFileError, check_regular, open_regular, read_given_file, read_given_text, read_open_text, read_small_bytes,
-    read_small_file, read_small_text,
+    SmallFileError, check_regular, open_regular, read_given_file, read_given_text, read_small_bytes, read_small_file,
+    read_small_text,
 };
 pub use trusted::trusted_certificates;

@@ -84,11 +84,6 @@ pub fn read_given_text(path: &Path, bytes_max: u64) -> Result<String, SmallFileE
     text(read_given_file(path, bytes_max)?)
 }
 
-/// Reads a text of at most so many bytes from what is open already, such as standard input. It is waited for.
-pub fn read_open_text(source: impl Read, bytes_max: u64) -> Result<String, SmallFileError> {
-    text(unmarked(bounded(source, bytes_max)?)?)
-}
-
 /// Opens a regular file to read it. Its kind is checked first, as opening a pipe blocks until another process writes into it.
 pub fn open_regular(path: &Path) -> Result<File, SmallFileError> {
     match fs::metadata(path) {
@@ -173,7 +168,6 @@ mod tests {
         assert_eq!(read_small_text(&path, 10).unwrap(), "text");
         assert_eq!(read_given_file(&path, 10).unwrap(), b"text");
         assert_eq!(read_given_text(&path, 10).unwrap(), "text");
-        assert_eq!(read_open_text(File::open(&path).unwrap(), 10).unwrap(), "text");
         assert_eq!(read_small_bytes(&path, 10).unwrap(), "\u{feff}text".as_bytes());
     }
 

@@ -91,12 +91,13 @@ fn load_tls(file: &Path) -> anyhow::Result<(ServerConfig, String)> {
         let certificate = rcgen::CertificateParams::new(vec!["twin-agent".to_owned()])?.self_signed(&key)?;
         twin_transports::private_file::write(file, format!("{}{}", certificate.pem(), key.serialize_pem()).as_bytes())?;
     }
-    let chain = CertificateDer::pem_file_iter(file)?.collect::<Result<Vec<_>, _>>()?;
+    let pem = twin_small_file::read_small_file(file, crate::limits::PEM_BYTES_MAX)?;
+    let chain = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>()?;
     let public = twin_transports::auth::read_certificate(chain.first().context("the file contains no certificate")?)?;
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
-        .with_single_cert(chain, PrivateKeyDer::from_pem_file(file)?)?;
+        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(&pem)?)?;
     Ok((config, format!("sha256//{}", base64::engine::general_purpose::STANDARD.encode(public.sha256))))
 }
 

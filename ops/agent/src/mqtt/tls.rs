@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use twin_tls_client::{Trusted, client_config, explain};
 
-use crate::limits::BROKER_CA_BYTES_MAX;
+use crate::limits::PEM_BYTES_MAX;
 
 /// A connection with or without TLS.
 pub(super) trait BrokerStream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -22,11 +22,9 @@ pub(super) struct BrokerTls {
 
 impl BrokerTls {
     pub(super) fn new(host: &str, ca_path: &str) -> anyhow::Result<Self> {
-        let read = |file| std::io::read_to_string(std::io::Read::take(file, BROKER_CA_BYTES_MAX));
-        let pem = std::fs::File::open(ca_path)
-            .and_then(read)
+        let pem = twin_small_file::read_given_file(ca_path.as_ref(), PEM_BYTES_MAX)
             .with_context(|| format!("cannot read the broker's CA {ca_path}"))?;
-        let trusted = Trusted::from_pem(pem.as_bytes()).map_err(|why| anyhow!("the broker's CA {ca_path} {why}"))?;
+        let trusted = Trusted::from_pem(&pem).map_err(|why| anyhow!("the broker's CA {ca_path} {why}"))?;
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
         Ok(Self { connector: client_config(trusted, None).into(), name })
     }

@@ -16,7 +16,7 @@ fn try_refuses_the_maps_that_the_node_refuses_and_names_the_same_rule() {
         let members: Vec<String> = (0..count).map(|number| format!(r#""p{number}":"/{text}""#)).collect();
         good.replace(r#""other":"/b""#, &members.join(","))
     };
-    let tried = |text: &str| {
+    let tried = |text: &[u8]| {
         let file = store.dir.path().join("maps.json");
         std::fs::write(&file, text).unwrap();
         String::from_utf8(Command::new(AGENT).arg("try").arg(file).output().unwrap().stderr).unwrap()
@@ -35,11 +35,12 @@ fn try_refuses_the_maps_that_the_node_refuses_and_names_the_same_rule() {
         let request = Request::new(Method::PATCH, ApiPath::new("twins").segment(BOX).unwrap());
         let problem: Value = store.client().exchange(&request.json(&text)).unwrap().json().unwrap();
         let code = problem["rule"].as_str().or(problem["code"].as_str()).unwrap();
-        let said = tried(&text);
+        let said = tried(text.as_bytes());
         assert!(said.contains(&format!("[{code}]")), "{problem}\n{said}");
     }
     let bare = json!({"mqtt": {"doors": map, "removed": null}}).to_string();
-    for text in [good, bare] {
-        assert!(tried(&text).contains("--broker is required"), "{text}");
+    let utf_16 = format!("\u{feff}{good}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for text in [good.into_bytes(), bare.into_bytes(), utf_16] {
+        assert!(tried(&text).contains("--broker is required"), "{text:x?}");
     }
 }

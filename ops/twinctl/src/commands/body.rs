@@ -1,10 +1,11 @@
 //! JSON bodies from the command line, a file or standard input.
 
+use std::fmt::Display;
 use std::io::Read;
 use std::path::Path;
 
 use serde::de::IgnoredAny;
-use twin_small_file::read_open_text;
+use twin_table_file::decode_text;
 
 use crate::failure::CommandError;
 use crate::given::InputReader;
@@ -28,26 +29,23 @@ pub(crate) fn read(argument: &str) -> Result<String, CommandError> {
 
 /// Reads a file, a pipe, or standard input (`-`).
 pub(super) fn read_given(path: &str) -> Result<String, CommandError> {
-    let name = if path == "-" { "standard input" } else { path };
-    let given = InputReader::open(Path::new(path)).map_err(|error| CommandError::Usage(format!("{name}: {error}")))?;
-    read_bounded(name, given)
+    let bytes = read_given_bytes(path, INPUT_BYTES_MAX)?;
+    Ok(decode_text(&bytes).map_err(|error| unusable(path, error))?.into_owned())
 }
 
 /// Reads the bytes of a file or of standard input, in whatever encoding, up to `bytes_max`.
-pub(super) fn read_given_bytes(path: &str, bytes_max: u64) -> Result<Vec<u8>, CommandError> {
-    let name = if path == "-" { "standard input" } else { path };
-    let wrong = |why: String| CommandError::Usage(format!("{name}: {why}"));
-    let given = InputReader::open(Path::new(path)).map_err(|error| wrong(error.to_string()))?;
+pub(crate) fn read_given_bytes(path: &str, bytes_max: u64) -> Result<Vec<u8>, CommandError> {
+    let given = InputReader::open(Path::new(path)).map_err(|error| unusable(path, error))?;
     let mut bytes = Vec::new();
-    given.take(bytes_max + 1).read_to_end(&mut bytes).map_err(|error| wrong(error.to_string()))?;
+    given.take(bytes_max + 1).read_to_end(&mut bytes).map_err(|error| unusable(path, error))?;
     if bytes.len() as u64 > bytes_max {
-        return Err(wrong(format!("input exceeds the limit of {bytes_max} bytes")));
+        return Err(unusable(path, format_args!("size exceeds the limit of {bytes_max} bytes: is it the right file?")));
     }
     Ok(bytes)
 }
 
-fn read_bounded(name: &str, source: impl Read) -> Result<String, CommandError> {
-    read_open_text(source, INPUT_BYTES_MAX).map_err(|error| CommandError::Usage(format!("{name}: {error}")))
+fn unusable(path: &str, why: impl Display) -> CommandError {
+    CommandError::Usage(format!("{}: {why}", if path == "-" { "standard input" } else { path }))
 }
 
 #[cfg(test)]
@@ -66,9 +64,7 @@ mod tests {
         let file = folder.path().join("body.json");
         std::fs::write(&file, "{\"a\": 1}\n").unwrap();
         assert_eq!(read(&format!("@{}", file.display())).unwrap(), "{\"a\": 1}\n");
-        assert!(
-            read_bounded("endless", std::io::repeat(b' ')).unwrap_err().to_string().contains("endless: size exceeds")
-        );
+        assert!(read("@/dev/zero").unwrap_err().to_string().contains("/dev/zero: size exceeds"));
         std::fs::write(&file, "\u{feff}{\"a\": 1}").unwrap();
         assert_eq!(read(&format!("@{}", file.display())).unwrap(), "{\"a\": 1}", "as Notepad saves it");
         assert!(read("@/nowhere/at/all").unwrap_err().to_string().contains("/nowhere/at/all"));

@@ -23,3 +23,4 @@ mod tls;
 mod tokens;
 mod twinctl;
 mod uplink;
+mod windows_files;

@@ -14,6 +14,7 @@ use crate::client::Client;
 use crate::commands::body;
 use crate::commands::twin::keyed;
 use crate::failure::CommandError;
+use crate::limits::INPUT_BYTES_MAX;
 use crate::output::ResultPrinter;
 use crate::table::{TextTable, printable};
 
@@ -176,11 +177,12 @@ fn parse(what: &str, argument: &str) -> Result<Value, CommandError> {
 /// Reads a script or a module into a request's body.
 fn code(file: &Path) -> Result<Value, CommandError> {
     let unusable = |why: String| CommandError::Usage(format!("{}: {why}", file.display()));
-    let bytes = std::fs::read(file).map_err(|error| unusable(error.to_string()))?;
+    let bytes = body::read_given_bytes(&file.to_string_lossy(), INPUT_BYTES_MAX)?;
     let script = file.file_name().unwrap_or_default().to_string_lossy();
     if bytes.starts_with(b"\0asm") {
         return Ok(json!({ "script": script, "module": STANDARD.encode(bytes) }));
     }
-    let text = String::from_utf8(bytes).map_err(|_| unusable("neither a WebAssembly module nor UTF-8".to_owned()))?;
+    let text = twin_table_file::decode_text(&bytes)
+        .map_err(|error| unusable(format!("neither a WebAssembly module nor a script: {error}")))?;
     Ok(json!({ "script": script, "code": text }))
 }

@@ -47,9 +47,6 @@ impl<R: BufRead> BulkItemReader<R> {
                 begin.drain(..BYTE_ORDER_MARK.len());
             }
         }
-        if matches!(begin[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is UTF-16; save it as UTF-8"));
-        }
         let layout = if is_line(&begin) {
             BulkFileLayout::Lines { lines: 0, bytes }
         } else {
@@ -179,6 +176,5 @@ mod tests {
             let (items, error) = read(format!("{{\"id\":\"a\"}}\n{behind}\n").as_bytes());
             assert!(items.len() == 1 && error.as_ref().is_some_and(|why| why.starts_with("line 2: ")), "{error:?}");
         }
-        assert!(BulkItemReader::of(&b"\xff\xfe{\0}\0\n\0"[..]).is_err());
     }
 }

@@ -3,7 +3,6 @@
 //! A section of a line takes the place of the twin's whole section, so a file with one tag a line removes all others. A script is not asked:
 //! it does the same each time.
 
-use std::fs::File;
 use std::io::{self, BufReader, IsTerminal as _, Write as _};
 use std::path::Path;
 
@@ -17,6 +16,7 @@ use super::progress::BulkProgressBar;
 use super::slices::{BulkBatchReader, PendingBulkItem};
 use crate::client::Client;
 use crate::failure::CommandError;
+use crate::given::InputReader;
 use crate::limits::BULK_GET_ITEMS_MAX;
 use crate::output::ResultPrinter;
 use crate::table::printable;
@@ -64,11 +64,11 @@ pub(super) fn confirm(client: &Client, output: ResultPrinter, file: &Path) -> Re
 impl ImportRemovals {
     /// Compares each line with its twin as it is.
     fn of(client: &Client, file: &Path) -> Result<io::Result<Self>, CommandError> {
-        let file = match File::open(file) {
+        let file = match InputReader::open_text(file) {
             Ok(file) => file,
             Err(error) => return Ok(Err(error)),
         };
-        let progress = BulkProgressBar::new(file.metadata().ok().map(|metadata| metadata.len()));
+        let progress = BulkProgressBar::new(file.length());
         let mut slices = match BulkBatchReader::of(BufReader::with_capacity(256 * 1024, file), None) {
             Ok(slices) => slices,
             Err(error) => return Ok(Err(error)),

@@ -11,7 +11,6 @@
 //! eight keys only, for as long as it lives, which its other clients need as well.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
-use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::Path;
 
@@ -79,6 +78,7 @@ struct BulkFileSender<'a> {
     patience: RetryBudget,
     /// There was such an item.
     has_named: bool,
+    is_recoded: bool,
     items: u64,
     created: u64,
     ignored: BTreeSet<String>,
@@ -105,6 +105,7 @@ impl<'a> BulkFileSender<'a> {
             run,
             patience: RetryBudget::new(),
             has_named: false,
+            is_recoded: false,
             items: 0,
             created: 0,
             ignored: BTreeSet::new(),
@@ -116,10 +117,11 @@ impl<'a> BulkFileSender<'a> {
 
     fn run(mut self, file: &Path) -> Result<(), CommandError> {
         let wrong = |error: io::Error| CommandError::Usage(format!("{}: {error}", file.display()));
-        let given = InputReader::open(file).map_err(wrong)?;
+        let given = InputReader::open_text(file).map_err(wrong)?;
         if given.length().is_some() {
             whole(file).map_err(wrong)?;
         }
+        self.is_recoded = given.is_recoded;
         let progress = BulkProgressBar::new(given.length());
         let mut slices = BulkBatchReader::of(BufReader::with_capacity(256 * 1024, given), self.run).map_err(wrong)?;
         let has_lines = slices.items.has_lines();
@@ -282,7 +284,7 @@ impl<'a> BulkFileSender<'a> {
         let failed: u64 = self.failed.values().sum();
         let run = self.run.filter(|_| self.has_named);
         let (word, items, done) = (self.word, self.items, self.items - failed);
-        BulkResumeState { file: file.to_owned(), word, items, done, next, has_lines, run }
+        BulkResumeState { file: file.to_owned(), word, items, done, next, has_lines, is_recoded: self.is_recoded, run }
     }
 
     fn tell(self, file: &Path, stopped: Option<BulkSendAbort>, has_lines: bool) -> Result<(), CommandError> {
@@ -333,7 +335,7 @@ impl<'a> BulkFileSender<'a> {
 /// Refuses a file whose items are not in lines, such as an array, and whose end is missing: what is left of it would be taken for all. Holds an
 /// item at a time.
 fn whole(file: &Path) -> io::Result<()> {
-    let mut items = BulkItemReader::of(BufReader::with_capacity(256 * 1024, File::open(file)?))?;
+    let mut items = BulkItemReader::of(BufReader::with_capacity(256 * 1024, InputReader::open_text(file)?))?;
     while !items.has_lines() {
         match items.next() {
             Ok(Some(_)) => {}

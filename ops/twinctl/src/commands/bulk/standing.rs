@@ -20,6 +20,8 @@ pub(super) struct BulkResumeState {
     pub(super) next: FilePosition,
     /// Each item has a line.
     pub(super) has_lines: bool,
+    /// The file is not in UTF-8, so `tail` cannot cut it at `next`. It is sent again from its start.
+    pub(super) is_recoded: bool,
     /// Names items that must not be done twice, if there are some.
     pub(super) run: Option<ApplyRunId>,
 }
@@ -47,7 +49,7 @@ impl BulkResumeState {
 
     /// The command that sends the rest.
     fn way_on(&self) -> String {
-        let at = self.next.at;
+        let at = if self.is_recoded { 1 } else { self.next.at };
         let command = if self.word == "imported" { "import" } else { "apply" };
         let run = self.run.map(|run| format!(" --run {}", run.from(at))).unwrap_or_default();
         let (unit, option) = if self.has_lines { ("line", "-n") } else { ("byte", "-c") };

@@ -9,7 +9,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use twin_client::http::Uri;
-use twin_small_file::trusted_certificates;
+use twin_small_file::{read_given_file, trusted_certificates};
 
 use super::finding::{DoctorFindings, FindingSeverity};
 use super::moment::UnixSeconds;
@@ -28,9 +28,11 @@ pub(super) fn look(
     if !base.starts_with("https:") {
         return Ok(());
     }
-    let system = || trusted_certificates(&["SSL_CERT_FILE"], CA_BYTES_MAX).ok().map(|(file, _)| file);
-    let certificates = ca.map(Path::to_owned).or_else(system).and_then(|file| CertificateDer::pem_file_iter(file).ok());
-    let roots: Vec<_> = certificates.into_iter().flatten().filter_map(Result::ok).collect();
+    let pem = match ca {
+        Some(ca) => read_given_file(ca, CA_BYTES_MAX).ok(),
+        None => trusted_certificates(&["SSL_CERT_FILE"], CA_BYTES_MAX).ok().map(|(_, pem)| pem),
+    };
+    let roots: Vec<_> = CertificateDer::pem_slice_iter(&pem.unwrap_or_default()).filter_map(Result::ok).collect();
     let leaf = served(base, &roots);
     // The system's bundle has CAs that do not concern the node.
     let own_roots = roots.iter().filter(|_| ca.is_some());

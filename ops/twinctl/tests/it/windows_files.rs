@@ -1,0 +1,74 @@
+//! Text files as Notepad and PowerShell save them.
+
+use std::fs;
+use std::io::Write as _;
+use std::process::Stdio;
+
+use crate::server::{Server, json, lines};
+use crate::twinctl::{Operator, command};
+
+/// UTF-8 with a byte-order mark, both kinds of UTF-16, and Windows-1252.
+fn saved(text: &str) -> [Vec<u8>; 4] {
+    let text = text.replace('\n', "\r\n");
+    let marked = format!("\u{feff}{text}");
+    let utf_16 = |bytes_of: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes_of).collect();
+    [
+        marked.clone().into_bytes(),
+        utf_16(u16::to_le_bytes),
+        utf_16(u16::to_be_bytes),
+        text.chars().map(|c| c as u8).collect(),
+    ]
+}
+
+#[test]
+fn bodies_scripts_and_bulk_files_are_sent_as_utf_8() {
+    let operator = Operator::new();
+    let result = lines("{\"id\":\"a\",\"status\":200}\n");
+    let item = "{\"id\":\"a\",\"tags\":{\"name\":\"Käse\"}}\n";
+    for (arguments, text, response) in [
+        (&["twin", "patch", "a", "@file"][..], "{\"tags\": {\"name\": \"Käse\"}}\n", json("200 OK", "{}")),
+        (
+            &["behaviour", "put", "b", "file", "--where", "a = 1"],
+            "function turn() {\n  return 'Käse';\n}\n",
+            json("200 OK", "{}"),
+        ),
+        (&["import", "file"], item, result.clone()),
+        (&["apply", "file"], &format!("[\n{item}]\n"), result.clone()),
+    ] {
+        // `behaviour put` first reads the stored behaviour, and counts its twins.
+        let requests = if arguments[0] == "behaviour" { 3 } else { 1 };
+        for bytes in saved(text) {
+            fs::write(operator.path("file"), &bytes).unwrap();
+            let server = Server::start(vec![response.clone(); requests]);
+            let ran = operator.run(&server.url(), arguments);
+            assert_ne!(ran.code, 2, "{arguments:?} {bytes:x?}: {ran:?}");
+            let body: String = (0..requests).map(|_| server.asked().body).collect();
+            assert!(body.contains("Käse") && !body.contains('\u{feff}'), "{arguments:?}: {body}");
+        }
+    }
+}
+
+#[test]
+fn a_pipe_may_be_utf_16() {
+    let operator = Operator::new();
+    let server = Server::start([lines("{\"id\":\"a\",\"status\":200}\n")]);
+    let mut import = command(&operator.path(""));
+    import.args(["--url", &server.url(), "--token-file", "admin.token", "import", "-"]);
+    let mut child = import.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(&saved("{\"id\":\"a\",\"tags\":{\"name\":\"Käse\"}}\n")[1]).unwrap();
+    assert!(child.wait().unwrap().success());
+    assert!(server.asked().body.contains("Käse"));
+}
+
+#[test]
+fn another_code_page_or_torn_utf_16_is_refused() {
+    let operator = Operator::new();
+    let russian = b"{\"id\":\"a\",\"tags\":{\"name\":\"\xcc\xee\xeb\xee\xea\xee\"}}\n";
+    for (bytes, cause) in [(&russian[..], "line 1 is not UTF-8"), (b"\xff\xfe{\0}", "not UTF-16LE text")] {
+        fs::write(operator.path("file"), bytes).unwrap();
+        for arguments in [&["import", "file"][..], &["twin", "patch", "a", "@file"]] {
+            let ran = operator.run(&Server::start([]).url(), arguments);
+            assert!(ran.code == 2 && ran.stderr.contains(cause), "{ran:?}");
+        }
+    }
+}
