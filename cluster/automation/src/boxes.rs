@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use twin_automation::limits::{CODE_RESPONSE_BYTES_MAX, EDIT_BYTES_MAX};
+use tokio::time::timeout;
+use twin_automation::limits::{CODE_RESPONSE_BYTES_MAX, EDIT_BYTES_MAX, WATCH_MS};
 use twin_automation::store::{
     BoxRequest, BoxResponse, Edit, EditAuthor, EditPolicy, EditToken, Outcome, Overruling, SiteTerms, SubmittedEdit,
     SyncResponse, TwinPresence, Verdict,
@@ -45,8 +46,8 @@ fn is_monitored(leader: &Leader, site: &SiteId, twin: &TwinId) -> Result<Option<
 impl Automation {
     /// **Invariant:** a box reaches only twins, tokens and the policy of the site that its session has proven.
     pub(crate) async fn answer_box(&self, gateway: &GatewayId, request: BoxRequest) -> Result<BoxResponse, Refusal> {
-        // Boxes poll for deletions every few seconds, so that request reads no row.
-        let is_poll = matches!(request, BoxRequest::Deletions);
+        // Boxes poll for deletions every few seconds, and always watch the definitions, so those requests read no row.
+        let is_poll = matches!(request, BoxRequest::Deletions | BoxRequest::Watch(_));
         let stored = if is_poll { None } else { self.stored_edit_policy(&gateway.site).await? };
         let leader = self.leader()?;
         let definitions = leader.runtime.definitions();
@@ -58,10 +59,10 @@ impl Automation {
         match (request, policy) {
             (BoxRequest::Sync(..), None) => Ok(BoxResponse::Sync(SyncResponse::default())),
             (BoxRequest::Sync(twins, known), Some(policy)) => {
-                self.sync(&leader, &gateway.site, policy, twins, &known).await.map(BoxResponse::Sync)
+                self.sync(&leader, gateway, policy, twins, &known).await.map(BoxResponse::Sync)
             }
             (BoxRequest::Code(twin, revision, offset), _) => {
-                let answer = self.ask_twin(&twin, Some(&gateway.site), TwinRequest::Assignment).await?;
+                let answer = self.assignment(gateway, &twin).await?;
                 let TwinResponse::Assignment(_, assignment) = answer else { return Err(owner_changed()) };
                 let is_assigned = assignment.definitions.iter().any(|(own, _)| *own == revision);
                 let behaviour = definitions.behaviours.iter().find(|own| is_assigned && own.revision == revision);
@@ -85,6 +86,16 @@ impl Automation {
                 self.cell.take_deleted_twins(gateway),
                 self.cell.twins_created(&gateway.site),
             )),
+            (BoxRequest::Watch(known), _) => {
+                let mut current = leader.runtime.definitions.subscribe();
+                // The wait must not keep an ended leadership alive.
+                drop(leader);
+                let changed = current.wait_for(|definitions| definitions.store_revisions() != known);
+                let waited = timeout(Duration::from_millis(WATCH_MS), changed).await;
+                let revisions =
+                    waited.map_or_else(|_| Ok(known.clone()), |found| found.map(|all| all.store_revisions()));
+                revisions.map(BoxResponse::Watch).map_err(|_| owner_changed())
+            }
             (BoxRequest::Presence(twins), _) => {
                 let found = join_all(twins.into_iter().map(|twin| self.presence(gateway, twin))).await;
                 Ok(BoxResponse::Presence(found.into_iter().flatten().collect()))
@@ -130,17 +141,22 @@ impl Automation {
         Some((twin, presence))
     }
 
+    async fn assignment(&self, gateway: &GatewayId, twin: &TwinId) -> Result<TwinResponse, Refusal> {
+        self.ask_twin(twin, Some(&gateway.site), TwinRequest::Assignment(gateway.name.clone())).await
+    }
+
     async fn sync(
         &self,
         leader: &Leader,
-        site: &SiteId,
+        gateway: &GatewayId,
         policy: EditPolicy,
         twins: Vec<TwinId>,
         known: &[u64],
     ) -> Result<SyncResponse, Refusal> {
         let definitions = leader.runtime.definitions();
-        let tokens = if policy.editable.is_empty() { Vec::new() } else { self.edit_tokens(leader, site).await? };
-        let answers = join_all(twins.iter().map(|twin| self.ask_twin(twin, Some(site), TwinRequest::Assignment))).await;
+        let tokens =
+            if policy.editable.is_empty() { Vec::new() } else { self.edit_tokens(leader, &gateway.site).await? };
+        let answers = join_all(twins.iter().map(|twin| self.assignment(gateway, twin))).await;
         let mut response = SyncResponse {
             terms: SiteTerms { revision: definitions.revision, policy, tokens },
             ..SyncResponse::default()

@@ -1,6 +1,6 @@
 //! Sends the queued edits to the cell, and keeps the site's terms and the twins' assignments current.
 //!
-//! The cell announces nothing. The box asks in each new session, at an interval, before an edit, and when a twin's `desired` has changed.
+//! The box syncs in each new session, at an interval, before an edit, and when a definition or a twin's `desired` has changed.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use std::sync::Arc;
 use anyhow::{bail, ensure};
 use tokio::time::{Instant, sleep_until, timeout};
 use twin_automation::limits::SYNC_TWINS_MAX;
-use twin_automation::store::{BoxRequest, BoxResponse, Edit, FEATURE_NAME, SyncResponse, Verdict};
+use twin_automation::store::{BehaviourRun, BoxRequest, BoxResponse, Edit, FEATURE_NAME, SyncResponse, Verdict};
 use twin_gateway::{GatewayName, TwinId, TwinLink};
 
 use crate::agent::Agent;
 use crate::behaviour_code::fetch_assigned;
 use crate::edits::track_revocation;
-use crate::limits::{RULES_TICK, SYNC_EVERY, SYNC_WAIT, TICK};
+use crate::limits::{RULES_TICK, SYNC_EVERY, SYNC_WAIT, TICK, WATCH_RETRY};
 use crate::twins::{LocalTwin, LocalTwins, twin_value};
 
 /// When to sync, and for which twins.
@@ -30,6 +30,24 @@ struct SyncSchedule {
 
 /// Never returns.
 pub(crate) async fn run(agent: Arc<Agent>) {
+    tokio::join!(watch_definitions(&agent), send_and_sync(Arc::clone(&agent)));
+}
+
+/// Keeps a request open, which the cell answers when a definition changes. Never returns.
+async fn watch_definitions(agent: &Agent) {
+    let mut known = Vec::new();
+    loop {
+        match ask(agent, BoxRequest::Watch(known.clone())).await {
+            Ok(BoxResponse::Watch(revisions)) if revisions == known || sync(agent, Vec::new()).await.is_ok() => {
+                known = revisions;
+            }
+            // The box is offline, or the node is of an earlier release. The sync at an interval remains.
+            _ => sleep_until(Instant::now() + WATCH_RETRY).await,
+        }
+    }
+}
+
+async fn send_and_sync(agent: Arc<Agent>) {
     let mut session = None;
     let now = Instant::now();
     let mut schedule = SyncSchedule { poll_at: now, cursor: None, unassigned: Vec::new(), search_at: now };
@@ -143,9 +161,13 @@ fn take_verdicts(agent: &Agent, edits: Vec<(TwinId, Edit)>, verdicts: Vec<Option
     }
 }
 
-/// Has the twins after the cursor synced again. Nothing else tells a box that tags have changed.
+/// Has the twins after the cursor synced again, and those with a behaviour's alarm. Nothing else tells a box that tags have changed, or that an
+/// operator has cleared an alarm.
 fn expire_next_page(agent: &Agent, cursor: &mut Option<TwinId>) {
     let mut twins = agent.twins.lock();
+    for twin in twins.by_id.values_mut().filter(|twin| twin.store.behaviour().is_some_and(BehaviourRun::has_alarm)) {
+        twin.is_assigned = false;
+    }
     let mut rest: Vec<_> =
         twins.by_id.iter_mut().filter(|(id, _)| cursor.as_ref().is_none_or(|last| *id > last)).collect();
     rest.sort_unstable_by_key(|(id, _)| (*id).clone());
@@ -163,7 +185,8 @@ impl SyncSchedule {
             return Vec::new();
         }
         let needs_sync = |id: &TwinId, twin: &LocalTwin| {
-            let is_stale = !twin.is_assigned && twin.current_desired().is_some() && *id != agent.own_id;
+            let is_due = !twin.is_assigned || twin.store.needs_sync();
+            let is_stale = is_due && twin.current_desired().is_some() && *id != agent.own_id;
             is_stale && matches!(agent.gateway.link(id), TwinLink::Attached(_))
         };
         if self.unassigned.is_empty() && (is_poll_due || Instant::now() >= self.search_at) {
@@ -180,7 +203,8 @@ impl SyncSchedule {
 async fn sync(agent: &Agent, ids: Vec<TwinId>) -> anyhow::Result<bool> {
     let mut begun = agent.signals.syncing.lock().await;
     *begun = Some(Instant::now());
-    let (asked, known) = (ids.len(), agent.twins.lock().site.known());
+    let asked = ids.len();
+    let known = begin_sync(agent, &ids);
     let BoxResponse::Sync(response) = ask(agent, BoxRequest::Sync(ids, known)).await? else {
         bail!("unexpected response from the node to a sync request");
     };
@@ -188,6 +212,19 @@ async fn sync(agent: &Agent, ids: Vec<TwinId>) -> anyhow::Result<bool> {
     fetch_assigned(agent, &response).await?;
     take_sync(agent, response);
     Ok(is_done)
+}
+
+/// Returns the revisions of the definitions that the box has.
+fn begin_sync(agent: &Agent, ids: &[TwinId]) -> Vec<u64> {
+    let mut twins = agent.twins.lock();
+    for id in ids {
+        if let Some(twin) = twins.by_id.get_mut(id) {
+            twin.store.begin_sync();
+            // Until the response has arrived.
+            twin.is_assigned = false;
+        }
+    }
+    twins.site.known()
 }
 
 fn take_sync(agent: &Agent, SyncResponse { terms, assignments, definitions }: SyncResponse) {

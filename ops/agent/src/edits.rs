@@ -8,7 +8,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use twin_automation::SiteTime;
 use twin_automation::limits::TERMS_SAVE_MS;
 use twin_automation::store::{DeviceAnswer, StoreSite};
-use twin_gateway::{Gateway, ReportError, ReportOrigin, TwinId, Version};
+use twin_gateway::{Clock as _, Gateway, ReportError, ReportOrigin, SystemClock, TwinId, Version};
 
 use crate::agent::Agent;
 use crate::limits::RULES_TICK;
@@ -16,7 +16,7 @@ use crate::twins::{LocalTwin, LocalTwins, ReportPatch, twin_value};
 
 /// Wakes the tasks that edits pass through.
 pub(crate) struct EditSignals {
-    /// A rule has fired.
+    /// A rule has fired, or its timer has changed.
     to_save: Notify,
     /// An edit may be sent.
     pub(crate) to_send: Notify,
@@ -24,19 +24,21 @@ pub(crate) struct EditSignals {
     pub(crate) saved: Notify,
     /// When the latest sync began. Held during a sync, so that older terms never replace newer ones.
     pub(crate) syncing: tokio::sync::Mutex<Option<Instant>>,
-    /// The origin of the rules' clock.
     started: Instant,
+    /// The machine's uptime at `started`; zero if the system does not tell.
+    uptime: Duration,
 }
 
 impl EditSignals {
     pub(crate) fn new() -> Self {
         let (to_save, to_send, saved, syncing) = Default::default();
-        Self { to_save, to_send, saved, syncing, started: Instant::now() }
+        let uptime = SystemClock::new().uptime().unwrap_or_default();
+        Self { to_save, to_send, saved, syncing, started: Instant::now(), uptime }
     }
 
-    /// The monotonic clock of rules and behaviours.
+    /// The monotonic clock of rules and behaviours, which continues across restarts of the agent.
     pub(crate) fn now(&self) -> SiteTime {
-        SiteTime::START.plus(self.started.elapsed().as_millis() as u64)
+        SiteTime::START.plus((self.uptime + self.started.elapsed()).as_millis() as u64)
     }
 }
 
@@ -172,7 +174,7 @@ fn tick(agent: &Agent, passed_ms: u64, is_save_due: bool) {
     }
 }
 
-/// Returns whether a rule has fired.
+/// Returns whether a save is due.
 fn step_rules(agent: &Agent, site: &StoreSite, id: &TwinId, twin: &mut LocalTwin) -> bool {
     if !twin.store.needs_step() || twin.current_desired().is_none() {
         return false;

@@ -42,6 +42,8 @@ pub(crate) const MONITORED_PAGE_EVERY: Duration = Duration::from_secs(2);
 pub(crate) const MONITORED_PASS_EVERY_MAX: Duration = Duration::from_secs(3600);
 /// Interval at which the box asks for new terms, tokens and rules, and for the assignments of a page of its twins.
 pub(crate) const SYNC_EVERY: Duration = Duration::from_secs(60);
+/// Pause before a failed request for changed definitions is repeated. A node of an earlier release refuses each one.
+pub(crate) const WATCH_RETRY: Duration = Duration::from_secs(2);
 /// Interval at which the box asks for deleted twins. 500 boxes cost a node 250 requests a second, which it answers from memory.
 pub(crate) const DELETIONS_EVERY: Duration = Duration::from_secs(2);
 /// Longest wait for a sync before an edit, which then counts as offline. Also the least time between syncs for unknown tokens.

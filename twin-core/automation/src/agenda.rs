@@ -1,5 +1,6 @@
 //! A twin's agenda: all that automation remembers of it. A twin that nothing affects has none.
 
+use serde::{Deserialize, Serialize};
 use twin_core::ids::{DefinitionName, GatewayName};
 use twin_core::numbers::{Version, WallTime};
 use twin_core::path::Path;
@@ -34,7 +35,7 @@ record! {
         pub(crate) backlog_until: Option<SiteTime>,
         /// The latest edit of each run of a box, oldest first.
         pub(crate) edit_marks: Vec<EditMark> = Vec::new(),
-        /// The store rules that are active, as their box has said.
+        /// The store rules that are active, as their box has said. Earlier releases read only this, and not their states in `rules`.
         pub(crate) store_rules: Vec<DefinitionName> = Vec::new(),
         /// Boxed, as most twins have no behaviour.
         pub(crate) behaviour: Option<Box<BehaviourState>> = None,
@@ -100,20 +101,68 @@ record! {
     }
 }
 
+/// The state of one rule for one twin.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(from = "StoredRuleState", into = "StoredRuleState")]
+pub(crate) struct RuleState {
+    pub(crate) name: DefinitionName,
+    /// The revision of the rule that was last evaluated.
+    pub(crate) revision: u64,
+    pub(crate) phase: RulePhase,
+    /// Set after an operator has cleared the active rule's alarm: the wait until it opens again.
+    pub(crate) rearm: Option<RulePhase>,
+    /// The properties that the rule holds; `None`: it has not written since it last ended.
+    pub(crate) held: Option<Vec<HeldProperty>>,
+    /// The write of the active rule was refused.
+    pub(crate) has_failed: bool,
+    /// The twin's box moves the phase.
+    pub(crate) runs_in_store: bool,
+}
+
+/// A [`RuleState`]'s `phase`, `rearm` and `held`.
+type RuleProgress = (RulePhase, Option<RulePhase>, Option<Vec<HeldProperty>>);
+
 record! {
-    /// The state of one rule for one twin.
-    #[derive(Clone, Debug, PartialEq)]
-    pub(crate) struct RuleState {
-        pub(crate) name: DefinitionName,
-        /// The revision of the rule that was last evaluated.
-        pub(crate) revision: u64,
-        pub(crate) phase: RulePhase,
-        /// Set after an operator has cleared the active rule's alarm: the wait until it opens again.
-        pub(crate) rearm: Option<RulePhase>,
-        /// The properties that the rule holds; `None`: it has not written since it last ended.
-        pub(crate) held: Option<Vec<HeldProperty>>,
-        /// The write of the active rule was refused.
-        pub(crate) has_failed: bool,
+    /// The stored form of a [`RuleState`]. A store rule looks idle to a node of an earlier release, which would otherwise end it.
+    struct StoredRuleState {
+        name: DefinitionName,
+        revision: u64,
+        phase: RulePhase,
+        rearm: Option<RulePhase>,
+        held: Option<Vec<HeldProperty>>,
+        has_failed: bool,
+        in_store: Option<RuleProgress> = None,
+    }
+}
+
+impl From<RuleState> for StoredRuleState {
+    fn from(RuleState { name, revision, phase, rearm, held, has_failed, runs_in_store }: RuleState) -> Self {
+        let mut progress = (phase, rearm, held);
+        let in_store = runs_in_store.then(|| std::mem::take(&mut progress));
+        let (phase, rearm, held) = progress;
+        Self { name, revision, phase, rearm, held, has_failed, in_store }
+    }
+}
+
+impl From<StoredRuleState> for RuleState {
+    fn from(StoredRuleState { name, revision, phase, rearm, held, has_failed, in_store }: StoredRuleState) -> Self {
+        let runs_in_store = in_store.is_some();
+        let (phase, rearm, held) = in_store.unwrap_or((phase, rearm, held));
+        Self { name, revision, phase, rearm, held, has_failed, runs_in_store }
+    }
+}
+
+impl RuleState {
+    /// The state of a rule that was never evaluated.
+    pub(crate) fn new(name: DefinitionName) -> Self {
+        let phase = RulePhase::default();
+        Self { name, revision: 0, phase, rearm: None, held: None, has_failed: false, runs_in_store: false }
+    }
+
+    /// The state of a store rule whose latest transition was made and written elsewhere.
+    pub(crate) fn of_store(name: DefinitionName, is_active: bool) -> Self {
+        let phase = RulePhase::of_store(is_active, false);
+        Self { phase, held: is_active.then(Vec::new), runs_in_store: true, ..Self::new(name) }
     }
 }
 
@@ -126,6 +175,8 @@ record! {
         pub(crate) version: Option<Version>,
         /// The value to write when the rule ends, which is needed even if the rule is removed. In a tuple, so that null differs from none.
         pub(crate) otherwise: Option<(Value,)>,
+        /// The value that the rule wrote. A box compares this, as it has no versions of properties.
+        pub(crate) value: Value = Value::Null,
     }
 }
 
@@ -141,6 +192,13 @@ impl Agenda {
             && self.wake_at.is_none()
             && self.heard_until.is_none()
             && self.backlog_until.is_none()
+    }
+
+    /// The active store rules of which an earlier release has stored only the name.
+    pub(crate) fn store_rules_without_state(&self) -> impl Iterator<Item = &DefinitionName> {
+        self.store_rules
+            .iter()
+            .filter(|name| !self.rules.iter().any(|state| state.name == **name && state.runs_in_store))
     }
 
     /// Converts the agenda for a restored cluster, in which the versions of `desired` are raised.

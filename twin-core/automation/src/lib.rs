@@ -10,6 +10,7 @@ mod alarm;
 mod behaviour;
 mod body;
 mod definitions;
+mod evaluator;
 mod fields;
 mod item;
 pub mod limits;

@@ -91,7 +91,11 @@ pub const EDIT_PROPERTIES_MAX: usize = RULE_PROPERTIES_MAX;
 pub const EDIT_BYTES_MAX: usize = 4 * 1024;
 /// Most edits that a box queues for a twin, which are one row there.
 pub const QUEUED_EDITS_MAX: usize = 64;
-/// Length of that queue at which people's edits are refused. The rest is kept for rules.
+/// Interval at which a box saves a running timer of a rule. A reboot delays the timer by up to this much, and each save wears the flash.
+pub const TIMER_SAVE_MS: u64 = MINUTE_MS;
+/// Longest wait of a box's request for changed definitions. A gateway's requests time out after ten seconds.
+pub const WATCH_MS: u64 = 8 * SECOND_MS;
+/// Length of a twin's queue at which people's edits are refused. The rest is kept for rules.
 pub const PEOPLES_EDITS_MAX: usize = 48;
 /// Turns with an alarm, an event or messages that a box queues for a twin. They cannot be merged, and must leave room for changes of `desired`.
 pub const QUEUED_EFFECTS_MAX: usize = 32;

@@ -20,7 +20,7 @@ record! {
         /// The timer waits for a value that is unknown.
         is_held: bool = false,
         /// The timer has run on readings whose times are approximate.
-        pub(crate) is_approximate: bool = false,
+        is_approximate: bool = false,
     }
 }
 
@@ -36,19 +36,47 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
-    /// The conditions of a rule with `when`. `truth` is that of `when`, and `until` says whether `until` holds, if the rule has one.
-    pub(crate) fn of(truth: Option<bool>, until: Option<bool>, for_ms: u64) -> Self {
-        let ends = until.unwrap_or(truth == Some(false));
-        let end_ms = if until.is_some() { 0 } else { for_ms };
-        let is_unknown = truth.is_none() && !ends;
-        Self { starts: truth == Some(true) && !ends, ends, start_ms: for_ms, end_ms, is_unknown }
-    }
+    pub(crate) const UNKNOWN: Self = Self { starts: false, ends: false, start_ms: 0, end_ms: 0, is_unknown: true };
+}
+
+/// The circumstances of one evaluation.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PhaseStep {
+    /// The rule has changed since its last evaluation.
+    pub(crate) is_edited: bool,
+    /// Transitions count towards the flapping limit.
+    pub(crate) counts: bool,
+    /// The time of the evaluation is an estimate.
+    pub(crate) is_approximate: bool,
+}
+
+/// The start or end of a rule.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Transition {
+    pub(crate) is_active: bool,
+    pub(crate) due: SiteTime,
+    pub(crate) is_approximate: bool,
 }
 
 impl RulePhase {
-    /// A phase without timers.
-    pub(crate) fn resumed(is_active: bool) -> Self {
-        Self { is_active, ..Self::default() }
+    /// The phase of a store rule, as far as box and cell tell each other: without its timers.
+    pub(crate) fn of_store(is_active: bool, is_flapping: bool) -> Self {
+        Self { is_active, quiet_since: (is_active && is_flapping).then(SiteTime::default), ..Self::default() }
+    }
+
+    /// Follows the conditions at `now`, and returns the transitions.
+    ///
+    /// The former values have held until now, so a timer that has run out counts before the new ones do. Not so if the rule itself has changed.
+    pub(crate) fn step(&mut self, conditions: Conditions, now: SiteTime, step: PhaseStep) -> [Option<Transition>; 2] {
+        [step.is_edited, true].map(|is_observed| {
+            if is_observed {
+                self.observe(conditions, now);
+            }
+            self.is_approximate |= step.is_approximate && self.has_timer();
+            let is_approximate = self.is_approximate;
+            let due = self.advance(conditions, now, step.counts)?;
+            Some(Transition { is_active: self.is_active, due, is_approximate })
+        })
     }
 
     /// Notes whether the condition for the next transition holds at `now`.

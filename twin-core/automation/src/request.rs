@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use twin_core::command::{CommandAnswer, HookRequest, HookRequestClass, TwinCommand};
-use twin_core::ids::{DefinitionName, IdempotencyKey, SiteId};
+use twin_core::ids::{DefinitionName, GatewayName, IdempotencyKey, SiteId};
 use twin_core::json::compact_len;
 use twin_core::numbers::WallTime;
 use twin_core::once::RequestFingerprint;
@@ -44,8 +44,8 @@ pub enum TwinRequest {
     DeleteReminder(DefinitionName),
     /// Acknowledges or clears an alarm, in the name of a token.
     Alarm(AlarmAction, AlarmSelector, String),
-    /// Finds the definitions that the twin's box needs.
-    Assignment,
+    /// Finds the definitions that this box needs for the twin.
+    Assignment(GatewayName),
     /// Judges an edit from a box.
     Edit(Box<SubmittedEdit>),
     /// Reads the state of the behaviour.
@@ -166,7 +166,7 @@ impl TwinRequest {
     pub fn command(&self) -> TwinCommand {
         let class = match self {
             Self::Wake { .. } | Self::Edit(_) => HookRequestClass::Urgent,
-            Self::Reminders | Self::Series | Self::HeldValues | Self::Assignment | Self::Behaviour => {
+            Self::Reminders | Self::Series | Self::HeldValues | Self::Assignment(_) | Self::Behaviour => {
                 HookRequestClass::Read
             }
             _ => HookRequestClass::Write,

@@ -183,6 +183,26 @@ fn the_fan_rule_runs_offline_after_a_restart_and_fires_once() {
 }
 
 #[test]
+fn an_online_box_follows_new_rules_at_once_and_their_deletion_stops_the_fan() {
+    let store = Store::start(&[]);
+    assert_eq!(store.ask("PATCH /v1/twins/fridge/reported", r#"{"temperature": 9}"#).0, 202);
+    rest(&store, Method::PATCH, "sites/s1/edit-policy", json!({"editable": ["/fan"]}));
+    let begun = tokio::time::Instant::now();
+    for (limit, is_on) in [(8, true), (10, false), (7, true)] {
+        let when = format!("properties.reported.temperature > {limit}");
+        let rule =
+            json!({"run": "store", "when": when, "desired": {"fan": true}, "otherwise": {"fan": false}, "alarm": {}});
+        rest(&store, Method::PUT, "rules/warm", rule);
+        until_local(&store, "fridge", |twin| twin["desired"]["fan"] == is_on);
+        until("the alarm follows", || alarms(&store).is_empty() != is_on);
+    }
+    store.client().send(&Request::new(Method::DELETE, ApiPath::new("rules").segment("warm").unwrap())).unwrap();
+    until_local(&store, "fridge", |twin| twin["desired"]["fan"] == false && twin["rules"] == json!([]));
+    assert!(alarms(&store).is_empty());
+    assert!(begun.elapsed().as_secs() < 120, "the box's sync every minute would take three minutes");
+}
+
+#[test]
 fn the_scale_decides_offline_and_its_doubts_and_failure_reach_the_cluster_once() {
     const SCALE: &str = include_str!("../../../../docs/behaviours/scale.js");
     let mut store = Store::start(&[]);

@@ -113,6 +113,14 @@ impl Definitions {
         self.for_stores.iter().map(|(_, definition)| definition)
     }
 
+    /// The revisions of the definitions that decide what boxes run. A behaviour in the cluster can take twins from one in the store.
+    pub fn store_revisions(&self) -> Vec<u64> {
+        let has_rivals = self.behaviours.iter().any(|behaviour| behaviour.runs_in_store);
+        let rivals = self.behaviours.iter().filter(|behaviour| has_rivals && !behaviour.runs_in_store);
+        let own = self.store_definitions().map(|definition| definition.revision);
+        own.chain(rivals.map(|behaviour| behaviour.revision)).collect()
+    }
+
     /// The numbers of all series.
     pub fn series_numbers(&self) -> impl Iterator<Item = u64> {
         self.series.iter().map(|series| series.number)
@@ -146,7 +154,7 @@ impl Definitions {
         let (behaviour, twin) = (self.behaviour_of(twin), TwinFields::Live(twin));
         Selection {
             behaviour,
-            rules: indexes(&self.rules, |rule| !rule.runs_in_store && rule.selects(twin)).collect(),
+            rules: indexes(&self.rules, |rule| rule.selects(twin)).collect(),
             series: indexes(&self.series, |series| series.selector.selects(twin)).take(TWIN_SERIES_MAX).collect(),
             sinks: indexes(&self.sinks, |sink| sink.selects(twin)).collect(),
         }

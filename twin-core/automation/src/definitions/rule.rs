@@ -93,6 +93,11 @@ impl Rule {
         self.properties.iter().map(|property| &property.path)
     }
 
+    /// What the rule writes at a path.
+    pub(crate) fn property(&self, path: &Path) -> Option<&RuleProperty> {
+        self.properties.iter().find(|property| property.path == *path)
+    }
+
     /// The properties that `when` and `until` read.
     pub(crate) fn reads(&self) -> impl Iterator<Item = (SectionKind, &Path)> {
         let conditions = match &self.trigger {

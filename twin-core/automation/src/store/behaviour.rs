@@ -29,10 +29,16 @@ pub struct BehaviourRun {
     /// The code's own state, as JSON text.
     pub state: Option<String>,
     revision: u64,
-    /// The revision whose failure the cell has been told of, until it is told of a success. Zero: another box has told it.
+    /// The revision whose failure the cell has been told of, until it is told of a success. Zero: the cell knows otherwise, so both are news.
     failed_in: Option<u64>,
     /// The latest alarms that the cell was told to open or, without a severity, to clear.
     alarms: Vec<(DefinitionName, Option<Severity>)>,
+    /// The details of the open ones among them.
+    #[serde(default)]
+    details: Vec<(DefinitionName, Value)>,
+    /// Those of `alarms` that the cell had in another state at the latest sync.
+    #[serde(skip)]
+    disputed: Vec<DefinitionName>,
     /// The number of turns that have succeeded since the box started.
     #[serde(skip)]
     pub turns: u64,
@@ -72,6 +78,38 @@ impl BehaviourRun {
         self.writes.0 >= DESIRED_WRITES_MAX && now < self.writes.1
     }
 
+    /// Has the cell been told of an alarm or a failure, which an operator may clear?
+    pub fn has_alarm(&self) -> bool {
+        self.failed_in.is_some() || self.alarms.iter().any(|(_, severity)| severity.is_some())
+    }
+
+    /// Compares the alarms with the cell's. Turns may have overtaken the sync, which at worst repeats what the cell already has.
+    fn reconcile(&mut self, is_failing: bool, of_cell: Option<&[(String, Option<Severity>)]>) {
+        if is_failing != self.failed_in.is_some() {
+            self.failed_in = Some(0);
+        }
+        let Some(of_cell) = of_cell else { return };
+        let find = |name: &DefinitionName| of_cell.iter().find(|(own, _)| own == name.as_str()).map(|(_, open)| *open);
+        // An alarm that an operator has cleared opens again only if the code raises it.
+        self.alarms.retain(|(name, _)| find(name) != Some(None));
+        let disputed = self.alarms.iter().filter(|(name, told)| find(name).flatten() != *told);
+        self.disputed = disputed.map(|(name, _)| name.clone()).collect();
+    }
+
+    /// Takes a disputed alarm, clears first, and returns the output that repeats it.
+    fn take_disputed(&mut self) -> Option<String> {
+        let disputed = self.alarms.iter().filter(|(name, _)| self.disputed.contains(name));
+        let (name, severity) = disputed.min_by_key(|(_, severity)| severity.is_some())?;
+        self.disputed.retain(|other| other != name);
+        let details = self.details.iter().find(|(own, _)| own == name).map_or(&Value::Null, |(_, details)| details);
+        Some(match severity.map(Severity::name) {
+            Some(severity) => {
+                format!(r#"{{"alarm":{{"name":"{name}","severity":"{severity}","details":{}}}}}"#, to_compact(details))
+            }
+            None => format!(r#"{{"clear":"{name}"}}"#),
+        })
+    }
+
     fn count_write(&mut self, now: SiteTime) {
         if now >= self.writes.1 {
             self.writes = (0, now.plus(DESIRED_WRITES_WINDOW_MS));
@@ -82,9 +120,10 @@ impl BehaviourRun {
     /// Notes that an alarm is opened or cleared. Returns whether that is news to the cell.
     fn note_alarm(&mut self, name: &DefinitionName, severity: Option<Severity>) -> bool {
         let told = (name.clone(), severity);
-        if self.alarms.contains(&told) {
+        if self.alarms.contains(&told) && !self.disputed.contains(name) {
             return false;
         }
+        self.disputed.retain(|other| other != name);
         self.alarms.retain(|(other, _)| other != name);
         if self.alarms.len() >= 2 * BEHAVIOUR_ALARMS_MAX {
             self.alarms.remove(0);
@@ -97,6 +136,12 @@ impl BehaviourRun {
     fn effects_of(&mut self, text: &[u8], output: &BehaviourOutput) -> Option<String> {
         let clears = output.clear.as_ref().is_some_and(|name| self.note_alarm(name, None));
         let opens = output.alarm.as_ref().is_some_and(|alarm| self.note_alarm(&alarm.name, Some(alarm.severity)));
+        if let Some(alarm) = output.alarm.as_ref().filter(|_| opens) {
+            let is_open =
+                |name: &DefinitionName| self.alarms.iter().any(|(own, severity)| own == name && severity.is_some());
+            let others = self.details.iter().filter(|(name, _)| *name != alarm.name && is_open(name)).cloned();
+            self.details = others.chain([(alarm.name.clone(), alarm.details.clone())]).collect();
+        }
         let members =
             [("clear", clears), ("alarm", opens), ("event", output.event.is_some()), ("send", !output.send.is_empty())];
         if members.iter().all(|(_, is_sent)| !is_sent) {
@@ -159,7 +204,8 @@ impl StoreTwin {
         let mut run = before.clone();
         let applied = output.and_then(|text| {
             let applied = self.apply_output(site, &mut run, (&snapshot.desired, cause), &text, (now, has_room));
-            applied.map_err(|error| format!("{}: {error}", behaviour.script))
+            let is_queued = applied.map_err(|error| format!("{}: {error}", behaviour.script))?;
+            Ok(has_room && self.repeat_disputed_alarms(site, &mut run) || is_queued)
         });
         let end = match applied {
             Ok(true) => TurnEnd::Queued,
@@ -187,13 +233,36 @@ impl StoreTwin {
                 revision: 0,
                 failed_in: is_failing.then_some(0),
                 alarms: Vec::new(),
+                details: Vec::new(),
+                disputed: Vec::new(),
                 turns: 0,
                 last_error: None,
                 writes: <_>::default(),
             })
         });
         run.revision = behaviour.revision;
+        if let Some(assignment) = self.assignment.as_ref().filter(|assignment| assignment.is_served) {
+            run.reconcile(is_failing, assignment.alarms.as_deref());
+        }
         self.behaviour = Some(run);
+    }
+
+    /// Repeats the alarms and clears that the cell has lost. Returns whether an edit was queued.
+    ///
+    /// This follows a successful turn, so that the code has seen a current message of the device.
+    fn repeat_disputed_alarms(&mut self, site: &StoreSite, run: &mut BehaviourRun) -> bool {
+        let mut is_queued = false;
+        while !run.disputed.is_empty()
+            && self.queue.turns_with_effects() < QUEUED_EFFECTS_MAX
+            && self.queue.make_room(PEOPLES_EDITS_MAX)
+            && let Some(effects) = run.take_disputed()
+        {
+            let turn =
+                BehaviourTurn { name: run.name.clone(), revision: run.revision, effects: Some(effects), error: None };
+            self.queue.push(edit_of(site, turn, Vec::new(), &Value::Null), None, false);
+            is_queued = true;
+        }
+        is_queued
     }
 
     /// Returns whether an edit was queued. After an error, `run` must be discarded.

@@ -50,7 +50,7 @@ record! {
 }
 
 record! {
-    /// The start or end of a store rule.
+    /// The start or end of a store rule, or a change of its flapping.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Firing {
         /// The rule.
@@ -63,6 +63,8 @@ record! {
         pub severity: Option<Severity>,
         /// The values that the rule read.
         pub details: Value,
+        /// Whether the rule is flapping.
+        pub is_flapping: bool = false,
     }
 }
 
@@ -151,6 +153,10 @@ impl Overruling {
     /// Creates an overruling, with the detail cut to its bound.
     pub fn new(reason: &str, detail: impl fmt::Display) -> Self {
         Self { reason: reason.to_owned(), detail: detail.to_string().chars().take(OVERRULING_CHARS_MAX).collect() }
+    }
+
+    pub(crate) fn other_gateway() -> Self {
+        Self::new("other-gateway", "another gateway has taken over the device")
     }
 }
 
@@ -288,13 +294,17 @@ impl Edit {
         check_ops(&ops, SectionKind::Desired).map_err(|violation| Overruling::new("invalid", violation))
     }
 
-    /// Checks that all properties are editable, and keep their types.
+    /// Checks that all properties are editable, and keep their types. A rule may change a type, and always gives up what it holds.
     pub(crate) fn check_policy(&self, policy: &EditPolicy) -> Result<(), Overruling> {
+        if self.firing().is_some_and(|firing| !firing.is_active) {
+            return Ok(());
+        }
         for PropertyEdit { path, from, to } in &self.changes {
             if !policy.is_editable(path) {
                 return Err(Overruling::new("not-editable", format_args!("{path} is not editable in this site")));
             }
-            if *from != Value::Null && *to != Value::Null && discriminant(from) != discriminant(to) {
+            let changes_type = *from != Value::Null && *to != Value::Null && discriminant(from) != discriminant(to);
+            if changes_type && self.firing().is_none() {
                 return Err(Overruling::new("wrong-type", format_args!("an edit cannot change the type of {path}")));
             }
         }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use twin_core::alarm::Severity;
 use twin_core::ids::{DefinitionName, GatewayName, TokenName, TwinId};
 use twin_core::limits::NESTING_MAX;
 use twin_core::numbers::Version;
@@ -34,6 +35,8 @@ pub enum BoxRequest {
     Presence(Vec<TwinId>),
     /// Asks which of these twins report values that a rule or a series reads.
     Monitored(Vec<TwinId>),
+    /// Waits for up to [`WATCH_MS`](crate::limits::WATCH_MS) until the definitions that concern boxes have other revisions than these.
+    Watch(Vec<u64>),
 }
 
 /// The response to a [`BoxRequest`].
@@ -53,6 +56,8 @@ pub enum BoxResponse {
     Presence(Vec<(TwinId, TwinPresence)>),
     /// For each twin, in order, whether it is monitored; `None`: it could not be read.
     Monitored(Vec<Option<bool>>),
+    /// The revisions of the definitions that concern boxes.
+    Watch(Vec<u64>),
 }
 
 /// Whether a box's site has a twin.
@@ -109,13 +114,19 @@ record! {
 }
 
 record! {
-    /// The results of the cell's evaluation of a twin's tags, which a box cannot read.
+    /// The results of the cell's evaluation of a twin's tags, which a box cannot read, and the cell's state of what the box runs.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct Assignment {
         /// The version of the tags.
         pub tags_version: Version,
         /// The revisions of the definitions that select the twin, each with whether it is active or, for a behaviour, failing.
         pub definitions: Vec<(u64, bool)>,
+        /// The box that asks was the last to serve the twin, so its firings count.
+        pub is_served: bool = true,
+        /// The revisions of the rules that are flapping.
+        pub flapping: Vec<u64> = Vec::new(),
+        /// The behaviour's open alarms and, without a severity, those that an operator has cleared. `None`: the node's release does not tell.
+        pub alarms: Option<Vec<(String, Option<Severity>)>> = None,
     }
 }
 
@@ -146,7 +157,7 @@ impl BoxRequest {
         let (count, limit) = match &request {
             Self::Sync(twins, _) | Self::Presence(twins) | Self::Monitored(twins) => (twins.len(), SYNC_TWINS_MAX),
             Self::Edits(edits) => (edits.len(), REQUEST_EDITS_MAX),
-            Self::Code(..) | Self::ServedBy(_) | Self::Deletions => return Ok(request),
+            Self::Code(..) | Self::ServedBy(_) | Self::Deletions | Self::Watch(_) => return Ok(request),
         };
         if count > limit {
             return Err(Refusal::Invalid { message: format!("the request has {count} twins; the limit is {limit}") });

@@ -8,7 +8,7 @@ use twin_core::numbers::Version;
 use twin_core::path::Path;
 use twin_core::value::Value;
 
-use super::{BehaviourTurn, Edit, EditId, Verdict};
+use super::{BehaviourTurn, Edit, EditId, Firing, Verdict};
 use crate::limits::{HELD_ANSWERS_MAX, SETTLED_EDITS_KEPT};
 
 /// How much of a queued edit is on disk.
@@ -184,6 +184,10 @@ impl EditQueue {
         self.edits.push(QueuedEdit { edit, key, verdict: None, is_hidden, saving, saved });
     }
 
+    pub(super) fn has_pending_firing(&self) -> bool {
+        self.edits.iter().any(|queued| queued.verdict.is_none() && queued.edit.firing().is_some())
+    }
+
     /// The number of turns with more than changes of `desired` that have no verdict.
     pub(super) fn turns_with_effects(&self) -> usize {
         let pending = self.edits.iter().filter(|queued| queued.verdict.is_none());
@@ -236,17 +240,17 @@ impl EditQueue {
     /// Finds the firing that undoes the one at this index, if no edit in between depends on it.
     fn undoing(&self, at: usize) -> Option<usize> {
         let first = &self.edits[at].edit;
-        let name = &first.firing()?.name;
+        let Firing { name, is_active, .. } = first.firing()?;
         let is_related = |other: &Edit| {
             other.firing().is_some_and(|firing| firing.name == *name)
                 || other.changes.iter().any(|change| first.changes.iter().any(|own| own.path == change.path))
         };
         let next = (at + 1..self.edits.len()).find(|next| is_related(&self.edits[*next].edit))?;
         let second = &self.edits[next].edit;
-        let is_undone = second.firing()?.name == *name
-            && first.changes.len() == second.changes.len()
+        second.firing().filter(|firing| firing.name == *name && firing.is_active != *is_active)?;
+        let is_undone = first.changes.len() == second.changes.len()
             && first.changes.iter().zip(&second.changes).all(|(one, two)| one.path == two.path && one.from == two.to);
-        let is_idle = self.edits[at].is_hidden && second.changes.is_empty() && second.firing()?.name == *name;
+        let is_idle = self.edits[at].is_hidden && second.changes.is_empty();
         (is_undone || is_idle).then_some(next)
     }
 }

@@ -1,29 +1,80 @@
-//! Runs a twin's store rules on the box, with the phases of the cluster's rules.
+//! Runs a twin's store rules on the box, and reconciles them with the cell.
+//!
+//! **Invariant:** once the cell has judged all firings, its state counts: the next sync corrects a rule whose phase differs.
 
 use serde::{Deserialize, Serialize};
 use twin_core::ids::DefinitionName;
 use twin_core::json::compact_len;
 use twin_core::path::Path;
 use twin_core::section::SectionKind;
-use twin_core::value::{Members, Value};
-use twin_core::view::Scalar;
+use twin_core::value::Value;
 
 use super::{Edit, EditAuthor, Firing, PropertyEdit, StoreSite, StoreTwin, lookup};
-use crate::definitions::{Rule, RuleProperty, Trigger};
-use crate::fields::{LocalFields, TwinFields, dotted};
-use crate::limits::{ALARM_DETAILS_BYTES_MAX, QUEUED_EDITS_MAX};
-use crate::phase::{Conditions, RulePhase};
+use crate::agenda::RuleState;
+use crate::definitions::Rule;
+use crate::evaluator::{RuleWrite, next_write};
+use crate::fields::{LocalFields, TwinFields};
+use crate::limits::{ALARM_DETAILS_BYTES_MAX, BACKLOG_AGE_MS, QUEUED_EDITS_MAX, TIMER_SAVE_MS};
+use crate::phase::{Conditions, PhaseStep};
 use crate::time::SiteTime;
 
-/// The state of one rule for one twin.
+/// An assigned rule, with the phase that the cell has once it has judged the queued firings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct RuleRun {
     name: DefinitionName,
     revision: u64,
     is_active: bool,
-    /// The timers, which begin anew after a restart.
+    #[serde(default)]
+    is_flapping: bool,
+}
+
+/// The evaluation of a twin's rules on the box.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Evaluation {
+    /// One for each [`RuleRun`], in the same order.
+    states: Vec<RuleState>,
+    /// The time of the timers. It follows the machine's uptime, and pauses when that falls back at a reboot.
+    now: SiteTime,
+    uptime: SiteTime,
+    /// The values that a running `for` has started on. Only these outlast a restart.
+    timed: Vec<(Path, Value)>,
     #[serde(skip)]
-    phase: Option<RulePhase>,
+    saved_at: SiteTime,
+    /// The reported values that the rules read.
+    #[serde(skip)]
+    heard: Vec<(Path, Value)>,
+    #[serde(skip)]
+    heard_at: HeardAt,
+    /// The rules have not seen the latest values.
+    #[serde(skip)]
+    has_news: bool,
+    /// The cell has a start that this box has not made, so the device may have said something else since it was last heard.
+    #[serde(skip)]
+    is_overtaken: bool,
+    #[serde(skip)]
+    sync: SyncState,
+}
+
+/// When the device last reported a value that a rule reads.
+#[derive(Clone, Copy, Debug, Default)]
+enum HeardAt {
+    #[default]
+    Never,
+    SinceLastStep,
+    Step(SiteTime),
+}
+
+/// Whether a sync's response reflects all firings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum SyncState {
+    /// A firing was pending when the latest sync began, or was made since.
+    #[default]
+    Behind,
+    /// The cell had judged all firings when the latest sync began.
+    Current,
+    /// A response was behind, so another sync is needed.
+    Due,
 }
 
 impl StoreTwin {
@@ -32,113 +83,167 @@ impl StoreTwin {
         self.rules.iter().map(|run| (&run.name, run.is_active))
     }
 
-    /// Is [`Self::step_rules`] due, because values have changed or a timer runs?
+    /// Is [`Self::step_rules`] due, because values have changed, a timer runs or a firing waits?
     pub fn needs_step(&self) -> bool {
-        self.rules.iter().any(|run| self.has_news || run.phase.is_none_or(|phase| phase.has_timer()))
+        let Evaluation { states, has_news, .. } = &self.evaluation;
+        states.iter().any(|state| *has_news || state.phase.has_timer()) || self.next_firing().is_some()
+    }
+
+    /// Call this before a request for the twin's assignment is sent. Syncs must not overlap.
+    pub fn begin_sync(&mut self) {
+        self.evaluation.sync = if self.queue.has_pending_firing() { SyncState::Behind } else { SyncState::Current };
+    }
+
+    /// Is a sync due, because the cell has now judged the firings that the previous one lacked?
+    pub fn needs_sync(&self) -> bool {
+        self.evaluation.sync == SyncState::Due && !self.queue.has_pending_firing()
     }
 
     /// Notes that `desired` has changed.
     pub const fn desired_changed(&mut self) {
-        self.has_news = true;
+        self.evaluation.has_news = true;
     }
 
     /// Takes the values that the rules read from a report's merge patch.
     pub fn hear(&mut self, site: &StoreSite, patch: &Value) {
-        let rules = self.rules.iter().filter_map(|run| site.catalog.rule(run.revision));
-        for (_, path) in rules.flat_map(Rule::reads).filter(|(kind, _)| *kind == SectionKind::Reported) {
-            let walked = path.keys().iter().try_fold(patch, |value, key| match value {
-                Value::Object(members) => members.get(key),
-                // The patch replaces a property above the path.
-                _ => Some(&Value::Null),
-            });
-            if let Some(value) = walked {
-                self.heard.retain(|(other, _)| other != path);
-                self.heard.push((path.clone(), value.clone()));
-                self.has_news = true;
-            }
+        for (path, value) in self.read_values(site, patch) {
+            self.evaluation.heard.retain(|(other, _)| other != path);
+            self.evaluation.heard.push((path.clone(), value.clone()));
+            self.evaluation.heard_at = HeardAt::SinceLastStep;
+            self.evaluation.has_news = true;
         }
     }
 
     /// Gives newly assigned rules the values that were heard before the assignment arrived. Values that a rule already has are kept.
     pub fn hear_earlier(&mut self, site: &StoreSite, reported: &Value) {
-        let known = std::mem::take(&mut self.heard);
-        self.hear(site, reported);
-        self.heard.retain(|(path, _)| known.iter().all(|(other, _)| other != path));
-        self.heard.extend(known);
-    }
-
-    /// Evaluates the rules, and queues an edit for each that starts or ends. Returns whether one did, so that a save is due.
-    ///
-    /// `ids` are the twin's and the site's, and `now` is on a monotonic clock.
-    pub fn step_rules(&mut self, site: &StoreSite, ids: (&str, &str), committed: &Value, now: SiteTime) -> bool {
-        let mut has_fired = false;
-        for at in 0..self.rules.len() {
-            let Some(rule) = site.catalog.rule(self.rules[at].revision) else { continue };
-            let Trigger::Condition { when, until, for_ms } = &rule.trigger else { continue };
-            let desired = self.queue.latest(committed);
-            let fields =
-                TwinFields::Local(LocalFields { twin: ids.0, site: ids.1, desired: &desired, reported: &self.heard });
-            let conditions =
-                Conditions::of(when.truth(fields), until.as_ref().map(|until| until.holds(fields)), *for_ms);
-            let details = details_of(rule, fields);
-
-            let mut phase = self.rules[at].phase.unwrap_or_else(|| RulePhase::resumed(self.rules[at].is_active));
-            phase.observe(conditions, now);
-            let mut next = phase;
-            let is_due = next.advance(conditions, now, true).is_some();
-            // Without room the timer stays due, and the rule fires at a later step.
-            let is_blocked = is_due && !self.queue.make_room(QUEUED_EDITS_MAX);
-            self.rules[at].phase = Some(if is_blocked { phase } else { next });
-            if is_due && !is_blocked {
-                self.rules[at].is_active = next.is_active;
-                let (name, revision, severity) = (rule.name.clone(), rule.revision, rule.severity);
-                let firing = Firing { name, revision, is_active: next.is_active, severity, details };
-                self.fire(site, rule, firing, &desired);
-                has_fired = true;
+        for (path, value) in self.read_values(site, reported) {
+            if self.evaluation.heard.iter().all(|(other, _)| other != path) {
+                self.evaluation.heard.push((path.clone(), value.clone()));
+                self.evaluation.has_news = true;
             }
         }
-        self.has_news = has_fired;
-        has_fired
     }
 
-    /// Makes the rules those of the assignment. The box's own phase of a rule counts; without one, the cell's does.
+    /// Evaluates the rules, and queues an edit for each that starts or ends. Returns whether a save is due.
+    ///
+    /// `ids` are the twin's and the site's. `uptime` is the machine's, so that a restart of the agent delays no timer.
+    pub fn step_rules(&mut self, site: &StoreSite, ids: (&str, &str), committed: &Value, uptime: SiteTime) -> bool {
+        let rules = self.assigned_rules(site);
+        let desired = self.queue.latest(committed);
+        let mut is_save_due = self.evaluation.step(&rules, ids, &desired, uptime);
+        // Without room a transition stays unwritten, and fires at a later step.
+        while let Some(at) = self.next_firing()
+            && let Some(rule) = site.catalog.rule(self.rules[at].revision)
+            && self.queue.make_room(QUEUED_EDITS_MAX)
+        {
+            self.fire(site, (at, rule), ids, committed);
+            is_save_due = true;
+        }
+        is_save_due
+    }
+
+    /// Prepares the rules after loading. A timer waits until its values are known.
+    pub(super) fn resume_rules(&mut self) {
+        self.align_states();
+        let Evaluation { states, now, heard, timed, .. } = &mut self.evaluation;
+        heard.clone_from(timed);
+        for state in states {
+            state.phase.observe(Conditions::UNKNOWN, *now);
+        }
+    }
+
+    /// Makes the rules those of the assignment. The cell's phases replace the box's, unless firings have overtaken the response.
     pub(super) fn follow_assignment(&mut self, site: &StoreSite) {
         let before = std::mem::take(&mut self.rules);
-        for &(revision, is_active) in self.assignment.iter().flat_map(|assignment| &assignment.definitions) {
-            let Some(rule) = site.catalog.rule(revision) else { continue };
-            let own = before.iter().find(|run| run.name == rule.name);
-            self.rules.push(RuleRun {
-                name: rule.name.clone(),
-                revision,
-                is_active: own.map_or(is_active, |run| run.is_active),
-                phase: own.filter(|run| run.revision == revision).and_then(|run| run.phase),
-            });
+        let is_current = self.evaluation.sync == SyncState::Current;
+        if let Some(assignment) = &self.assignment {
+            for &(revision, is_active) in &assignment.definitions {
+                let Some(rule) = site.catalog.rule(revision) else { continue };
+                let is_flapping = assignment.flapping.contains(&revision);
+                let of_cell = RuleRun { name: rule.name.clone(), revision, is_active, is_flapping };
+                self.rules.push(match before.iter().find(|run| run.name == rule.name) {
+                    Some(own) if !(is_current && assignment.is_served) => RuleRun { revision, ..own.clone() },
+                    Some(own) if own.is_active != is_active => {
+                        self.evaluation.states.retain(|state| state.name != rule.name);
+                        self.evaluation.is_overtaken |= is_active;
+                        of_cell
+                    }
+                    // An earlier node does not know of flapping, and would be told again after each sync.
+                    Some(own) if assignment.alarms.is_none() => RuleRun { is_flapping: own.is_flapping, ..of_cell },
+                    _ => of_cell,
+                });
+            }
         }
+        if !is_current && !self.rules.is_empty() {
+            self.evaluation.sync = SyncState::Due;
+        }
+        self.align_states();
         // A value that no rule reads is no longer kept current.
-        let rules: Vec<&Rule> = self.rules.iter().filter_map(|run| site.catalog.rule(run.revision)).collect();
-        let is_read = |path: &Path| {
-            rules.iter().any(|rule| rule.reads().any(|(kind, read)| kind == SectionKind::Reported && read == path))
-        };
-        self.heard.retain(|(path, _)| is_read(path));
+        let rules = self.assigned_rules(site);
+        self.evaluation.heard.retain(|(path, _)| rules.iter().any(|rule| reads(rule, path)));
     }
 
-    /// Queues a firing. As in the cluster, the first active rule by name holds a property, and an ending rule leaves a changed one alone.
-    fn fire(&mut self, site: &StoreSite, rule: &Rule, firing: Firing, desired: &Value) {
-        let change = |own: &RuleProperty| {
-            let (from, holder) = (lookup(desired, &own.path)?, self.holder(site, &own.path));
-            let to = match holder {
-                Some((name, value)) if firing.is_active => (*name == rule.name).then_some(value)?,
-                _ if *from != own.value => return None,
-                Some((_, value)) => value,
-                None => own.otherwise.as_ref()?,
-            };
-            Some(PropertyEdit { path: own.path.clone(), from: from.clone(), to: to.clone() })
+    fn align_states(&mut self) {
+        let before = std::mem::take(&mut self.evaluation.states);
+        let state_of = |run: &RuleRun| {
+            let own = before.iter().find(|state| state.name == run.name).cloned();
+            own.unwrap_or_else(|| RuleState::of_store(run.name.clone(), run.is_active))
         };
-        let changes = rule.properties.iter().filter_map(change).collect();
+        self.evaluation.states = self.rules.iter().map(state_of).collect();
+        self.evaluation.has_news = true;
+    }
+
+    fn assigned_rules<'a>(&self, site: &'a StoreSite) -> Vec<&'a Rule> {
+        self.rules.iter().filter_map(|run| site.catalog.rule(run.revision)).collect()
+    }
+
+    /// The values of a merge patch of `reported` that the rules read; null for one that the patch removes.
+    fn read_values<'a>(&self, site: &'a StoreSite, patch: &'a Value) -> Vec<(&'a Path, &'a Value)> {
+        let value_at = |path: &Path| {
+            path.keys().iter().try_fold(patch, |value, key| match value {
+                Value::Object(members) => members.get(key),
+                // The patch replaces a property above the path.
+                _ => Some(&Value::Null),
+            })
+        };
+        let read = self.assigned_rules(site).into_iter().flat_map(Rule::reads);
+        read.filter(|(kind, _)| *kind == SectionKind::Reported)
+            .filter_map(|(_, path)| Some((path, value_at(path)?)))
+            .collect()
+    }
+
+    /// The index of the next rule that has news for the cell. A change of flapping alone waits for the line, and so fills no queue.
+    fn next_firing(&self) -> Option<usize> {
+        let states = &self.evaluation.states;
+        let differs = |(run, state): (&RuleRun, &RuleState)| run.is_flapping != state.phase.is_flapping();
+        let flapping = || self.rules.iter().zip(states).position(differs).filter(|_| !self.queue.has_pending_firing());
+        next_write(states).or_else(flapping)
+    }
+
+    /// Queues a firing, with the changes that the cell is expected to make. The box has no versions of properties, so it compares their values.
+    fn fire(&mut self, site: &StoreSite, (at, rule): (usize, &Rule), ids: (&str, &str), committed: &Value) {
+        let rules = self.assigned_rules(site);
+        let desired = self.queue.latest(committed);
+        let Evaluation { states, heard, sync, .. } = &mut self.evaluation;
+        let phase = states[at].phase;
+        let write = (phase.is_active != states[at].held.is_some())
+            .then(|| RuleWrite::begin(states, at, &rules, |held| lookup(&desired, &held.path) == Some(&held.value)));
+        let change = |(path, to): &(Path, Value)| {
+            Some(PropertyEdit { path: path.clone(), from: lookup(&desired, path)?.clone(), to: to.clone() })
+        };
+        let details = Some(rule.details(fields(ids, &desired, heard)));
+        let firing = Firing {
+            name: rule.name.clone(),
+            revision: rule.revision,
+            is_active: phase.is_active,
+            severity: rule.severity,
+            details: details.filter(|details| compact_len(details) <= ALARM_DETAILS_BYTES_MAX).unwrap_or_default(),
+            is_flapping: phase.is_flapping(),
+        };
         let mut edit = Edit {
             id: site.next_id(),
             author: EditAuthor::Rule(firing),
-            changes,
+            changes: write.iter().flat_map(|write| &write.values).filter_map(change).collect(),
             guards: Vec::new(),
             tags_version: <_>::default(),
             is_live: site.is_connected,
@@ -146,24 +251,74 @@ impl StoreTwin {
         if edit.check_shape().is_err() {
             edit.changes.clear();
         }
-        let is_hidden = self.check(site, &edit, desired).is_err();
+        if *sync == SyncState::Current {
+            *sync = SyncState::Behind;
+        }
+        self.rules[at].is_active = phase.is_active;
+        self.rules[at].is_flapping = phase.is_flapping();
+        let is_hidden = self.check(site, &edit, &desired).is_err();
+        if let Some(write) = write.filter(|_| !is_hidden) {
+            write.complete(&mut self.evaluation.states, |_| None);
+        }
         self.queue.push(edit, None, is_hidden);
-    }
-
-    /// The first active rule that writes a property, and its value.
-    fn holder<'a>(&self, site: &'a StoreSite, path: &Path) -> Option<(&'a DefinitionName, &'a Value)> {
-        self.rules.iter().filter(|run| run.is_active).find_map(|run| {
-            let rule = site.catalog.rule(run.revision)?;
-            Some((&rule.name, &rule.properties.iter().find(|property| property.path == *path)?.value))
-        })
     }
 }
 
-/// The values that a rule reads, for its alarm.
-fn details_of(rule: &Rule, fields: TwinFields<'_>) -> Value {
-    let details: Members = rule
-        .reads()
-        .filter_map(|(kind, path)| Some((dotted(path).into(), fields.section(kind, path).and_then(Scalar::to_value)?)))
-        .collect();
-    Some(Value::Object(details)).filter(|details| compact_len(details) <= ALARM_DETAILS_BYTES_MAX).unwrap_or_default()
+impl Evaluation {
+    /// Is there nothing to save, as for most twins?
+    pub(super) const fn is_empty(&self) -> bool {
+        self.states.is_empty()
+    }
+
+    /// Moves the phases. Returns whether a save is due.
+    fn step(&mut self, rules: &[&Rule], ids: (&str, &str), desired: &Value, uptime: SiteTime) -> bool {
+        self.now = self.now.plus(uptime.since(self.uptime));
+        self.uptime = uptime;
+        self.has_news = false;
+        self.forget_overtaken_values();
+        let mut is_save_due = false;
+        let mut timing = Vec::new();
+        for rule in rules {
+            let Some(at) = self.states.iter().position(|state| state.name == rule.name) else { continue };
+            if self.states[at].held.is_some() {
+                RuleWrite::adopt(&self.states, at, rules, desired).complete(&mut self.states, |_| None);
+            }
+            let state = &mut self.states[at];
+            let before = state.phase;
+            let conditions = rule.conditions(fields(ids, desired, &self.heard), &before);
+            let is_edited = state.revision != rule.revision;
+            state.follow_edit(rule);
+            state.phase.step(conditions, self.now, PhaseStep { is_edited, counts: true, is_approximate: false });
+            let has_timer = state.phase.has_timer();
+            is_save_due |= state.phase != before || has_timer && self.now.since(self.saved_at) >= TIMER_SAVE_MS;
+            timing.extend((has_timer && !state.phase.is_active).then_some(*rule));
+        }
+        self.timed =
+            self.heard.iter().filter(|(path, _)| timing.iter().any(|rule| reads(rule, path))).cloned().collect();
+        if is_save_due {
+            self.saved_at = self.now;
+        }
+        is_save_due
+    }
+
+    /// Makes old values unknown after another box has started a rule, so that they cannot end it.
+    fn forget_overtaken_values(&mut self) {
+        if matches!(self.heard_at, HeardAt::SinceLastStep) {
+            self.heard_at = HeardAt::Step(self.now);
+        }
+        let is_fresh = matches!(self.heard_at, HeardAt::Step(at) if self.now.since(at) <= BACKLOG_AGE_MS);
+        if std::mem::take(&mut self.is_overtaken) && !is_fresh {
+            for (_, value) in &mut self.heard {
+                *value = Value::Null;
+            }
+        }
+    }
+}
+
+fn fields<'a>((twin, site): (&'a str, &'a str), desired: &'a Value, reported: &'a [(Path, Value)]) -> TwinFields<'a> {
+    TwinFields::Local(LocalFields { twin, site, desired, reported })
+}
+
+fn reads(rule: &Rule, reported: &Path) -> bool {
+    rule.reads().any(|(kind, path)| kind == SectionKind::Reported && path == reported)
 }

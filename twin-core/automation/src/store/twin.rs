@@ -6,7 +6,7 @@ use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::value::Value;
 
-use super::rules::RuleRun;
+use super::rules::{Evaluation, RuleRun};
 use super::{
     Assignment, BehaviourRun, Edit, EditAuthor, EditId, EditQueue, Overruling, PropertyEdit, StoreSite, lookup,
 };
@@ -22,12 +22,8 @@ pub struct StoreTwin {
     /// Ordered by name.
     pub(super) rules: Vec<RuleRun>,
     pub(super) behaviour: Option<Box<BehaviourRun>>,
-    /// The reported values that the rules read, as far as they were heard in this run.
-    #[serde(skip)]
-    pub(super) heard: Vec<(Path, Value)>,
-    /// The rules have not seen the latest values.
-    #[serde(skip)]
-    pub(super) has_news: bool,
+    #[serde(skip_serializing_if = "Evaluation::is_empty")]
+    pub(super) evaluation: Evaluation,
 }
 
 impl StoreTwin {
@@ -36,6 +32,7 @@ impl StoreTwin {
         self.queue.went_offline();
         self.queue.begin_save();
         self.queue.end_save();
+        self.resume_rules();
     }
 
     /// The revisions of the definitions that select the twin.
@@ -48,15 +45,13 @@ impl StoreTwin {
         self.assignment.is_some()
     }
 
-    /// Takes the cell's assignment; `None`: the box has lost the device, or the site uses no edits. Returns whether a save is due.
+    /// Takes the cell's assignment, and reconciles the rules and the behaviour with it; `None`: the box has lost the device, or the site uses no edits. Returns whether a save is due.
     pub fn assign(&mut self, site: &StoreSite, assignment: Option<Assignment>) -> bool {
-        if self.assignment == assignment {
-            return false;
-        }
+        let has_changed = self.assignment != assignment;
         self.assignment = assignment;
         self.follow_assignment(site);
         self.follow_assigned_behaviour(site);
-        true
+        has_changed
     }
 
     /// Queues a merge patch of `desired` as an edit. With the key of an earlier edit of this author, returns that one.

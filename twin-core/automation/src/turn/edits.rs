@@ -4,7 +4,7 @@
 
 use twin_core::alarm::Severity;
 use twin_core::history::Author;
-use twin_core::ids::{DefinitionName, GatewayName};
+use twin_core::ids::GatewayName;
 use twin_core::json::compact_len;
 use twin_core::section::Section;
 use twin_core::twin::WriteCheck;
@@ -14,18 +14,17 @@ use super::behaviour::FAILED_ALARM;
 use super::turn::Turn;
 use crate::agenda::EditMark;
 use crate::alarm::AlarmSource;
-use crate::definitions::Rule;
 use crate::fields::TwinFields;
 use crate::limits::{ALARM_DETAILS_BYTES_MAX, EDIT_MARKS_MAX, GATEWAY_EDIT_MARKS_MAX, RECORDED_VALUE_BYTES_MAX};
 use crate::request::TwinResponse;
 use crate::store::{
-    Assignment, Edit, EditAuthor, EditRecord, Firing, Outcome, Overruling, PropertyEdit, SubmittedEdit, Verdict, lookup,
+    Assignment, Edit, EditAuthor, EditRecord, Outcome, Overruling, PropertyEdit, SubmittedEdit, Verdict, lookup,
 };
 
 const OVERRULED_ALARM: &str = "edit-overruled";
 
-impl<'t> Turn<'t, '_> {
-    pub(super) fn assignment(&self) -> TwinResponse {
+impl Turn<'_, '_> {
+    pub(super) fn assignment(&self, gateway: &GatewayName) -> TwinResponse {
         let twin = self.hooked.twin();
         let selected =
             self.definitions.for_stores.iter().filter(|(selector, _)| selector.selects(TwinFields::Live(twin)));
@@ -38,15 +37,32 @@ impl<'t> Turn<'t, '_> {
             let is_failing = self.open_alarm_at(AlarmSource::System, FAILED_ALARM).is_some();
             self.behaviour().filter(|own| own.revision == revision).map(|_| (revision, is_failing))
         });
-        let tags_version = twin.tags().map(Section::version).unwrap_or_default();
-        TwinResponse::Assignment(
-            self.definitions.revision,
-            Assignment { tags_version, definitions: definitions.collect() },
-        )
+        let flapping = self.agenda.rules.iter().filter(|state| state.runs_in_store && state.phase.is_flapping());
+        let assignment = Assignment {
+            tags_version: twin.tags().map(Section::version).unwrap_or_default(),
+            definitions: definitions.collect(),
+            is_served: self.is_served_by(gateway),
+            flapping: flapping.map(|state| state.revision).collect(),
+            alarms: Some(self.store_behaviour_alarms()),
+        };
+        TwinResponse::Assignment(self.definitions.revision, assignment)
     }
 
-    pub(super) fn judge_edit(&mut self, submitted: &SubmittedEdit) -> TwinResponse {
-        let SubmittedEdit { gateway, edit, .. } = submitted;
+    /// See [`Assignment::alarms`].
+    fn store_behaviour_alarms(&self) -> Vec<(String, Option<Severity>)> {
+        let mut known: Vec<(String, Option<Severity>)> = Vec::new();
+        let runs_in_store = self.behaviour().is_some_and(|behaviour| behaviour.runs_in_store);
+        for alarm in self.agenda.alarms.iter().filter(|alarm| runs_in_store && alarm.source == AlarmSource::Behaviour) {
+            known.retain(|(name, _)| *name != alarm.name);
+            if alarm.cleared.as_ref().is_none_or(|cleared| cleared.by.is_some()) {
+                known.push((alarm.name.clone(), alarm.is_open().then_some(alarm.severity)));
+            }
+        }
+        known
+    }
+
+    pub(super) fn judge_edit(&mut self, mut submitted: SubmittedEdit) -> TwinResponse {
+        let SubmittedEdit { gateway, edit, .. } = &submitted;
         let covers = |mark: &&EditMark| {
             mark.gateway == *gateway && mark.id.run == edit.id.run && mark.id.number >= edit.id.number
         };
@@ -59,31 +75,26 @@ impl<'t> Turn<'t, '_> {
             return TwinResponse::Postponed;
         }
         let desired = self.hooked.twin().desired().map(Section::to_value).unwrap_or_default();
-        let applied = self.check_edit(submitted, &desired).and_then(|()| self.write_edit(gateway, edit));
+        let applied = match edit.firing().cloned() {
+            Some(firing) => self.judge_firing(&mut submitted, &firing, &desired),
+            None => self.apply_edit(&submitted, &desired),
+        };
         let outcome = applied.err().map_or(Outcome::Accepted, Outcome::Overruled);
+        let SubmittedEdit { gateway, edit, .. } = &submitted;
         if !edit.is_automatic() {
             self.post_causes(None);
         }
-        if let Some(firing) = edit.firing() {
-            self.follow_firing(gateway, firing);
-        }
         self.mark(EditMark { gateway: gateway.clone(), id: edit.id, outcome: outcome.clone() });
         if !edit.changes.is_empty() {
-            self.record(submitted, &desired, &outcome);
+            self.record(&submitted, &desired, &outcome);
         }
         self.verdict(outcome, true)
     }
 
-    /// Ends the store rules that were removed or no longer select the twin. Their values stay.
-    pub(super) fn end_unselected_store_rules(&mut self) {
-        while let Some(at) = self.agenda.store_rules.iter().position(|name| self.store_rule(name).is_none()) {
-            if !self.has_room_for_transition() {
-                return;
-            }
-            let name = self.edit().store_rules.remove(at);
-            self.effects.counts.transitions += 1;
-            self.clear_alarm(AlarmSource::Rule, name.as_str(), self.hooked.now());
-        }
+    /// Checks an edit, and writes its values.
+    pub(super) fn apply_edit(&mut self, submitted: &SubmittedEdit, desired: &Value) -> Result<(), Overruling> {
+        self.check_edit(submitted, desired)?;
+        self.write_edit(&submitted.gateway, &submitted.edit)
     }
 
     fn verdict(&self, outcome: Outcome, is_new: bool) -> TwinResponse {
@@ -91,18 +102,12 @@ impl<'t> Turn<'t, '_> {
         TwinResponse::Verdict(Verdict { outcome, version }, is_new)
     }
 
-    /// The store rule of this name, if it selects the twin.
-    fn store_rule(&self, name: &DefinitionName) -> Option<&'t Rule> {
-        let (definitions, twin) = (self.definitions, TwinFields::Live(self.hooked.twin()));
-        definitions.rules.iter().find(|rule| rule.name == *name && rule.runs_in_store && rule.selects(twin))
-    }
-
     /// Is the twin's id that of a box in its site? Its `desired` holds the box's maps, also before the box has connected.
     pub(super) fn has_id_of_box(&self) -> bool {
         self.hooked.twin().id().is_of_box_in(&self.site)
     }
 
-    fn is_served_by(&self, gateway: &GatewayName) -> bool {
+    pub(super) fn is_served_by(&self, gateway: &GatewayName) -> bool {
         self.hooked.twin().last_gateway().is_some_and(|last| last.name == *gateway)
     }
 
@@ -122,7 +127,7 @@ impl<'t> Turn<'t, '_> {
             return Ok(());
         }
         if edit.is_automatic() && !self.is_served_by(gateway) {
-            return Err(Overruling::new("other-gateway", "another gateway has taken over the device"));
+            return Err(Overruling::other_gateway());
         }
         if let Some(turn) = edit.turn()
             && self.behaviour().is_none_or(|own| !own.runs_in_store || own.revision != turn.revision)
@@ -132,19 +137,15 @@ impl<'t> Turn<'t, '_> {
                 "the behaviour that made the edit has since been changed, or no longer applies to the twin",
             ));
         }
-        if let Some(firing) = edit.firing() {
-            if self.store_rule(&firing.name).is_none_or(|rule| rule.revision != firing.revision) {
-                return Err(Overruling::new(
-                    "rule-changed",
-                    "the rule that made the edit has since been changed, or no longer applies to the twin",
-                ));
-            }
-        } else if edit.turn().is_none() && twin.tags().map(Section::version) != Some(edit.tags_version) {
+        if !edit.is_automatic() && twin.tags().map(Section::version) != Some(edit.tags_version) {
             return Err(Overruling::new(
                 "twin-changed",
                 "since the edit was made, the twin's tags have changed or the twin was recreated",
             ));
-        } else if let Some(guard) = policy.guards.iter().find(|guard| edit.is_guard_changed(guard, desired)) {
+        }
+        if edit.firing().is_none()
+            && let Some(guard) = policy.guards.iter().find(|guard| edit.is_guard_changed(guard, desired))
+        {
             return Err(Overruling::new("twin-changed", format_args!("{guard} has changed since the edit was made")));
         }
         edit.conflict(desired).map_or(Ok(()), |change| {
@@ -175,27 +176,6 @@ impl<'t> Turn<'t, '_> {
         written.map_err(|refusal| Overruling::new("refused", refusal))
     }
 
-    /// Takes a firing's phase and alarm, which count even if its values are overruled.
-    fn follow_firing(&mut self, gateway: &GatewayName, firing: &Firing) {
-        let (name, now) = (firing.name.as_str(), self.hooked.now());
-        let is_current = self.is_served_by(gateway) && self.store_rule(&firing.name).is_some();
-        let was_open = self.open_alarm_at(AlarmSource::Rule, name).is_some();
-        if is_current {
-            self.effects.counts.transitions += 1;
-            let active = &mut self.edit().store_rules;
-            active.retain(|other| *other != firing.name);
-            active.extend(firing.is_active.then(|| firing.name.clone()));
-        }
-        if let Some(severity) = firing.severity.filter(|severity| firing.is_active && *severity > Severity::Info) {
-            self.open_alarm(AlarmSource::Rule, name, severity, firing.details.clone(), now);
-        }
-        // Nothing would ever end the alarm of a former gateway or a removed rule, so it is only recorded.
-        let is_over = if is_current { !firing.is_active } else { !was_open };
-        if is_over {
-            self.clear_alarm(AlarmSource::Rule, name, now);
-        }
-    }
-
     /// Stores a mark. A box's former run keeps its own, for a request that is still under way.
     fn mark(&mut self, mark: EditMark) {
         let marks = &mut self.edit().edit_marks;
@@ -211,9 +191,14 @@ impl<'t> Turn<'t, '_> {
 
     /// Adds the edit to the site's list. An overruled one also replaces the twin's alarm.
     fn record(&mut self, SubmittedEdit { gateway, edit, .. }: &SubmittedEdit, desired: &Value, outcome: &Outcome) {
-        let found = |change: &PropertyEdit| match lookup(desired, &change.path) {
-            Some(value) if compact_len(value) > RECORDED_VALUE_BYTES_MAX => Value::from("…"),
-            value => value.cloned().unwrap_or_default(),
+        let shortened = |value: &Value| {
+            if compact_len(value) > RECORDED_VALUE_BYTES_MAX { Value::from("…") } else { value.clone() }
+        };
+        let found = |change: &PropertyEdit| lookup(desired, &change.path).map(shortened).unwrap_or_default();
+        // The cell has made a firing's changes, so the limit on an edit's size does not cover them.
+        let recorded = |change: &PropertyEdit| match edit.firing() {
+            Some(_) => PropertyEdit { from: shortened(&change.from), ..change.clone() },
+            None => change.clone(),
         };
         let (at, by) = (self.hooked.now(), edit.author.to_string());
         if let Some(overruling) = outcome.overruling() {
@@ -234,7 +219,7 @@ impl<'t> Turn<'t, '_> {
             twin: self.hooked.twin().id().clone(),
             gateway: gateway.clone(),
             by,
-            changes: edit.changes.iter().map(|change| (change.clone(), found(change))).collect(),
+            changes: edit.changes.iter().map(|change| (recorded(change), found(change))).collect(),
             outcome: outcome.clone(),
         }));
     }

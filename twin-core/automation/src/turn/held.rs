@@ -13,8 +13,10 @@ use twin_core::twin::Twin;
 use twin_core::value::Value;
 
 use super::turn::Turn;
+use super::writes::version_at;
 use crate::agenda::Agenda;
 use crate::definitions::{Definitions, RuleProperty};
+use crate::evaluator::RuleWrite;
 
 /// A desired property that still has the value of an active rule. Null stands for an absent property.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -49,16 +51,16 @@ pub(super) struct RevertedProperty {
 /// Lists the properties that rules hold, in the cluster or in the store.
 pub(super) fn held_values(twin: &Twin, definitions: &Definitions, agenda: &Agenda) -> Vec<HeldValue> {
     let value_at = |path: &Path| twin.desired().and_then(|desired| desired.get(path)).unwrap_or_default();
-    let in_cluster = agenda.rules.iter().flat_map(|state| state.held.iter().flatten());
-    let in_cluster = in_cluster
+    let stored = agenda.rules.iter().flat_map(|state| state.held.iter().flatten());
+    let stored = stored
         .filter(|held| version_at(twin, &held.path) == held.version)
         .map(|held| (&held.path, held.otherwise.as_ref().map(|(value,)| value)));
-    // A box compares values, not versions.
-    let in_store = active_properties(definitions, |name| agenda.store_rules.contains(name))
-        .filter(|(_, property)| value_at(&property.path) == property.value)
-        .map(|(_, property)| (&property.path, property.otherwise.as_ref()));
+    let of_earlier_release =
+        active_properties(definitions, |name| agenda.store_rules_without_state().any(|own| own == name))
+            .filter(|(_, property)| value_at(&property.path) == property.value)
+            .map(|(_, property)| (&property.path, property.otherwise.as_ref()));
     let mut held: Vec<HeldValue> = Vec::new();
-    for (path, otherwise) in in_cluster.chain(in_store) {
+    for (path, otherwise) in stored.chain(of_earlier_release) {
         if held.iter().all(|other| other.path != *path) {
             let value = value_at(path);
             held.push(HeldValue { path: path.clone(), released: otherwise.unwrap_or(&value).clone(), value });
@@ -100,11 +102,12 @@ pub(super) fn revert_to_rules(
 impl Turn<'_, '_> {
     /// Lets rules hold the properties again that the turn's revert has written.
     pub(super) fn hold_reverted(&mut self, reverted: &[RevertedProperty]) {
+        self.adopt_store_rules();
         for RevertedProperty { rule, property, version_before } in reverted {
             if version_at(self.hooked.twin(), &property.path) != *version_before
                 && let Some(at) = self.agenda.rules.iter().position(|state| state.name == *rule)
             {
-                self.hold(at, property);
+                self.complete_write(RuleWrite::of_held(at, property));
             }
         }
     }
@@ -137,8 +140,4 @@ fn replace_old_value(changed: &mut [FleetChangedProperty], path: &Path, value: &
 
 fn write(target: &mut Value, path: Path, value: &Value) {
     apply_op(target, if *value == Value::Null { Op::Remove { path } } else { Op::Set { path, value: value.clone() } });
-}
-
-fn version_at(twin: &Twin, path: &Path) -> Option<Version> {
-    Some(twin.desired()?.node(path)?.stamp().version)
 }

@@ -8,6 +8,7 @@ mod availability;
 mod behaviour;
 mod edits;
 mod effects;
+mod firings;
 mod held;
 mod mail;
 mod readings;

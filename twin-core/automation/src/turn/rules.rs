@@ -1,21 +1,20 @@
 //! Evaluates the rules that select a twin, and opens and clears their alarms.
 
 use twin_core::alarm::Severity;
-use twin_core::duration_text;
-use twin_core::value::{Members, Value};
-use twin_core::view::Scalar;
+use twin_core::ids::DefinitionName;
+use twin_core::value::Value;
 
 use super::effects::OfflineGateway;
 use super::turn::Turn;
 use crate::agenda::RuleState;
 use crate::alarm::AlarmSource;
 use crate::definitions::{Rule, Trigger};
-use crate::fields::{TwinFields, dotted};
+use crate::fields::TwinFields;
 use crate::limits::{
     BACKLOG_AGE_MS, BACKLOG_QUIET_MS, GATEWAY_OFFLINE_MS, GATEWAY_SETTLE_MS, SILENCE_PRECISION_DIVISOR,
     TURN_TRANSITIONS_MAX,
 };
-use crate::phase::{Conditions, RulePhase};
+use crate::phase::{Conditions, PhaseStep, RulePhase};
 use crate::time::SiteTime;
 
 const FLAPPING_ALARM: &str = "rule-flapping";
@@ -68,7 +67,7 @@ impl<'t> Turn<'t, '_> {
             }
             self.edit().backlog_until = None;
         }
-        self.end_unselected_store_rules();
+        self.adopt_store_rules();
         self.end_unselected_rules();
         for rule in self.selected_rules() {
             if self.has_room_for_transition() {
@@ -117,32 +116,51 @@ impl<'t> Turn<'t, '_> {
         has_room
     }
 
-    /// Ends the rules that were removed or no longer select the twin.
+    /// Ends the rules that were removed or no longer select the twin, or have moved between cluster and store.
     fn end_unselected_rules(&mut self) {
         for at in 0..self.agenda.rules.len() {
             let state = &self.agenda.rules[at];
-            if state.phase == RulePhase::default() || self.selected_rules().any(|rule| rule.name == state.name) {
+            let is_same = |rule: &Rule| rule.name == state.name && rule.runs_in_store == state.runs_in_store;
+            if state.phase == RulePhase::default() || self.selected_rules().any(is_same) {
                 continue;
             }
             let (name, was_active) = (state.name.clone(), state.phase.is_active);
             if self.has_room_for_transition() {
                 let state = &mut self.edit().rules[at];
                 (state.phase, state.rearm) = (RulePhase::default(), None);
+                self.agenda.store_rules.retain(|other| *other != name);
                 self.effects.counts.transitions += u64::from(was_active);
                 self.clear_alarm(AlarmSource::Rule, name.as_str(), self.hooked.now());
             }
         }
     }
 
-    /// Evaluates a rule as of the time when the turn's report was measured.
+    /// The index of a rule's state, which is created if there is none. The caller changes the state.
+    pub(super) fn rule_state_at(&mut self, name: &DefinitionName) -> usize {
+        let states = &mut self.edit().rules;
+        states.binary_search_by(|state| state.name.cmp(name)).unwrap_or_else(|at| {
+            states.insert(at, RuleState::new(name.clone()));
+            at
+        })
+    }
+
+    pub(super) fn open_flapping_alarm(&mut self, rule: &Rule) {
+        let details = Value::Object([("rule".into(), rule.name.as_str().into())].into());
+        self.open_alarm(AlarmSource::System, FLAPPING_ALARM, Severity::Warning, details, self.hooked.now());
+    }
+
+    /// Evaluates a rule as of the time when the turn's report was measured. Of a store rule, only the alarm is evaluated.
     fn evaluate(&mut self, rule: &Rule, age_ms: u64) {
         let position = self.agenda.rules.binary_search_by(|state| state.name.cmp(&rule.name));
         let stored =
             position.ok().map(|at| &self.agenda.rules[at]).map(|state| (state.phase, state.rearm, state.revision));
         let (mut phase, mut rearm, revision) = stored.unwrap_or((RulePhase::default(), None, rule.revision));
+        let is_edited = revision != rule.revision;
+        if rule.runs_in_store && rearm.is_none() && !is_edited {
+            return;
+        }
         let conditions = self.conditions(rule, &phase);
         let is_waiting = if phase.is_active { conditions.ends } else { conditions.starts };
-        let is_edited = revision != rule.revision;
         if !is_waiting && !phase.has_timer() && rearm.is_none() && !is_edited {
             return;
         }
@@ -150,32 +168,27 @@ impl<'t> Turn<'t, '_> {
         let is_silence = matches!(rule.trigger, Trigger::Silence { .. });
         let (is_live, age_ms) = (age_ms <= BACKLOG_AGE_MS, if is_silence { 0 } else { age_ms });
         let now = self.now().minus(age_ms);
-        if !is_live {
-            phase.rewind(now, self.now());
-        }
-        let (counts, was_flapping) = (is_live && !is_silence, phase.is_flapping());
-        // The former values have held until now, so a timer that ran out before this turn counts. Not so if the rule itself has changed.
-        for is_observed in [is_edited, true] {
-            if is_observed {
-                phase.observe(conditions, now);
+        let was_flapping = phase.is_flapping();
+        let mut deadlines = [None, None];
+        if !rule.runs_in_store {
+            if !is_live {
+                phase.rewind(now, self.now());
             }
-            phase.is_approximate |= self.is_approximate && phase.has_timer();
-            let is_approximate = phase.is_approximate;
-            if let Some(due) = phase.advance(conditions, now, counts) {
+            let step = PhaseStep { is_edited, counts: is_live && !is_silence, is_approximate: self.is_approximate };
+            for transition in phase.step(conditions, now, step).into_iter().flatten() {
                 rearm = None;
-                let of_turn = std::mem::replace(&mut self.is_approximate, is_approximate);
-                self.transition(rule, phase.is_active, due);
+                let of_turn = std::mem::replace(&mut self.is_approximate, transition.is_approximate);
+                self.transition(rule, transition.is_active, transition.due);
                 self.is_approximate = of_turn;
             }
+            deadlines[0] = phase.deadline(conditions);
         }
         if is_edited && phase.is_active && rearm.is_none() {
             self.follow_edited_alarm(rule);
         }
         if phase.is_flapping() && !was_flapping {
-            let details = Value::Object([("rule".into(), rule.name.as_str().into())].into());
-            self.open_alarm(AlarmSource::System, FLAPPING_ALARM, Severity::Warning, details, self.hooked.now());
+            self.open_flapping_alarm(rule);
         }
-        let mut deadlines = [phase.deadline(conditions), None];
         if let Some(waiting) = &mut rearm {
             let start_ms = if let Trigger::Silence { for_ms } = rule.trigger { for_ms } else { conditions.start_ms };
             let conditions = Conditions { start_ms, ..conditions };
@@ -191,31 +204,19 @@ impl<'t> Turn<'t, '_> {
             self.wake_at(deadline.plus(age_ms));
         }
 
-        let revision = rule.revision;
-        match position {
-            _ if stored == Some((phase, rearm, revision)) => {}
-            Ok(at) => {
-                let state = &mut self.edit().rules[at];
-                (state.phase, state.rearm, state.revision) = (phase, rearm, revision);
-            }
-            Err(at) => {
-                let state =
-                    RuleState { name: rule.name.clone(), revision, phase, rearm, held: None, has_failed: false };
-                self.edit().rules.insert(at, state);
-            }
+        if stored != Some((phase, rearm, rule.revision)) {
+            let at = self.rule_state_at(&rule.name);
+            let state = &mut self.agenda.rules[at];
+            state.phase = phase;
+            state.rearm = rearm;
+            state.runs_in_store = rule.runs_in_store;
+            state.follow_edit(rule);
         }
     }
 
-    /// An unknown condition neither starts nor ends a rule.
     fn conditions(&mut self, rule: &Rule, phase: &RulePhase) -> Conditions {
         match &rule.trigger {
-            Trigger::Condition { when, until, for_ms } => {
-                let twin = TwinFields::Live(self.hooked.twin());
-                let truth = when.truth(twin);
-                // An idle rule, which is the common case, does not need to know whether `until` holds.
-                let is_idle = truth != Some(true) && !phase.is_active && !phase.has_timer();
-                Conditions::of(truth, until.as_ref().map(|until| !is_idle && until.holds(twin)), *for_ms)
-            }
+            Trigger::Condition { .. } => rule.conditions(TwinFields::Live(self.hooked.twin()), phase),
             Trigger::Silence { for_ms } => {
                 let deadline = self.agenda.heard_until.unwrap_or(self.now()).plus(*for_ms);
                 let is_silent = deadline <= self.now();
@@ -257,7 +258,8 @@ impl<'t> Turn<'t, '_> {
         let (name, at) = (rule.name.as_str(), self.wall_time(due));
         match rule.severity {
             Some(severity) if is_active => {
-                self.open_alarm(AlarmSource::Rule, name, severity, self.details_of(rule), at);
+                let details = rule.details(TwinFields::Live(self.hooked.twin()));
+                self.open_alarm(AlarmSource::Rule, name, severity, details, at);
             }
             _ => self.clear_alarm(AlarmSource::Rule, name, at),
         }
@@ -270,17 +272,6 @@ impl<'t> Turn<'t, '_> {
             self.transition(rule, false, self.now());
             self.transition(rule, true, self.now());
         }
-    }
-
-    /// The values that a rule reads, for its alarm.
-    fn details_of(&self, rule: &Rule) -> Value {
-        let value = |kind, path| self.hooked.twin().scalar(kind, path).and_then(Scalar::to_value);
-        let mut details: Members =
-            rule.reads().filter_map(|(kind, path)| Some((dotted(path).into(), value(kind, path)?))).collect();
-        if let Trigger::Silence { for_ms } = rule.trigger {
-            details.insert("silentFor".into(), duration_text::write(for_ms).as_str().into());
-        }
-        Value::Object(details)
     }
 
     /// Postpones the end of the backlog, with some slack, so that few of its reports rewrite the agenda.

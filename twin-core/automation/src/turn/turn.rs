@@ -171,8 +171,8 @@ impl<'t, 'h> Turn<'t, 'h> {
             }
             TwinRequest::Reminders => return Ok(TwinResponse::Reminders(self.reminders())),
             TwinRequest::Series => return Ok(TwinResponse::Series(self.series())),
-            TwinRequest::Assignment => return Ok(self.assignment()),
-            TwinRequest::Edit(submitted) => self.judge_edit(&submitted),
+            TwinRequest::Assignment(gateway) => return Ok(self.assignment(&gateway)),
+            TwinRequest::Edit(submitted) => self.judge_edit(*submitted),
             TwinRequest::Wake { site, .. } if site != self.site => {
                 return Err(Refusal::OtherSite { site: self.site.clone() });
             }

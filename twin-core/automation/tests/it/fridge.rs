@@ -38,6 +38,7 @@ pub(crate) fn name(text: &str) -> DefinitionName {
     text.parse().unwrap()
 }
 
+#[derive(Clone)]
 pub(crate) struct Cell {
     now_ms: u64,
     /// Whether the gateway is connected, and since when.
@@ -68,6 +69,7 @@ impl Environment for Cell {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct Fridge {
     pub(crate) twin: Twin,
     pub(crate) set: DefinitionSet,
@@ -78,7 +80,7 @@ pub(crate) struct Fridge {
     declarations: u64,
     pub(crate) outages: Vec<(String, OutageChange)>,
     /// The agenda as it is stored. Each turn starts from it, as after a failover.
-    agenda: Vec<u8>,
+    pub(crate) agenda: Vec<u8>,
     pub(crate) is_site_token: bool,
     /// The record of the last turn, if that was the step of a change.
     pub(crate) changed: Vec<FleetChangedProperty>,
@@ -137,6 +139,19 @@ impl Fridge {
         let mut fridge = Self::new();
         fridge.define(DefinitionKind::Rule, "warm", rule);
         fridge
+    }
+
+    pub(crate) fn with_definitions(set: DefinitionSet) -> Self {
+        Self { set, ..Self::new() }
+    }
+
+    /// Lets the gateway `g2` take over the device.
+    pub(crate) fn attach_other_gateway(&mut self) {
+        let other =
+            MessageSender { gateway: GatewayId { name: "g2".parse().unwrap(), ..sender().gateway }, ..sender() };
+        self.turn(TwinCommand::Detach { sender: sender() }).unwrap();
+        self.turn(TwinCommand::Attach { sender: other, saw: AttachmentNo::new(1), may_create: false, is_new: true })
+            .unwrap();
     }
 
     /// Puts a definition, and returns its number.

@@ -3,6 +3,7 @@
 mod backlog;
 mod behaviours;
 mod definitions;
+mod differential;
 mod edit_model;
 mod edits;
 mod filters;
@@ -10,6 +11,7 @@ mod fridge;
 mod health;
 mod held_values;
 mod readings;
+mod reconciling;
 mod reminders;
 mod rules;
 mod store_behaviours;

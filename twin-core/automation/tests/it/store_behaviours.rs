@@ -16,7 +16,7 @@ fn definition(members: &str) -> String {
     format!(r#"{{"script": "f.js", "sha256": "00", {members}}}"#)
 }
 
-fn store() -> StoreBox {
+pub(crate) fn store() -> StoreBox {
     let mut cell = Fridge::new();
     cell.define(DefinitionKind::Behaviour, "f", &definition(r#""run": "store""#));
     StoreBox::new(cell)
@@ -34,7 +34,7 @@ fn end(store: &mut StoreBox, turn: &StartedTurn, output: &str) -> TurnEnd {
     end
 }
 
-fn run(store: &mut StoreBox, output: &str) -> TurnEnd {
+pub(crate) fn run(store: &mut StoreBox, output: &str) -> TurnEnd {
     let turn = begin(store);
     end(store, &turn, output)
 }

@@ -1,8 +1,8 @@
 //! A box that serves the [`Fridge`]'s twin, with a disk and a line that the test operates.
 
 use twin_automation::store::{
-    DeviceAnswer, Edit, EditAuthor, EditId, EditPolicy, EditToken, Overruling, PolicyChange, SiteTerms, StoreSite,
-    StoreTwin, SubmittedEdit, Verdict,
+    Assignment, DeviceAnswer, Edit, EditAuthor, EditId, EditPolicy, EditToken, Overruling, PolicyChange, SiteTerms,
+    StoreSite, StoreTwin, SubmittedEdit, Verdict,
 };
 use twin_automation::{Definitions, SiteTime, TwinRequest, TwinResponse};
 use twin_core::json::to_compact;
@@ -21,9 +21,9 @@ pub(crate) struct StoreBox {
     pub(crate) twin: StoreTwin,
     /// The box's copy of `desired`, and its version.
     pub(crate) copy: (Value, u64),
-    disk: Vec<u8>,
+    pub(crate) disk: Vec<u8>,
     runs: u64,
-    now: SiteTime,
+    pub(crate) now: SiteTime,
     /// Each price that the device was shown.
     pub(crate) prices: Vec<String>,
     /// The device's answers that were held back, and have been sent since.
@@ -53,11 +53,18 @@ impl StoreBox {
         store
     }
 
+    pub(crate) fn assignment(&mut self) -> Assignment {
+        match self.cell.ask(TwinRequest::Assignment(sender().gateway.name)) {
+            Ok(TwinResponse::Assignment(_, assignment)) => assignment,
+            other => panic!("{other:?}"),
+        }
+    }
+
     /// Fetches the terms and the assignment.
     pub(crate) fn sync(&mut self) {
-        let Ok(TwinResponse::Assignment(revision, assignment)) = self.cell.ask(TwinRequest::Assignment) else {
-            panic!("no assignment");
-        };
+        self.twin.begin_sync();
+        let assignment = self.assignment();
+        let revision = self.cell.set.revision;
         let (all, known) = (Definitions::compile(&self.cell.set).unwrap(), self.site.known());
         let lacking =
             all.store_definitions().filter(|definition| !known.contains(&definition.revision)).cloned().collect();
@@ -110,10 +117,13 @@ impl StoreBox {
     }
 
     pub(crate) fn wait(&mut self, seconds: u64) {
+        self.step(seconds);
+    }
+
+    /// Lets time pass, and returns whether the rules ask for a save.
+    pub(crate) fn step(&mut self, seconds: u64) -> bool {
         self.now = self.now.plus(seconds * 1000);
-        if self.twin.needs_step() {
-            self.twin.step_rules(&self.site, ("fridge-3", "store-17"), &self.copy.0, self.now);
-        }
+        self.twin.needs_step() && self.twin.step_rules(&self.site, ("fridge-3", "store-17"), &self.copy.0, self.now)
     }
 
     /// Has the cell judge an edit. Also returns whether the edit was new to it.

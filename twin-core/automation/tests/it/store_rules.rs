@@ -2,11 +2,8 @@
 
 use twin_automation::limits::QUEUED_EDITS_MAX;
 use twin_automation::{DefinitionKind, DefinitionSet};
-use twin_core::command::{MessageSender, TwinCommand};
-use twin_core::ids::GatewayId;
-use twin_core::numbers::AttachmentNo;
 
-use crate::fridge::{Fridge, json, name, sender};
+use crate::fridge::{Fridge, json, name};
 use crate::store_box::StoreBox;
 
 /// The rule `warm`, with a `for`.
@@ -17,7 +14,7 @@ pub(crate) fn warm(duration: &str) -> String {
     )
 }
 
-fn is_fan_on(store: &mut StoreBox) -> bool {
+pub(crate) fn is_fan_on(store: &mut StoreBox) -> bool {
     store.save();
     store.shown().contains(r#""fan":true"#)
 }
@@ -31,12 +28,8 @@ fn a_store_rule_fires_once_on_the_box_and_never_in_the_cluster() {
 
     store.hear(9);
     store.wait(299);
+    assert!(!is_fan_on(&mut store));
     store.kill();
-    store.wait(600);
-    assert!(!is_fan_on(&mut store), "only values that were heard since the start count");
-    store.hear(9);
-    store.wait(299);
-    assert!(!is_fan_on(&mut store), "a restart restarts for");
     store.wait(1);
     assert!(is_fan_on(&mut store));
     store.kill();
@@ -68,22 +61,24 @@ fn on_and_off_in_the_store_follow_on_in_the_cluster() {
 fn a_firing_of_a_former_rule_or_gateway_is_overruled_but_its_alarm_is_recorded() {
     let mut store = StoreBox::new(Fridge::with_rule(&warm("PT0S")));
     store.hear(9);
-    store.cell.define(DefinitionKind::Rule, "warm", &warm("PT1S"));
-    assert_eq!(store.reconnect(), ["rule-changed"]);
-    assert_eq!(store.cell.open_alarms(), ["warm", "edit-overruled"]);
     store.cell.undefine(DefinitionKind::Rule, "warm");
-    assert_eq!(store.cell.open_alarms(), ["edit-overruled"]);
+    assert_eq!(store.reconnect(), ["rule-changed"]);
+    assert_eq!(store.cell.sent(), ["0: warm opened", "0: warm cleared", "0: edit-overruled opened"]);
 
     let mut store = StoreBox::new(Fridge::with_rule(&warm("PT0S")));
     store.hear(9);
-    let other = MessageSender { gateway: GatewayId { name: "g2".parse().unwrap(), ..sender().gateway }, ..sender() };
-    store.cell.turn(TwinCommand::Detach { sender: sender() }).unwrap();
-    store
-        .cell
-        .turn(TwinCommand::Attach { sender: other, saw: AttachmentNo::new(1), may_create: false, is_new: true })
-        .unwrap();
+    store.cell.attach_other_gateway();
     assert_eq!(store.reconnect(), ["other-gateway"]);
     assert_eq!(store.cell.sent(), ["0: warm opened", "0: warm cleared", "0: edit-overruled opened"]);
+}
+
+#[test]
+fn a_start_under_a_former_revision_writes_the_values_of_the_current_one() {
+    let mut store = StoreBox::new(Fridge::with_rule(&warm("PT0S")));
+    store.hear(9);
+    store.cell.define(DefinitionKind::Rule, "warm", &warm("PT1S").replace("true", r#""high""#));
+    assert_eq!(store.reconnect(), ["accepted"]);
+    assert_eq!((store.shown().contains(r#""fan":"high""#), store.cell.open_alarms()), (true, vec!["warm"]));
 }
 
 #[test]

@@ -1,0 +1,38 @@
+//! Reads a rule's conditions and the details of its alarm from a twin.
+
+use twin_core::duration_text;
+use twin_core::value::{Members, Value};
+use twin_core::view::Scalar;
+
+use crate::definitions::{Rule, Trigger};
+use crate::fields::{TwinFields, dotted};
+use crate::phase::{Conditions, RulePhase};
+
+impl Rule {
+    /// Evaluates `when` and `until`. An unknown condition neither starts nor ends a rule; silence is not among a twin's fields.
+    pub(crate) fn conditions(&self, twin: TwinFields<'_>, phase: &RulePhase) -> Conditions {
+        let Trigger::Condition { when, until, for_ms } = &self.trigger else { return Conditions::UNKNOWN };
+        let truth = when.truth(twin);
+        // An idle rule, which is the common case, does not need to know whether `until` holds.
+        let is_idle = truth != Some(true) && !phase.is_active && !phase.has_timer();
+        let ends = until.as_ref().map_or(truth == Some(false), |until| !is_idle && until.holds(twin));
+        Conditions {
+            starts: truth == Some(true) && !ends,
+            ends,
+            start_ms: *for_ms,
+            end_ms: if until.is_some() { 0 } else { *for_ms },
+            is_unknown: truth.is_none() && !ends,
+        }
+    }
+
+    /// The values that the rule reads, for its alarm.
+    pub(crate) fn details(&self, twin: TwinFields<'_>) -> Value {
+        let value = |kind, path| twin.section(kind, path).and_then(Scalar::to_value);
+        let mut details: Members =
+            self.reads().filter_map(|(kind, path)| Some((dotted(path).into(), value(kind, path)?))).collect();
+        if let Trigger::Silence { for_ms } = self.trigger {
+            details.insert("silentFor".into(), duration_text::write(for_ms).as_str().into());
+        }
+        Value::Object(details)
+    }
+}

@@ -1,0 +1,111 @@
+//! Decides what a rule writes when it starts or ends, and which rule holds each property.
+//!
+//! **Invariant:** a rule writes only at its transitions, and a property has at most one holder: the first active rule by name. A property that
+//! somebody else has changed since is left alone when the rule ends.
+
+use twin_core::numbers::Version;
+use twin_core::path::Path;
+use twin_core::value::Value;
+
+use crate::agenda::{HeldProperty, RuleState};
+use crate::definitions::{Rule, RuleProperty};
+use crate::store::lookup;
+
+/// The values that one rule writes at a transition.
+pub(crate) struct RuleWrite<'r> {
+    pub(crate) values: Vec<(Path, Value)>,
+    /// The properties that are held after the write, each with the index of its holder's state.
+    holders: Vec<(usize, &'r RuleProperty)>,
+}
+
+/// The index of the next rule whose transition is not written yet.
+///
+/// Ends come first, and from the last name. So no property passes to a rule that is about to end, even if the transitions arrive one at a time.
+pub(crate) fn next_write(states: &[RuleState]) -> Option<usize> {
+    let ending = states.iter().rposition(|state| !state.phase.is_active && state.held.is_some());
+    ending.or_else(|| states.iter().position(|state| state.phase.is_active && state.held.is_none()))
+}
+
+impl<'r> RuleWrite<'r> {
+    /// Plans the write for the transition of the state at `at`. `rules` are those that select the twin, by name.
+    pub(crate) fn begin(
+        states: &mut [RuleState],
+        at: usize,
+        rules: &[&'r Rule],
+        is_unchanged: impl Fn(&HeldProperty) -> bool,
+    ) -> Self {
+        if states[at].phase.is_active {
+            states[at].held.get_or_insert_default();
+            return Self::of_start(states, at, rules);
+        }
+        let mut write = Self { values: Vec::new(), holders: Vec::new() };
+        for property in states[at].held.take().into_iter().flatten().filter(is_unchanged) {
+            match writer_of(states, rules, &property.path) {
+                Some((heir, next)) if states[heir].held.is_some() => {
+                    write.values.push((property.path, next.value.clone()));
+                    write.holders.push((heir, next));
+                }
+                // That rule starts in the same step, and writes the property itself.
+                Some((heir, _)) if states[heir].runs_in_store == states[at].runs_in_store => {}
+                _ => write.values.extend(property.otherwise.map(|(value,)| (property.path, value))),
+            }
+        }
+        write
+    }
+
+    /// Finds the properties that already have the values of an active rule whose write was made elsewhere. There is nothing to write.
+    pub(crate) fn adopt(states: &[RuleState], at: usize, rules: &[&'r Rule], desired: &Value) -> Self {
+        let mut holders = Self::of_start(states, at, rules).holders;
+        holders.retain(|(_, property)| lookup(desired, &property.path) == Some(&property.value));
+        Self { values: Vec::new(), holders }
+    }
+
+    /// One property of the rule at `at`, which somebody else has set to the rule's value on its behalf.
+    pub(crate) fn of_held(at: usize, property: &'r RuleProperty) -> Self {
+        Self { values: Vec::new(), holders: vec![(at, property)] }
+    }
+
+    /// Records the holders, once the values are written.
+    pub(crate) fn complete(self, states: &mut [RuleState], version_at: impl Fn(&Path) -> Option<Version>) {
+        for (holder, RuleProperty { path, value, otherwise }) in self.holders {
+            for held in states.iter_mut().filter_map(|state| state.held.as_mut()) {
+                held.retain(|property| property.path != *path);
+            }
+            states[holder].held.get_or_insert_default().push(HeldProperty {
+                path: path.clone(),
+                version: version_at(path),
+                otherwise: otherwise.clone().map(|value| (value,)),
+                value: value.clone(),
+            });
+        }
+    }
+
+    fn of_start(states: &[RuleState], at: usize, rules: &[&'r Rule]) -> Self {
+        let own = rules.iter().filter(|rule| rule.name == states[at].name).flat_map(|rule| &rule.properties);
+        let writers = own.filter_map(|property| writer_of(states, rules, &property.path));
+        let holders: Vec<_> = writers.filter(|(writer, _)| *writer == at).collect();
+        let values = holders.iter().map(|(_, property)| (property.path.clone(), property.value.clone())).collect();
+        Self { values, holders }
+    }
+}
+
+impl RuleState {
+    /// Takes the rule's current revision. A held property gets its new `otherwise`, and keeps the former if the rule now has none for it.
+    pub(crate) fn follow_edit(&mut self, rule: &Rule) {
+        self.revision = rule.revision;
+        for held in self.held.iter_mut().flatten() {
+            if let Some(otherwise) = rule.property(&held.path).and_then(|property| property.otherwise.as_ref()) {
+                held.otherwise = Some((otherwise.clone(),));
+            }
+        }
+    }
+}
+
+/// The first active rule that writes a property: the index of its state, and what it writes.
+fn writer_of<'r>(states: &[RuleState], rules: &[&'r Rule], path: &Path) -> Option<(usize, &'r RuleProperty)> {
+    rules.iter().find_map(|rule| {
+        let property = rule.property(path)?;
+        let at = states.iter().position(|state| state.name == rule.name && state.phase.is_active)?;
+        Some((at, property))
+    })
+}
