@@ -29,8 +29,8 @@ pub(super) fn to_json<'js>(ctx: &Ctx<'js>, output: Value<'js>) -> Result<Result<
         let depth = walk.parents.iter().rposition(|(object, _)| object == parent.as_value()).map_or(0, |at| at + 1);
         walk.parents.truncate(depth);
         if let Some(flaw) = flaw {
-            let keys = walk.parents.iter().map(|(_, key)| key.as_str()).chain([key.as_str()]).skip(1);
-            let path = if depth == 0 { "it".to_owned() } else { keys.collect::<Vec<_>>().join(".") };
+            let keys: Vec<_> = walk.parents.iter().map(|(_, key)| key.as_str()).chain([key.as_str()]).skip(1).collect();
+            let path = if keys.is_empty() { "it".to_owned() } else { keys.join(".") };
             walk.refusal.get_or_insert(format!("{path} is {flaw}"));
             return Ok(Value::new_null(ctx));
         }

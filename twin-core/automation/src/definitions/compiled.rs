@@ -1,5 +1,6 @@
 //! All definitions, parsed for use in turns.
 
+use twin_core::ids::DefinitionName;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
@@ -72,7 +73,8 @@ impl Definitions {
         if swept < self.restored_revision {
             return !agenda.is_empty() || selecting.next().is_some();
         }
-        let is_unchanged = |name| self.rules.iter().any(|rule| rule.name == *name && rule.revision <= swept);
+        let is_unchanged =
+            |name: &DefinitionName| self.rules.iter().any(|rule| rule.name == *name && rule.revision <= swept);
         let is_charted = |number| self.selected_series(twin).any(|series| series.number == number);
         let behaviour = self.behaviours.iter().find(|behaviour| behaviour.selector.selects(twin));
         let has_behaviour_alarm =
