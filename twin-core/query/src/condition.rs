@@ -9,6 +9,7 @@ use crate::list::ValueList;
 use crate::operand::{FieldCache, FieldIndex, Operand};
 use crate::record::FieldSource;
 use crate::truth::{ThreeValuedBool, all, any, compare, not};
+use crate::version::SoftwareVersion;
 
 /// A condition. Its depth is bounded by the parser.
 #[derive(Clone, Debug)]
@@ -17,6 +18,7 @@ pub(crate) enum QueryCondition {
     Any(Vec<QueryCondition>),
     Not(Box<QueryCondition>),
     Compare { left: Operand, comparison: Comparison, right: Operand },
+    CompareVersions { left: Operand, comparison: Comparison, right: Operand },
     In { operand: Operand, list: ValueList },
     IsDefined(FieldIndex),
     Text { operand: Operand, test: StringPredicate, text: String },
@@ -76,6 +78,15 @@ impl QueryCondition {
                     return Ok(None);
                 };
                 Ok(compare(left, right).map(|order| comparison.holds(order)))
+            }
+            Self::CompareVersions { left, comparison, right } => {
+                let (Some(Scalar::Text(left)), Some(Scalar::Text(right))) =
+                    (reading.operand(left)?, reading.operand(right)?)
+                else {
+                    return Ok(None);
+                };
+                let versions = SoftwareVersion::parse(left).zip(SoftwareVersion::parse(right));
+                Ok(versions.map(|(left, right)| comparison.holds(left.compare(right))))
             }
             Self::In { operand, list } => Ok(reading.operand(operand)?.and_then(|value| list.contains(value))),
             Self::IsDefined(slot) => Ok(Some(reading.field(*slot)?.is_some())),

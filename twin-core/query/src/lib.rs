@@ -36,6 +36,7 @@ mod retype;
 mod size;
 mod token;
 pub mod truth;
+mod version;
 
 pub use error::{QueryParseError, QueryResultError};
 pub use field::{AvailabilityField, JobField, QueriedCollection, SectionPart, TwinField};
@@ -47,3 +48,4 @@ pub use reach::ScanScope;
 pub use record::FieldSource;
 pub use retype::retyped_conditions;
 pub use size::{row_bytes, value_bytes};
+pub use version::{compares_versions, text_order_warning};

@@ -70,15 +70,19 @@ impl QueryParser {
 
     fn comparison(&mut self) -> Result<QueryCondition, QueryParseError> {
         if let QueryToken::Name(segments) = self.peek().clone()
-            && matches!(self.tokens.get(self.at + 1).map(|next| &next.token), Some(QueryToken::Symbol("(")))
+            && self.is_call()
+            && !self.is_keyword("VERSION")
         {
             let function = self.function(&segments)?;
             return self.compared_with_boolean(function);
         }
         let position = self.position();
-        let left = self.operand()?;
+        let (left, is_left_version) = self.side()?;
         let is_in = self.is_keyword("IN");
         if is_in || self.is_keyword("NIN") {
+            if is_left_version {
+                return Err(self.wrong("VERSION() cannot be used with a list: use = and OR"));
+            }
             self.at += 1;
             let condition = QueryCondition::In { list: self.list(&left)?, operand: left };
             return Ok(if is_in { condition } else { QueryCondition::Not(Box::new(condition)) });
@@ -89,7 +93,7 @@ impl QueryParser {
         };
         let is_bare = matches!(self.peek(), QueryToken::End | QueryToken::Symbol(")"))
             || ["AND", "OR", "GROUP", "ORDER"].iter().any(|word| self.is_keyword(word));
-        if is_boolean && is_bare {
+        if is_boolean && is_bare && !is_left_version {
             return Ok(QueryCondition::Compare {
                 left,
                 comparison: Comparison::Equal,
@@ -116,7 +120,12 @@ impl QueryParser {
         };
         self.at += 1;
         let right_position = self.position();
-        let right = self.operand()?;
+        let (right, is_right_version) = self.side()?;
+        if is_left_version || is_right_version {
+            self.check_version(&left, position)?;
+            self.check_version(&right, right_position)?;
+            return Ok(QueryCondition::CompareVersions { left, comparison, right });
+        }
         let adapted_left = self.adapted(left.clone(), &right, position)?;
         Ok(QueryCondition::Compare {
             left: adapted_left,
@@ -160,7 +169,7 @@ impl QueryParser {
             "CONTAINS" => Some(StringPredicate::Contains),
             _ => {
                 let why = format!(
-                    "{name} is not supported; conditions can use IS_DEFINED, STARTSWITH, ENDSWITH and CONTAINS"
+                    "{name} is not supported; conditions can use IS_DEFINED, STARTSWITH, ENDSWITH, CONTAINS and VERSION"
                 );
                 return Err(QueryParseError::new(position, why));
             }

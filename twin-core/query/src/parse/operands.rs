@@ -6,10 +6,40 @@ use twin_core::value::Value;
 use super::{QueryParser, is_word};
 use crate::arithmetic::ArithmeticOperator::{self, Add, Divide, Multiply, Remainder, Subtract};
 use crate::error::QueryParseError;
+use crate::field::{SectionPart, TwinField};
 use crate::operand::Operand;
 use crate::token::QueryToken;
+use crate::version::SoftwareVersion;
 
 impl QueryParser {
+    /// Does an opening parenthesis follow the next token?
+    pub(super) fn is_call(&self) -> bool {
+        matches!(self.tokens.get(self.at + 1).map(|next| &next.token), Some(QueryToken::Symbol("(")))
+    }
+
+    /// Parses one side of a comparison. `true`: it is wrapped in `VERSION()`.
+    pub(super) fn side(&mut self) -> Result<(Operand, bool), QueryParseError> {
+        if !self.is_keyword("VERSION") || !self.is_call() {
+            return Ok((self.operand()?, false));
+        }
+        self.at += 2;
+        let operand = self.operand()?;
+        self.expect_symbol(")", "expected ) after the argument of VERSION")?;
+        Ok((operand, true))
+    }
+
+    /// Refuses an operand that cannot be a version. As a number, 1.10 would be 1.1.
+    pub(super) fn check_version(&self, operand: &Operand, position: usize) -> Result<(), QueryParseError> {
+        let is_valid = match operand {
+            Operand::Field(slot) => matches!(self.fields[*slot], TwinField::Section(_, SectionPart::Value(_))),
+            Operand::Literal(value) => value.as_str().and_then(SoftwareVersion::parse).is_some(),
+            Operand::Time(_) | Operand::Arithmetic(..) => false,
+        };
+        let why =
+            "expected a tag, a property such as properties.reported.version, or a version in quotes such as '1.9.0'";
+        if is_valid { Ok(()) } else { Err(QueryParseError::new(position, why)) }
+    }
+
     pub(super) fn operand(&mut self) -> Result<Operand, QueryParseError> {
         self.operations(&[("+", Add), ("-", Subtract)], |parser| {
             parser.operations(&[("*", Multiply), ("/", Divide), ("%", Remainder)], Self::factor)

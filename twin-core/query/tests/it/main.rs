@@ -7,3 +7,4 @@ mod logic;
 mod memory;
 mod parts;
 mod refusals;
+mod versions;

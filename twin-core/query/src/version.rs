@@ -1,0 +1,98 @@
+//! Versions such as `1.10.0`, and conditions that compare them.
+
+use std::cmp::Ordering;
+use std::iter::repeat;
+
+use crate::condition::{Comparison, QueryCondition};
+use crate::field::{SectionPart, TwinField};
+use crate::operand::Operand;
+use crate::question::ParsedQuery;
+
+/// Dotted numbers, with an optional `v` before them, and an optional `-prerelease` and `+build` after them.
+#[derive(Clone, Copy)]
+pub(crate) struct SoftwareVersion<'a> {
+    numbers: &'a str,
+    prerelease: Option<&'a str>,
+}
+
+impl<'a> SoftwareVersion<'a> {
+    /// `None`: the text is not a version.
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
+        let text = text.strip_prefix(['v', 'V']).unwrap_or(text);
+        let text = text.split_once('+').map_or(text, |(version, _build)| version);
+        let (numbers, prerelease) = text.split_once('-').map_or((text, None), |(numbers, rest)| (numbers, Some(rest)));
+        let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+        (numbers.split('.').all(is_number) && prerelease != Some("")).then_some(Self { numbers, prerelease })
+    }
+
+    /// Orders as Semantic Versioning does, except that missing numbers count as 0 and `rc10` follows `rc9`.
+    pub(crate) fn compare(self, other: Self) -> Ordering {
+        let count = self.numbers.split('.').count().max(other.numbers.split('.').count());
+        let numbers = |version: Self| version.numbers.split('.').chain(repeat("0")).take(count).map(sort_key);
+        numbers(self).cmp(numbers(other)).then_with(|| match (self.prerelease, other.prerelease) {
+            (Some(own), Some(other)) => own.split('.').map(sort_key).cmp(other.split('.').map(sort_key)),
+            (own, other) => own.is_none().cmp(&other.is_none()),
+        })
+    }
+}
+
+/// Orders a part by its text, and then by the value of its trailing digits, however many there are.
+fn sort_key(part: &str) -> (&str, usize, &str) {
+    let text = part.trim_end_matches(|character: char| character.is_ascii_digit());
+    let digits = part[text.len()..].trim_start_matches('0');
+    (text, digits.len(), digits)
+}
+
+/// Does a valid condition use `VERSION()`? Storing one needs the cluster feature `version-comparison`.
+pub fn compares_versions(condition: &str) -> bool {
+    any_comparison(condition, |comparison, _| matches!(comparison, QueryCondition::CompareVersions { .. }))
+}
+
+/// Returns a warning if a condition seems to order versions as text. `name` is the member or option that holds the condition.
+pub fn text_order_warning(name: &str, condition: &str) -> Option<String> {
+    any_comparison(condition, orders_versions_as_text).then(|| {
+        format!(
+            "`{name}` seems to compare versions as text, where '1.10.0' is less than '1.9.0'. To compare versions, write \
+             VERSION(properties.reported.version) < '1.9.0'"
+        )
+    })
+}
+
+fn any_comparison(condition: &str, test: fn(&QueryCondition, &[TwinField]) -> bool) -> bool {
+    let Ok(ParsedQuery { condition: Some(condition), fields, .. }) = ParsedQuery::parse_condition(condition) else {
+        return false;
+    };
+    let mut unvisited = vec![&condition];
+    while let Some(condition) = unvisited.pop() {
+        match condition {
+            QueryCondition::All(parts) | QueryCondition::Any(parts) => unvisited.extend(parts),
+            QueryCondition::Not(part) => unvisited.push(part),
+            comparison if test(comparison, &fields) => return true,
+            _ => {}
+        }
+    }
+    false
+}
+
+/// A dotted constant is taken for a version. Any other text, or a second property, only beside a property with a telling name.
+fn orders_versions_as_text(condition: &QueryCondition, fields: &[TwinField]) -> bool {
+    let QueryCondition::Compare { left, comparison, right } = condition else { return false };
+    let suggests_version = |operand: &Operand| match operand {
+        Operand::Literal(value) => {
+            value.as_str().and_then(SoftwareVersion::parse).is_some_and(|version| version.numbers.contains('.'))
+        }
+        Operand::Field(slot) => {
+            let TwinField::Section(_, SectionPart::Value(path)) = &fields[*slot] else { return false };
+            let path = path.to_string().to_lowercase();
+            ["version", "firmware", "/fw"].iter().any(|word| path.contains(word))
+        }
+        Operand::Time(_) | Operand::Arithmetic(..) => false,
+    };
+    let can_be_text = |operand: &Operand| match operand {
+        Operand::Literal(value) => value.as_str().is_some(),
+        operand => matches!(operand, Operand::Field(_)),
+    };
+    !matches!(comparison, Comparison::Equal | Comparison::NotEqual)
+        && [left, right].into_iter().all(can_be_text)
+        && [left, right].into_iter().any(suggests_version)
+}
