@@ -32,6 +32,10 @@ impl ClusterFeature {
     pub const BEHAVIOURS: Self = Self::named("behaviours");
     /// Changes with `prefetch`, `appliedIf` or `failedIf`.
     pub const ROLLOUT_OPTIONS: Self = Self::named("rollout-options");
+    /// Changes with `soak` or `approve`.
+    pub const WAVE_GATES: Self = Self::named("wave-gates");
+    /// Changes and definitions with a condition that uses `VERSION()`.
+    pub const VERSION_COMPARISON: Self = Self::named("version-comparison");
     /// Price lists that find their twins by tags when they start, not when they are sent.
     pub const LIST_KEYS: Self = Self::named("list-keys");
     /// Invitations and accepted serial numbers of boxes.

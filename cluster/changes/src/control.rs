@@ -1,23 +1,18 @@
-//! Steering changes: begin, pause, resume, cancel, revert.
+//! Steering changes: begin, pause, resume, approve, cancel, revert.
 
 use std::sync::atomic::Ordering;
 
 use ring::digest::{SHA256, digest};
 use twin_cluster::FIRST_CELL;
 use twin_consensus::WriteGuard;
-use twin_core::command::{ChangeKind, SectionChange};
 use twin_core::ids::ChangeId;
-use twin_core::limits::{CALL_BYTES_MAX, CHANGE_ID_BYTES_MAX};
-use twin_core::numbers::{Version, WallTime};
-use twin_core::path::Path;
+use twin_core::limits::CHANGE_ID_BYTES_MAX;
+use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
-use twin_core::section::{NoMetadata, PropertyMetadata, Section, Versioned};
-use twin_core::value::Value;
 use twin_storage::ClusterFeature;
 
-use crate::confirmation::ConfirmationRules;
+use crate::checks::{check_plan, required_features};
 use crate::feature::Changes;
-use crate::find::question;
 use crate::limits::{CHANGES_OPEN_MAX, LIST_ABANDONED_AFTER_MS};
 use crate::model::{
     ChangePlan, ChangeRow, ChangeStage, ChangeTargets, PauseReason, RolloutOptions, RolloutWave, WaveAdvanceRule,
@@ -35,12 +30,11 @@ impl Changes {
         self.cell.require(ClusterFeature::CHANGES).await?;
         let now = self.cell.clock().wall();
         check_plan(&plan)?;
-        if plan.needs_payload_text() {
-            self.cell.require(ClusterFeature::JOB_PAYLOADS).await?;
+        if self.change_row(id)?.is_none() {
+            self.check_contents(&plan).await?;
         }
-        if plan.options.is_used() {
-            self.check_prefetch(&plan).await?;
-            self.cell.require(ClusterFeature::ROLLOUT_OPTIONS).await?;
+        for feature in required_features(&plan) {
+            self.cell.require(feature).await?;
         }
         let lead = self.cell.lead()?;
         let writing = WriteGuard::new(lead.clone(), self.state.writing.lock().await)?;
@@ -187,6 +181,22 @@ impl Changes {
         resumed
     }
 
+    /// Lets the next wave start, if the rule still passes the present one. Unlike [`Self::resume`], this never overrides the rule. `wave` is
+    /// the wave that the person has seen pass, from 0 on.
+    ///
+    /// # Errors
+    /// [`ChangeError::NoApprovalPending`], and as [`Self::pause`].
+    pub async fn approve(&self, id: &ChangeId, wave: Option<u32>) -> Result<ChangeView, ChangeError> {
+        let mut is_approved = false;
+        let change = self.update_unless_over(id, |row| {
+            let is_meant = wave.is_none_or(|wave| wave == row.wave);
+            is_approved = row.hold.take_if(|hold| is_meant && *hold == PauseReason::Approval).is_some();
+        });
+        let change = change.await;
+        self.state.resumes.fetch_add(1, Ordering::SeqCst);
+        if change.is_ok() && !is_approved { Err(ChangeError::NoApprovalPending(id.clone())) } else { change }
+    }
+
     /// Ends a change. What it has changed stays so. Done twice it changes nothing.
     ///
     /// # Errors
@@ -285,29 +295,9 @@ fn is_abandoned(row: &ChangeRow, now: WallTime) -> bool {
 }
 
 fn cancel(row: &mut ChangeRow, now: WallTime) {
-    (row.stage, row.hold, row.ended_at) = (ChangeStage::Cancelled, None, now);
-}
-
-/// Refuses a plan whose patches, payload or condition are invalid.
-pub(crate) fn check_plan(plan: &ChangePlan) -> Result<(), Refusal> {
-    check_patches(plan.tags.as_ref(), plan.desired.as_ref())?;
-    plan.call_payload().check_within("method call", CALL_BYTES_MAX)?;
-    if let ChangeTargets::Where(condition) = &plan.targets {
-        question(condition)?;
+    if row.is_at_gate() {
+        // Devices that fell back remain overdue.
+        row.settled_ms = row.plan.rule.settle_ms;
     }
-    ConfirmationRules::parse(&plan.options)?;
-    Ok(())
-}
-
-/// Refuses patches that no twin could take.
-pub(crate) fn check_patches(tags: Option<&Value>, desired: Option<&Value>) -> Result<(), Refusal> {
-    check::<NoMetadata>(tags).and_then(|()| check::<Versioned>(desired))
-}
-
-fn check<S: PropertyMetadata>(patch: Option<&Value>) -> Result<(), Refusal> {
-    let now = WallTime::default();
-    let Some(patch) = patch else { return Ok(()) };
-    let mut section = Section::<S>::new(Version::new(1), now);
-    let ops = section.ops_of(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch.clone()) })?;
-    section.apply(ops, now).map(drop)
+    (row.stage, row.hold, row.ended_at) = (ChangeStage::Cancelled, None, now);
 }

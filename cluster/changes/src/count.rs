@@ -114,7 +114,7 @@ impl Changes {
         let mut counts = ChangeCounts { sites, ..ChangeCounts::default() };
         let asked = by_cell.iter().map(|(cell, shares)| {
             let sites = shares.iter().map(|(site, _)| site.clone()).collect();
-            let task = if row.plan.options.is_used() {
+            let task = if row.plan.options.has_prefetch_or_conditions() {
                 ChangeTask::CountBy { number, sites, options: row.plan.options.clone() }
             } else {
                 ChangeTask::Count { number, sites }
@@ -138,7 +138,7 @@ impl Changes {
                 if tally.overdue > 0 && tally.unconfirmed == 0 {
                     for twin in late.iter_mut().filter(|twin| twin.site == site && twin.reason == UNCONFIRMED) {
                         TwinRolloutState::Rejected.name().clone_into(&mut twin.state);
-                        twin.reason = overdue_reason(row.plan.rule.settle_ms);
+                        twin.reason = overdue_reason(row);
                     }
                 }
                 counts.sites.push((site, share, tally));

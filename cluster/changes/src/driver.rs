@@ -107,7 +107,7 @@ impl ChangeDriver {
             }
             ChangeStage::Prefetching => self.prefetch_wave(id, &row).await,
             ChangeStage::Changing => self.change_wave(id, &row).await,
-            ChangeStage::Settling => self.settle_wave(id, &row).await,
+            ChangeStage::Settling | ChangeStage::Soaking | ChangeStage::Approving => self.settle_wave(id, &row).await,
             ChangeStage::Listing | ChangeStage::Completed | ChangeStage::Cancelled => Ok(ChangeDriverStep::Over),
         }
     }
@@ -117,14 +117,12 @@ impl ChangeDriver {
         let clock = self.changes.cell.clock();
         let begun = clock.monotonic();
         let waited = || row.settled_ms.saturating_add(clock.monotonic().saturating_sub(begun).as_millis() as u64);
-        let is_last = row.is_at_last_wave();
-        // Each call has a timeout of its own, and the wave ends with the last of them.
-        let calls = row.plan.method.is_some();
+        let wait_ms = row.stage_wait_ms();
+        let has_waited = row.settled_ms >= wait_ms;
         let mut refused_before = false;
         loop {
             let counting = clock.monotonic();
-            let is_settled = !calls && row.settled_ms >= row.plan.rule.settle_ms;
-            let (verdict, took) = match self.judge_settling(id, row, is_settled).await {
+            let (verdict, took) = match self.judge_settling(id, row, has_waited).await {
                 Ok(verdict) => (verdict, clock.monotonic().saturating_sub(counting)),
                 Err(refusal) => {
                     if !std::mem::replace(&mut refused_before, true) {
@@ -137,36 +135,33 @@ impl ChangeDriver {
             let is_same = |row: &ChangeRow| row.hold.is_none() && (row.wave, &row.stage) == (is_same.0, &is_same.1);
             match verdict {
                 RolloutDecision::Next => {
+                    let is_gated = self.is_gated(row).await?;
                     let next = |row: &mut ChangeRow| {
                         let goes = is_same(row);
-                        if goes && is_last {
-                            (row.stage, row.ended_at) = (ChangeStage::Completed, now);
-                        } else if goes {
-                            if row.is_overruled {
-                                row.first_watched_wave = row.wave + 1;
-                            }
-                            (row.stage, row.wave, row.settled_ms, row.is_overruled) =
-                                (row.first_stage_of_wave(), row.wave + 1, 0, false);
-                        }
+                        row.pass_wave(is_gated, now);
                         goes
                     };
                     self.changes.update_change(&self.lead, id, Vec::new(), next).await?;
                     return Ok(ChangeDriverStep::Next);
                 }
-                RolloutDecision::Pause(why) => return self.stop_by_rule(id, why, is_same).await,
+                RolloutDecision::Pause(why) => {
+                    let why =
+                        if row.is_at_gate() { format!("after wave {} had passed, {why}", row.wave + 1) } else { why };
+                    return self.stop_by_rule(id, why, is_same).await;
+                }
                 RolloutDecision::Wait => {}
             }
             let looks_at = (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
-            let left = Duration::from_millis(row.plan.rule.settle_ms.saturating_sub(waited()));
-            if !self.changes.cell.pause(if calls || is_settled { looks_at } else { looks_at.min(left) }).await {
+            let left = Duration::from_millis(wait_ms.saturating_sub(waited()));
+            if !self.changes.cell.pause(if has_waited { looks_at } else { looks_at.min(left) }).await {
                 return Ok(ChangeDriverStep::Over);
             }
             if !self.changes.change_row(id)?.is_some_and(|row| is_same(&row)) {
                 return Ok(ChangeDriverStep::Next);
             }
             // A later leader goes on from there. Counts read the end of the time from the row, to tell which devices are overdue.
-            let has_settled = !calls && !is_settled && waited() >= row.plan.rule.settle_ms;
-            if has_settled || clock.monotonic().saturating_sub(begun) >= CHANGE_SETTLED_KEPT {
+            let has_time_ended = !has_waited && waited() >= wait_ms;
+            if has_time_ended || clock.monotonic().saturating_sub(begun) >= CHANGE_SETTLED_KEPT {
                 let kept = |row: &mut ChangeRow| {
                     row.settled_ms = waited();
                     is_same(row)
@@ -177,17 +172,35 @@ impl ChangeDriver {
         }
     }
 
-    /// Counts a wave that has gone out, and decides by the rule. `is_settled`: its devices' time is over.
+    /// Do the change's gates apply behind the present wave? They do not if it, or all later waves, have no twins.
+    async fn is_gated(&self, row: &ChangeRow) -> Result<bool, Refusal> {
+        if !row.plan.options.has_gates() {
+            return Ok(false);
+        }
+        let number = row.number;
+        let shares = self.changes.read_blocking(move |this| this.change_shares(number)).await?;
+        let waves = || shares.iter().map(|(_, share)| share.wave);
+        Ok(waves().any(|wave| wave == row.wave) && waves().any(|wave| wave > row.wave))
+    }
+
+    /// Counts a wave that has gone out, and decides by the rule. `has_waited`: its settle or soak time is over.
     async fn judge_settling(
         &self,
         id: &ChangeId,
         row: &ChangeRow,
-        is_settled: bool,
+        has_waited: bool,
     ) -> Result<RolloutDecision, Refusal> {
+        if row.stage == ChangeStage::Soaking && !has_waited && !row.is_overruled {
+            let next_wave = row.wave + 1;
+            let why = self.halt_reason_of(id, row, row.first_watched_wave..next_wave).await?;
+            return Ok(why.map_or(RolloutDecision::Wait, RolloutDecision::Pause));
+        }
         if let Some(why) = self.halt_reason_of(id, row, row.first_watched_wave..row.wave).await? {
             return Ok(RolloutDecision::Pause(why));
         }
         let (rule, wave) = (&row.plan.rule, self.changes.count_change(id, row, Some(row.wave)).await?.total);
+        // Each call has a timeout of its own, and the wave ends with the last of them.
+        let is_settled = (has_waited || row.is_at_gate()) && row.plan.method.is_none();
         let is_settled = is_settled && (row.is_overruled || !awaits_late_twins(rule, &wave));
         let verdict = if row.wave == 0 && wave.twins() == 0 && row.twins > 0 {
             RolloutDecision::Pause(

@@ -29,8 +29,13 @@ pub struct Changes {
 
 impl Feature for Changes {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::CHANGES;
-    const ADDED_FEATURES: &'static [ClusterFeature] =
-        &[ClusterFeature::LIST_KEYS, ClusterFeature::JOB_PAYLOADS, ClusterFeature::ROLLOUT_OPTIONS];
+    const ADDED_FEATURES: &'static [ClusterFeature] = &[
+        ClusterFeature::LIST_KEYS,
+        ClusterFeature::JOB_PAYLOADS,
+        ClusterFeature::ROLLOUT_OPTIONS,
+        ClusterFeature::WAVE_GATES,
+        ClusterFeature::VERSION_COMPARISON,
+    ];
     const REQUEST_NAME: &'static str = "ChangeTask";
     const REQUEST_TIMEOUT: Duration = CHANGE_TASK_TIMEOUT;
 

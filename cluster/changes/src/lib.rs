@@ -5,7 +5,8 @@
 //! site's twins, patches the twins and counts the outcomes.
 //!
 //! - `model` has the rows and the pure rules, and `stored` reads and writes the rows;
-//! - `control` starts, pauses, resumes, cancels and reverts a change, `list` receives its list, and `preview` does a dry run;
+//! - `checks` refuses invalid plans and patches;
+//! - `control` starts, pauses, resumes, approves, cancels and reverts a change, `list` receives its list, and `preview` does a dry run;
 //! - `driver` advances one change through its stages: `schedule`, `gather`, `prefetch`, `wave`, and finally `retention`;
 //! - `tasks` are the driver's requests to cells: `find`, `apply` or `calls` (within `call_slots`), `site_counts` (with `confirmation`) and `outcomes`;
 //! - `count` sums and caches the cells' counts;
@@ -20,6 +21,7 @@
 mod apply;
 mod call_slots;
 mod calls;
+mod checks;
 mod confirmation;
 mod control;
 mod count;

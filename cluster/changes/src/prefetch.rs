@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use twin_content::Contents;
 use twin_content_delivery::{ContentDelivery, PrefetchProgress};
 use twin_core::content::ContentId;
 use twin_core::ids::{ChangeId, SiteId};
@@ -17,7 +16,7 @@ use twin_core::refusal::Refusal;
 
 use crate::driver::{ChangeDriver, ChangeDriverStep};
 use crate::feature::Changes;
-use crate::limits::{CHANGE_LOOK_INTERVAL, CHANGE_PREFETCH_CONTENTS_MAX, CHANGE_SETTLED_KEPT};
+use crate::limits::{CHANGE_LOOK_INTERVAL, CHANGE_SETTLED_KEPT};
 use crate::model::{ChangePlan, ChangeRow, ChangeStage, assign};
 use crate::tasks::{ChangeTask, ChangeTaskDone};
 
@@ -48,29 +47,6 @@ impl Changes {
     /// The latest progress of each site that this node has asked to prefetch for a change.
     pub fn prefetched(&self, id: &ChangeId) -> BTreeMap<SiteId, SitePrefetch> {
         self.state.prefetched.lock().get(id).cloned().unwrap_or_default()
-    }
-
-    /// Refuses a prefetch of no content, of too many, or of one that was not uploaded.
-    pub(crate) async fn check_prefetch(&self, plan: &ChangePlan) -> Result<(), Refusal> {
-        if plan.options.prefetch_ms.is_none() {
-            return Ok(());
-        }
-        let contents = plan.contents();
-        if !(1..=CHANGE_PREFETCH_CONTENTS_MAX).contains(&contents.len()) {
-            let message = format!(
-                "`prefetch` needs 1 to {CHANGE_PREFETCH_CONTENTS_MAX} content references (content/SHA256) in `desired`, but it has {}",
-                contents.len()
-            );
-            return Err(Refusal::Invalid { message });
-        }
-        let store = self.cell.feature::<Contents>();
-        for content in contents {
-            if store.confirmed_info(content).await?.is_none() {
-                let message = format!("cannot prefetch content/{content}: upload it first, with `twinctl content put`");
-                return Err(Refusal::Invalid { message });
-            }
-        }
-        Ok(())
     }
 
     /// Returns the progress of the sites whose cells answered, and whether all did.

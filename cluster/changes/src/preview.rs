@@ -16,7 +16,7 @@ use twin_storage::Family;
 use twin_storage::families::twin_head;
 
 use crate::RolloutWave;
-use crate::control::check_plan;
+use crate::checks::check_plan;
 use crate::feature::Changes;
 use crate::limits::{PREVIEW_EXAMPLES_MAX, PREVIEW_LOADED_TWINS};
 use crate::list::TwinLocation;
@@ -128,6 +128,9 @@ impl Changes {
     /// The plan is invalid or has a list; or a site moved meanwhile, so that a retry is needed.
     pub async fn preview(&self, plan: &ChangePlan) -> Result<ChangePreview, Refusal> {
         check_plan(plan)?;
+        if plan.desired.is_some() {
+            self.check_contents(plan).await?;
+        }
         let mut preview = self.preview_in_all_cells(plan).await?;
         self.check_wave_sites(&plan.waves)?;
         if let ChangeTargets::Where(condition) = &plan.targets

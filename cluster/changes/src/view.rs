@@ -5,6 +5,7 @@ use twin_cluster::FeatureError;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
+use twin_storage::ClusterFeature;
 
 use crate::limits::CHANGES_OPEN_MAX;
 use crate::model::{ChangePlan, ChangeRow, ChangeStage, ChangeTargets, ChangeTwinCounts, PauseReason, SiteChangeShare};
@@ -28,6 +29,8 @@ pub struct ChangeView {
     pub wave: u32,
     /// The present wave waits for its gateways to fetch the content.
     pub is_prefetching: bool,
+    /// The present wave has passed, and waits for its soak time.
+    pub is_soaking: bool,
     /// When it was asked for.
     pub made_at: WallTime,
     /// When the first twin was changed; `None`: none was.
@@ -87,7 +90,11 @@ impl ChangeView {
             ChangeStage::Listing => ChangeState::Listing,
             ChangeStage::Gathering(_) if is_scheduled => ChangeState::Scheduled,
             ChangeStage::Gathering(_) => ChangeState::Preparing,
-            ChangeStage::Prefetching | ChangeStage::Changing | ChangeStage::Settling => ChangeState::Running,
+            ChangeStage::Prefetching
+            | ChangeStage::Changing
+            | ChangeStage::Settling
+            | ChangeStage::Soaking
+            | ChangeStage::Approving => ChangeState::Running,
         };
         let some = |at: WallTime| Some(at).filter(|at| *at != WallTime::default());
         Self {
@@ -99,6 +106,7 @@ impl ChangeView {
             twins: row.twins,
             wave: row.wave,
             is_prefetching: state == ChangeState::Running && row.stage == ChangeStage::Prefetching,
+            is_soaking: state == ChangeState::Running && row.stage == ChangeStage::Soaking,
             made_at: row.made_at,
             begun_at: some(row.begun_at),
             ended_at: some(row.ended_at),
@@ -152,6 +160,9 @@ pub enum ChangeError {
     /// The change has ended.
     #[error("change {0} has already ended: start a new change")]
     Over(ChangeId),
+    /// The change does not wait for approval, or does so behind another wave.
+    #[error("change {0} is not waiting for this approval: check its state with `twinctl change show {0}`")]
+    NoApprovalPending(ChangeId),
     /// Only the counts of the change are left.
     #[error("change {0} cannot be reverted: it was archived, and only its counts are retained")]
     PutAway(ChangeId),
@@ -164,13 +175,19 @@ pub enum ChangeError {
     /// A node would not go on with it.
     #[error("node {0} runs a release that does not support bulk changes: upgrade it first")]
     NodesTooOld(String),
+    /// A node would ignore one of the change's options, or fail on it.
+    #[error(transparent)]
+    OptionUnsupported(FeatureError),
 }
 
 impl From<FeatureError> for ChangeError {
     fn from(error: FeatureError) -> Self {
         match error {
             FeatureError::Refusal(refusal) => Self::Refusal(refusal),
-            FeatureError::NodesTooOld { node, .. } => Self::NodesTooOld(node),
+            FeatureError::NodesTooOld { node, feature } if feature == ClusterFeature::CHANGES.name() => {
+                Self::NodesTooOld(node)
+            }
+            too_old @ FeatureError::NodesTooOld { .. } => Self::OptionUnsupported(too_old),
         }
     }
 }

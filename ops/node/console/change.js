@@ -4,6 +4,7 @@ import { asked, confirm, count, counted, facts, h, link, many, mark, meter, noti
 import { keys, properties } from './progress.js';
 import { timelineSection } from './timeline.js';
 import { devicesOf, loadTitles, storeLink } from './trouble.js';
+import { namesContent } from './wave-gates.js';
 
 const STORES_SHOWN = 12;
 const LATE_SHOWN = 12;
@@ -29,9 +30,11 @@ const groups = new Map([
 ]);
 
 /** What each state means for who waits. @type {Record<string, string>} */
-export const states = {
+const states = {
   listing: 'Waiting for list upload', scheduled: 'Scheduled', preparing: 'Selecting devices', running: 'Running', paused: 'Paused', completed: 'Completed', cancelled: 'Cancelled',
 };
+/** @param {Change} change */
+export const stateOf = change => change.awaitingApproval ? 'Waiting for approval' : states[change.state];
 const isOver = (/** @type {import('./types.d.ts').Change} */ change) => change.state === 'completed' || change.state === 'cancelled';
 
 /** Devices that have it, or something newer; and all that are still there. @param {import('./types.d.ts').ChangeCounts} counts */
@@ -61,9 +64,9 @@ export const change = {
       : all ? [method ? [method.name, ' succeeded'] : counts.superseded ? 'Applied or superseded' : 'Applied', ` on ${percent(done, all)} of ${many(all, 'device')}`] : 'This change has no devices';
     return [
       h('h1', heading, data.begunAt && open.length > 0 && `; ${many(open.length, 'store')} remaining`),
-      h('div', { class: 'row' }, h('p', { class: 'lead' }, h('strong', states[data.state]), ` · ${id} by ${data.by}`, waves.length > 1 && ` · wave ${Math.min(data.wave, waves.length)} of ${waves.length}`,
-        data.prefetching && ' · prefetching', data.reverts && [' · reverts ', link(to('change', data.reverts), data.reverts)]), h('div', buttons(data, again))),
-      data.why && h('div', { class: 'reason' }, mark('refused'), h('p', data.why)),
+      h('div', { class: 'row' }, h('p', { class: 'lead' }, h('strong', stateOf(data)), ` · ${id} by ${data.by}`, waves.length > 1 && ` · wave ${Math.min(data.wave, waves.length)} of ${waves.length}`,
+        data.prefetching && ' · prefetching', data.soaking && ' · soaking', data.reverts && [' · reverts ', link(to('change', data.reverts), data.reverts)]), h('div', buttons(data, again))),
+      data.why && h('div', { class: 'reason' }, mark(data.awaitingApproval ? 'late' : 'refused'), h('p', data.why)),
       data.begunAt && meter([['applied', counts.applied + counts.superseded], ['rejected', counts.rejected], ['failed', counts.failed ?? 0], ['unknown', counts.unknown ?? 0], ['delivered', counts.delivered], ['pending', counts.pending], ['waiting', counts.waiting]]),
       h('div', { class: 'split' },
         h('div',
@@ -131,7 +134,7 @@ function questionFor({ id, where, desired = {}, tags = {}, method, appliedIf, fa
   if (only === 'all' || only === 'waiting' && counts.waiting === twins) return address();
   if (method) return sum(counts, only) === twins ? address() : '';
   // Such a change does not count by convergence, which is all that these queries ask for.
-  if (appliedIf || failedIf || /content\/[0-9a-f]{64}/i.test(JSON.stringify(desired))) return '';
+  if (appliedIf || failedIf || namesContent(desired)) return '';
   const values = [...comparisons('properties.desired', desired), ...comparisons('tags', tags)], pointers = [...properties(desired).keys()];
   if (values.some(one => !one.literal)) return '';
   const any = (/** @type {string[]} */ terms) => terms.length === 1 ? terms[0] : `(${terms.join(' OR ')})`;
@@ -180,7 +183,7 @@ function list(change, only, says, site) {
 }
 
 /** @param {import('./types.d.ts').Change} change @returns {import('./types.d.ts').Child[][]} */
-const given = ({ desired = {}, tags = {}, where, method, appliedIf, failedIf }) => [
+const given = ({ desired = {}, tags = {}, where, method, appliedIf, failedIf, soak, approve }) => [
   ...(method ? [['Method', h('code', method.name)], ['Timeout', `${method.timeoutSeconds} s`]] : []),
   ...(method?.payload === undefined ? [] : [['Payload', h('code', JSON.stringify(method.payload))]]),
   ...[...properties(desired)].map(([pointer, value]) => [pointer.slice(1), h('code', JSON.stringify(value))]),
@@ -188,6 +191,8 @@ const given = ({ desired = {}, tags = {}, where, method, appliedIf, failedIf }) 
   ...(where ? [['Condition', h('code', where)]] : []),
   ...(appliedIf ? [['Applied if', h('code', appliedIf)]] : []),
   ...(failedIf ? [['Failed if', h('code', failedIf)]] : []),
+  ...(soak ? [['Soak time', soak.replace(/[PT]/g, '').replace(/[DHMS]/g, unit => ` ${unit === 'M' ? 'min' : unit.toLowerCase()} `).trim()]] : []),
+  ...(approve ? [['Approval', 'Required between waves']] : []),
 ];
 
 /** What can be done with it now. @param {import('./types.d.ts').Change} change @param {() => void} again */
@@ -205,12 +210,15 @@ function buttons(change, again) {
     }
     again();
   };
+  const upcoming = next ? `Next: ${many(next.twins, 'device')} in ${many(next.sites, 'store')} (wave ${next.wave}).` : 'No devices are waiting.';
+  const isHalted = change.state === 'paused' && !change.awaitingApproval;
   return [
+    change.awaitingApproval && h('button', { class: 'main', onclick: () => confirm(`Approve the next wave of ${id}?`, [upcoming, 'The current wave is checked once more before the next one starts.'],
+      'Approve wave', () => act(`approve?wave=${change.wave}`, 'Approved.')) }, 'Approve'),
     !over && change.state !== 'paused' && h('button', { onclick: () => act('pause', 'Paused. Devices that already received the change keep it.') }, 'Pause'),
-    change.state === 'paused' && h('button', { onclick: () => confirm(`Resume ${id}?`, [`Reason for the pause: ${change.why}.`,
-      next ? `Next: ${many(next.twins, 'device')} in ${many(next.sites, 'store')} (wave ${next.wave}).` : 'No devices are waiting.'], 'Resume change', () => act('resume', 'Resumed.')) }, 'Resume'),
+    isHalted && h('button', { onclick: () => confirm(`Resume ${id}?`, [`Reason for the pause: ${change.why}.`, upcoming], 'Resume change', () => act('resume', 'Resumed.')) }, 'Resume'),
     !over && h('button', { onclick: () => confirm(`Cancel ${id}?`, ['Devices that already received the change keep it, and no others receive it. A cancelled change cannot be resumed.'], 'Cancel change', () => act('cancel', 'Cancelled.')) }, 'Cancel'),
-    change.begunAt && !change.reverts && !change.method && h('button', { class: change.state === 'paused' && 'main', onclick: () => confirm(`Revert ${id}?`, [
+    change.begunAt && !change.reverts && !change.method && h('button', { class: isHalted && 'main', onclick: () => confirm(`Revert ${id}?`, [
       `This restores the previous values${counts.superseded ? `, except on ${many(counts.superseded, 'device')} with newer values` : ''}.`,
       ...change.withoutPrevious ? [`${many(change.withoutPrevious, 'device')} had no earlier content file to revert to. The property is removed, and the devices keep their current file.`] : [],
       'The revert runs as a new change, which you can monitor and pause.'], 'Revert change', () => act('revert', `Reverting ${id}.`)) }, 'Revert'),

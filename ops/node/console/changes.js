@@ -1,11 +1,12 @@
 // All changes of many devices, and a new one.
 import { Refusal, ask, get, may } from './node.js';
 import { bySite } from './ask.js';
-import { states } from './change.js';
+import { stateOf } from './change.js';
 import { counted, enable, h, link, many, notice, percent, section, setText, table, to, when } from './parts.js';
 import { previewParts } from './preview.js';
 import { priceListForm } from './price-list.js';
 import { fault } from './rules.js';
+import { namesContent, waveGates } from './wave-gates.js';
 
 /** A change in waves goes on where so many of the connected devices have it, and stops where more refuse it. */
 const APPLIED_PERCENT = 98, REJECTED_PERCENT = 2;
@@ -20,7 +21,7 @@ export const changes = {
     const open = all.filter(one => !one.endedAt);
     return [h('h1', open.length ? `${many(open.length, 'change')} in progress` : all.length ? 'No changes in progress' : 'No changes yet'), h('div', { class: 'split' },
       section('Latest first', all.length ? table('Changes', [['Change'], ['State'], ['Devices', 'n'], ['Created', 'n wide']], all.map(one =>
-        [[link(to('change', one.id), one.id), h('small', `by ${one.by}`)], [states[one.state], one.counts && one.twins > 0 && h('small', `${percent(one.counts.applied, one.twins)} applied`)], counted(one.twins, `${to('change', one.id)}?only=all`), when(one.madeAt)]))
+        [[link(to('change', one.id), one.id), h('small', `by ${one.by}`)], [stateOf(one), one.counts && one.twins > 0 && h('small', `${percent(one.counts.applied, one.twins)} applied`)], counted(one.twins, `${to('change', one.id)}?only=all`), when(one.madeAt)]))
         : notice('What is a change?', 'A change rolls out a price, template or setting to many devices, in waves of stores. It pauses automatically if devices reject it.')),
       may('steer') && h('div', section('New change from a query', beginning(query.get('where') ?? '')), section('New change from a price list', priceListForm(RULE))))];
   },
@@ -33,6 +34,7 @@ function beginning(where) {
   const patch = h('input', { id: 'set', required: true, spellcheck: 'false', autocomplete: 'off', placeholder: '{"price": 2.49}' });
   const id = h('input', { id: 'change-id', required: true, spellcheck: 'false', autocomplete: 'off', maxlength: 64, pattern: '[A-Za-z0-9._\\-]+', placeholder: 'prices-1223', title: 'Letters, digits, dots, dashes and underscores' });
   const pace = h('select', { id: 'pace' }, h('option', { value: 'waves' }, 'In waves: one store, then 10 %, then all'), h('option', { value: 'all' }, 'All at once'));
+  const gates = waveGates('change', pace);
   const look = h('button', 'Preview'), begin = h('button', { class: 'main', hidden: true }, 'Start change');
   let plan = {};
   const back = () => {
@@ -50,13 +52,15 @@ function beginning(where) {
         const sites = await bySite(condition.value);
         // The pilot is the store with the fewest connected devices: it answers, and little can go wrong there.
         const first = (await bySite(`(${condition.value}) AND connectionState = 'Connected'`)).at(-1)?.site ?? sites.at(-1)?.site;
+        const desired = JSON.parse(patch.value);
+        const hasWaves = pace.value === 'waves' && sites.length > 1;
         plan = {
-          id: id.value, where: condition.value, desired: JSON.parse(patch.value),
-          ...pace.value === 'waves' && sites.length > 1 && { waves: [{ sites: [first] }, { percent: 10 }, { percent: 100 }], ...RULE },
+          id: id.value, where: condition.value, desired,
+          ...hasWaves && { waves: [{ sites: [first] }, { percent: 10 }, { percent: 100 }], ...RULE, ...gates.members(namesContent(desired)) },
         };
         const preview = await ask('POST', '/changes:preview', plan, PREVIEW_TIMEOUT_MS);
         begin.hidden = !preview.twins;
-        return found.replaceChildren(h('div', previewParts(preview)));
+        return found.replaceChildren(h('div', previewParts(preview), hasWaves && gates.summary(namesContent(desired))));
       }
       await ask('POST', '/changes', plan);
       location.hash = to('change', id.value);
@@ -69,6 +73,6 @@ function beginning(where) {
   };
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: back },
     h('label', { for: 'where' }, 'Devices (query condition)'), condition, h('label', { for: 'set' }, 'Desired properties (JSON)'), patch, h('label', { for: 'change-id' }, 'Name'), id,
-    h('label', { for: 'pace' }, 'Rollout'), pace, wrong, found, h('div', { class: 'buttons' }, look, begin),
+    h('label', { for: 'pace' }, 'Rollout'), pace, gates.fields, wrong, found, h('div', { class: 'buttons' }, look, begin),
     h('p', { class: 'soft' }, `The next wave starts once ${APPLIED_PERCENT} % of the online devices have applied the change. The rollout pauses if more than ${REJECTED_PERCENT} % reject it.`));
 }

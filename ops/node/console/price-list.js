@@ -2,6 +2,7 @@
 import { Refusal, ask, path } from './node.js';
 import { h, many, setText, table, to } from './parts.js';
 import { previewParts } from './preview.js';
+import { waveGates } from './wave-gates.js';
 
 const FILE_MIB_MAX = 128;
 const FAULTS_SHOWN = 10;
@@ -18,6 +19,8 @@ export function priceListForm(rule) {
   const pilot = h('input', { id: 'list-pilot', spellcheck: 'false', autocomplete: 'off', placeholder: 'Default: the first store by id' });
   const waves = () => [pilot.value.trim() ? { sites: [pilot.value.trim()] } : { percent: 0.01 }, { percent: 10 }, { percent: 100 }];
   pace.addEventListener('change', () => { pilot.disabled = pace.value !== 'waves'; });
+  const gates = waveGates('list', pace);
+  let hasContent = false;
   const options = h('textarea', { id: 'list-options', rows: 2, spellcheck: 'false', placeholder: 'column Notes=ignore\nremoveMarker DELETE' });
   const look = h('button', 'Preview list'), begin = h('button', { class: 'main', hidden: true });
   /** The bytes that were previewed, and the number of their faulty lines. */
@@ -56,13 +59,14 @@ export function priceListForm(rule) {
     const columns = report.columns.map(({ header, role, property, type }) => [header, role === 'key' ? `selects devices by ${property}` : property ?? role, type]);
     const warnings = report.columns.filter(column => column.typeFrom === 'cells').map(({ property }) =>
       h('p', { class: 'wrong' }, `${property} is a new property, which none of these devices has. Check the column's header.`));
-    found.replaceChildren(h('div', columns.length > 0 && [table('Columns', [['Column'], ['Used as'], ['Type']], columns), warnings, previewParts(report.preview)], faults(report)));
+    hasContent = Boolean(report.namesContent);
+    found.replaceChildren(h('div', columns.length > 0 && [table('Columns', [['Column'], ['Used as'], ['Type']], columns), warnings, previewParts(report.preview), pace.value === 'waves' && gates.summary(hasContent)], faults(report)));
     skipped = report.refused;
     begin.textContent = skipped ? 'Start without these lines' : 'Start rollout';
     begin.hidden = !report.preview.twins;
   };
   const send = async () => {
-    await ask('POST', '/changes', { id: id.value, list: true, ...pace.value === 'waves' && { waves: waves(), ...rule } });
+    await ask('POST', '/changes', { id: id.value, list: true, ...pace.value === 'waves' && { waves: waves(), ...rule, ...gates.members(hasContent) } });
     /** @type {ListReport} */
     const report = await ask('PUT', path`/changes/${id.value}/list` + query(), content, UPLOAD_TIMEOUT_MS);
     if (report.problems.length || report.refused > skipped) return found.replaceChildren(h('div', h('p', 'Devices have changed since the preview. Nothing was started.'), faults(report)));
@@ -88,7 +92,7 @@ export function priceListForm(rule) {
   };
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: back },
     h('label', { for: 'list' }, 'File (CSV or xlsx)'), file, h('label', { for: 'list-id' }, 'Name'), id, h('label', { for: 'list-pace' }, 'Rollout'), pace,
-    h('label', { for: 'list-pilot' }, 'Id of the pilot store'), pilot,
+    h('label', { for: 'list-pilot' }, 'Id of the pilot store'), pilot, gates.fields,
     h('label', { for: 'list-options' }, 'Options, one per line'), options, wrong, found, h('div', { class: 'buttons' }, look, begin),
     h('p', { id: 'columns', class: 'soft' }, 'Select devices with an ', h('code', 'id'), ' column, or with ', h('code', 'site'), ' and tag columns such as ', h('code', 'tags.sku'), '. Other columns, such as ', h('code', 'price'), ', set desired properties.'));
 }

@@ -87,6 +87,7 @@ export type Change = {
   begunAt: string | null; endedAt: string | null; wave: number; waves: unknown[]; twins: number; counts: ChangeCounts;
   method?: { name: string; payload?: unknown; timeoutSeconds: number };
   prefetch?: string; prefetching?: boolean; prefetched?: { site: string; complete: number; gateways: number }[];
+  soak?: string; soaking?: boolean; approve?: boolean; awaitingApproval?: boolean;
   appliedIf?: string; failedIf?: string; withoutPrevious?: number;
   timeline?: ChangeSample[]; nextWave?: { wave: number; twins: number; sites: number };
   sites?: { site: string; wave: number; twins: number; counts: ChangeCounts }[];
@@ -96,10 +97,11 @@ export type Change = {
 type PreviewedTwin = { deviceId: string } & Record<'tags' | 'desired', { before: Section; patch: Section } | null>;
 export type ChangePreview = {
   twins: number; sites: number; waves: { twins: number; sites: number }[]; unchanged: number; refused: number; refusals: { deviceId: string; reason: string }[];
-  examples: PreviewedTwin[]; largest: PreviewedTwin[]; suggestion: { where: string; twins: number } | null;
+  examples: PreviewedTwin[]; largest: PreviewedTwin[]; suggestion: { where: string; twins: number } | null; warnings?: string[];
 };
 type ListProblem = { line: number | null; column: string | null; detail: string; options: { name: string; value: string }[] };
 export type ListReport = {
+  namesContent?: boolean;
   problems: ListProblem[]; refused: number; faults: ListProblem[]; columns: { header: string; role: string; property: string | null; type: string | null; typeFrom: string | null }[];
 };
 

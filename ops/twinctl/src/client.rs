@@ -41,6 +41,14 @@ pub(crate) struct SuccessResponse {
 }
 
 impl SuccessResponse {
+    /// Prints the member `warnings` of a preview to standard error.
+    pub(crate) fn print_warnings(&self) {
+        let body: serde_json::Value = self.read().unwrap_or_default();
+        for warning in body["warnings"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str) {
+            eprintln!("warning: {}", crate::table::printable(warning));
+        }
+    }
+
     /// The body, read as a `T`.
     pub(crate) fn read<T: serde::de::DeserializeOwned>(&self) -> Result<T, CommandError> {
         serde_json::from_str(&self.body).map_err(|error| self.not_understood(error.to_string()))

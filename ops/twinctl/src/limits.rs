@@ -122,6 +122,8 @@ pub(crate) const KEYS_REFUSED_MIN: u64 = 100;
 /// See [`KEYS_REFUSED_MIN`].
 pub(crate) const KEYS_REFUSED_WITHIN_S: i64 = 3600;
 
+/// Soak time of content in several waves, in seconds, unless `--settle` is shorter: a watchdog usually reverts a bad image within minutes.
+pub(crate) const CHANGE_SOAK_DEFAULT_S: u64 = 10 * 60;
 /// Interval at which a change's progress is polled; the node checks it as often.
 pub(crate) const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause between looks at whether a cell is recovered.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use twin_cluster::FeatureError;
 use twin_cluster::rows::encode;
 use twin_cluster::rows::unreadable;
+use twin_core::content::names_in_value;
 use twin_core::fleet_change::FleetChangeAction;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
@@ -22,7 +23,7 @@ use twin_storage::{ClusterFeature, Family, RowChange};
 use super::routing::site_is_moving;
 use super::upload::check_twin_count;
 use super::{ChangeList, TwinLocation};
-use crate::control::check_patches;
+use crate::checks::{check_patches, not_uploaded};
 use crate::limits::LIST_PART_TWINS;
 use crate::tasks::{ChangeTask, ChangeTaskDone};
 use crate::{ChangePreview, Changes};
@@ -39,6 +40,8 @@ pub struct ListReport {
     pub columns: Vec<ColumnReading>,
     /// The selected twins of each site, those of faulty lines included.
     pub sites: BTreeMap<SiteId, u64>,
+    /// Whether a line names content.
+    pub names_content: bool,
 }
 
 impl From<ListProblem> for ListReport {
@@ -198,9 +201,19 @@ impl Changes {
             Err(problems) => (Vec::new(), problems),
         };
         let (mut faults, mut is_valid, mut twins) = (list.faults().clone(), Vec::new(), 0);
+        let mut names_content = false;
         for row in (0..list.row_count()).filter(|_| problems.is_empty()) {
-            let converted = list.patches(row, &columns).and_then(|RowPatches { tags, desired }| {
-                check_patches(tags.as_ref(), desired.as_ref())
+            let patches = list.patches(row, &columns);
+            let desired = patches.as_ref().ok().and_then(|patches| patches.desired.as_ref());
+            let with_content = desired.filter(|desired| !names_in_value(desired).is_empty());
+            names_content |= with_content.is_some();
+            let missing = self.missing_content(with_content)?;
+            let converted = patches.and_then(|RowPatches { tags, desired }| {
+                missing
+                    .map_or_else(
+                        || check_patches(tags.as_ref(), desired.as_ref()),
+                        |content| Err(not_uploaded(content)),
+                    )
                     .map_err(|refusal| ListProblem::new(refusal.code(), refusal.to_string()))
             });
             is_valid.push(converted.is_ok());
@@ -217,7 +230,12 @@ impl Changes {
             let id = list.key(row).next().filter(|_| list.keys().is_none());
             faults.add(id.into_iter().fold(fault, ListProblem::of_twin).at_line(list.line(row)));
         }
-        Ok(CheckedList { list, report: ListReport { problems, faults, columns, sites }, is_valid, twins })
+        Ok(CheckedList {
+            list,
+            report: ListReport { problems, faults, columns, sites, names_content },
+            is_valid,
+            twins,
+        })
     }
 
     /// The ids of all sites, which are the keys of their rows in the registry. Blocks.

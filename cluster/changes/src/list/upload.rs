@@ -23,7 +23,7 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family, twin_head};
 
 use super::TwinLocation;
-use crate::control::check_patches;
+use crate::checks::{check_patches, not_uploaded};
 use crate::feature::Changes;
 use crate::limits::{CHANGE_TWINS_MAX, LIST_SWEEP_WAIT};
 use crate::model::{ChangeStage, ChangeTwinRow};
@@ -117,8 +117,12 @@ impl ChangeList {
     ///
     /// # Errors
     /// [`Refusal::Unavailable`] where another node leads: the list has to come anew.
-    pub async fn add(&mut self, part: Vec<ListedTwin>) -> Result<Vec<Result<(), ListFault>>, ChangeError> {
+    pub async fn add(&mut self, mut part: Vec<ListedTwin>) -> Result<Vec<Result<(), ListFault>>, ChangeError> {
         check_twin_count(self.twins + part.len() as u64)?;
+        let missing = part.iter().map(|listed| self.changes.missing_content(listed.desired.as_ref()));
+        let missing = missing.collect::<Result<Vec<_>, _>>()?;
+        part =
+            part.into_iter().zip(&missing).filter(|(_, content)| content.is_none()).map(|(listed, _)| listed).collect();
         let number = self.number;
         let outcomes = self.changes.ask_cells_of(
             &part,
@@ -126,7 +130,12 @@ impl ChangeList {
             |twins| ChangeTask::List { number, twins },
             listed_outcomes,
         );
-        let outcomes = outcomes.await?;
+        let mut answered = outcomes.await?.into_iter();
+        let outcome = |missing: Option<_>| match missing {
+            Some(content) => Some(Err(ListFault::Refused(not_uploaded(content)))),
+            None => answered.next(),
+        };
+        let outcomes: Vec<_> = missing.into_iter().filter_map(outcome).collect();
         self.twins += outcomes.iter().filter(|outcome| outcome.is_ok()).count() as u64;
         Ok(outcomes)
     }

@@ -4,14 +4,18 @@
 
 use twin_core::convergence::Convergence;
 
+use super::rows::ChangeRow;
 use super::tally::TwinRolloutState;
 
 /// The reason shown for a delivered twin that only a report can confirm.
 pub(crate) const UNCONFIRMED: &str = "waiting for the device's report";
 
 /// The reason shown for such a twin once its time is over.
-pub(crate) fn overdue_reason(settle_ms: u64) -> String {
-    format!("not confirmed within {} s", settle_ms / 1000)
+pub(crate) fn overdue_reason(row: &ChangeRow) -> String {
+    if row.is_at_gate() {
+        return "not confirmed, or no longer confirmed by the device's report".to_owned();
+    }
+    format!("not confirmed within {} s", row.plan.rule.settle_ms / 1000)
 }
 
 /// The known state of one twin that a change has patched.
@@ -64,7 +68,7 @@ impl TwinEvidence {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{ChangeRow, ChangeStage};
+    use crate::model::ChangeStage;
 
     #[test]
     fn only_a_report_confirms_content_and_any_failure_outweighs_it() {
@@ -101,6 +105,8 @@ mod tests {
         assert_eq!(overdue(ChangeStage::Changing, 10), [true, false, false]);
         assert_eq!(overdue(ChangeStage::Settling, 9), [true, false, false]);
         assert_eq!(overdue(ChangeStage::Settling, 10), [true, true, false]);
+        assert_eq!(overdue(ChangeStage::Soaking, 0), [true, true, false]);
+        assert_eq!(overdue(ChangeStage::Approving, 0), [true, true, false]);
         assert_eq!(overdue(ChangeStage::Cancelled, 9), [true, false, false]);
         assert_eq!(overdue(ChangeStage::Completed, 0), [true, true, true]);
     }

@@ -4,9 +4,11 @@
 //! - [`waves`] decides which site is in which wave;
 //! - [`evidence`] decides whether a twin counts as applied, and [`overdue`] how many have had their time;
 //! - [`tally`] counts twins, and [`rule`] decides by that whether the next wave begins;
+//! - [`gates`] holds a wave that has passed, for its soak time and for approval;
 //! - [`timeline`] keeps some counts for a picture over time.
 
 mod evidence;
+mod gates;
 mod overdue;
 mod plan;
 mod rows;

@@ -37,7 +37,7 @@ record! {
 }
 
 record! {
-    /// Options for rolling out firmware and other content. Any of them needs the cluster feature `rollout-options`.
+    /// Options for rolling out firmware and other content.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct RolloutOptions {
         /// Longest wait for a wave's gateways to fetch the contents that `desired` names, in milliseconds. `None`: no prefetch.
@@ -46,13 +46,22 @@ record! {
         pub applied_if: Option<String> = None,
         /// A twin counts as rejected while this condition holds.
         pub failed_if: Option<String> = None,
+        /// Time for which a wave that has passed waits before it is judged again, in milliseconds.
+        pub soak_ms: u64 = 0,
+        /// Each wave after the first starts only once a person has approved it.
+        pub needs_approval: bool = false,
     }
 }
 
 impl RolloutOptions {
-    /// Is any option set?
-    pub fn is_used(&self) -> bool {
-        *self != Self::default()
+    /// Is an option set that needs the cluster feature `rollout-options`?
+    pub fn has_prefetch_or_conditions(&self) -> bool {
+        self.prefetch_ms.is_some() || self.applied_if.is_some() || self.failed_if.is_some()
+    }
+
+    /// Is an option set that needs the cluster feature `wave-gates`?
+    pub fn has_gates(&self) -> bool {
+        self.soak_ms > 0 || self.needs_approval
     }
 }
 
@@ -75,6 +84,15 @@ impl ChangePlan {
     /// The contents that the patch of `desired` names.
     pub(crate) fn contents(&self) -> BTreeSet<ContentId> {
         self.desired.as_ref().map(names_in_value).unwrap_or_default()
+    }
+
+    /// The plan's conditions, each with the name of its member in the REST API.
+    pub fn conditions(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let selector = if let ChangeTargets::Where(condition) = &self.targets { Some(condition) } else { None };
+        let RolloutOptions { applied_if, failed_if, .. } = &self.options;
+        [("where", selector), ("appliedIf", applied_if.as_ref()), ("failedIf", failed_if.as_ref())]
+            .into_iter()
+            .filter_map(|(member, condition)| Some((member, condition?.as_str())))
     }
 
     fn payload_text(&self) -> Option<&str> {

@@ -32,7 +32,7 @@ record! {
         pub(crate) twins: u64,
         /// The present wave, from 0 on.
         pub(crate) wave: u32,
-        /// How long the wave's devices have had to answer, in milliseconds.
+        /// How long the wave has been settling, or soaking, in milliseconds.
         pub(crate) settled_ms: u64,
         /// The operator went on in spite of the rule: it does not count for the waves so far.
         pub(crate) is_overruled: bool,
@@ -72,6 +72,10 @@ pub(crate) enum ChangeStage {
     Cancelled,
     /// The present wave's gateways fetch the content, before its twins are changed.
     Prefetching,
+    /// The present wave has passed, and is judged again after its soak time.
+    Soaking,
+    /// The present wave has passed, and is judged again once [`PauseReason::Approval`] is lifted.
+    Approving,
 }
 
 record! {
@@ -96,6 +100,8 @@ pub enum PauseReason {
     Rule(String),
     /// The cluster was restored from a backup, or a cell recovered: what came after that is not known here.
     Restored,
+    /// The present wave has passed, and a person must approve the next one.
+    Approval,
 }
 
 record! {
@@ -200,6 +206,7 @@ impl ChangeRow {
         let is_sent = matches!(self.stage, ChangeStage::Settling | ChangeStage::Cancelled);
         wave < self.wave
             || self.stage == ChangeStage::Completed
+            || wave == self.wave && self.is_at_gate()
             || wave == self.wave && is_sent && self.settled_ms >= self.plan.rule.settle_ms
     }
 
@@ -220,7 +227,10 @@ impl ChangeRow {
             ChangeStage::Listing => ChangeStage::Listing,
             ChangeStage::Prefetching => ChangeStage::Prefetching,
             ChangeStage::Gathering(_) => ChangeStage::Gathering(None),
-            ChangeStage::Changing | ChangeStage::Settling => ChangeStage::Changing,
+            // A wave that had passed must soak, and be approved, again.
+            ChangeStage::Changing | ChangeStage::Settling | ChangeStage::Soaking | ChangeStage::Approving => {
+                ChangeStage::Changing
+            }
         };
         Self { stage, hold: Some(PauseReason::Restored), is_restored: true, ..self }
     }

@@ -49,6 +49,17 @@ pub struct RolloutOptions {
     pub failed_if: Option<String>,
 }
 
+/// The gates between a change's waves, for [`Client::start_gated_change`](crate::Client::start_gated_change). Start from
+/// `WaveGates::default()`, which has none, and set fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WaveGates {
+    /// How long a wave that has passed waits before the thresholds judge it again, rounded up to whole seconds.
+    pub soak: Option<Duration>,
+    /// Whether each wave after the first waits for [`Client::approve_change`](crate::Client::approve_change).
+    pub approve: bool,
+}
+
 /// The method that a change calls on each device.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ChangeMethod {
@@ -72,7 +83,7 @@ pub enum Wave {
 
 impl ChangePlan {
     /// The body of `POST /changes`.
-    pub(super) fn body(&self, options: &RolloutOptions) -> Value {
+    pub(super) fn body(&self, options: &RolloutOptions, gates: &WaveGates) -> Value {
         let method = self.method.as_ref().map(|ChangeMethod { name, payload, timeout }| {
             json!({ "name": name, "payload": payload, "timeoutSeconds": timeout.as_secs_f64() })
         });
@@ -89,6 +100,8 @@ impl ChangePlan {
             "halt": self.halt_rejected_percent.map(|percent| json!({ "rejectedPercent": percent })),
             "atLeast": self.at_least,
             "settle": self.settle.map(|settle| format!("PT{}S", settle.as_secs())),
+            "soak": gates.soak.map(|soak| format!("PT{}S", soak.as_nanos().div_ceil(1_000_000_000))),
+            "approve": gates.approve.then_some(true),
             "prefetch": options.prefetch.map(|prefetch| format!("PT{}S", prefetch.as_secs())),
             "appliedIf": options.applied_if,
             "failedIf": options.failed_if,
@@ -97,5 +110,18 @@ impl ChangePlan {
             members.retain(|_, value| !value.is_null());
         }
         body
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gates_are_sent_only_if_set_and_a_soak_time_is_rounded_up() {
+        let body = |gates| ChangePlan::default().body(&RolloutOptions::default(), &gates);
+        assert_eq!(body(WaveGates::default()), json!({"id": ""}));
+        let gates = WaveGates { soak: Some(Duration::from_millis(500)), approve: true };
+        assert_eq!(body(gates), json!({"id": "", "soak": "PT1S", "approve": true}));
     }
 }

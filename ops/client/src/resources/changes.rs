@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use ureq::http::Method;
 
-use super::{ChangePlan, RolloutOptions, Update, found};
+use super::{ChangePlan, RolloutOptions, Update, WaveGates, found};
 use crate::limits::QUESTION_TIMEOUT;
 use crate::{ApiPath, Client, Error, Request};
 
@@ -172,7 +172,19 @@ impl Client {
 
     /// Starts a change like [`Self::start_change`], with options for firmware and other content.
     pub fn start_change_with(&self, plan: &ChangePlan, options: &RolloutOptions) -> Result<Change, Error> {
-        self.send(&Request::new(Method::POST, ApiPath::new("changes")).json(plan.body(options)).repeatable())?.json()
+        self.start_gated_change(plan, options, &WaveGates::default())
+    }
+
+    /// Starts a change like [`Self::start_change_with`], with a soak time or approval between its waves. While a node of an earlier release
+    /// is in the cluster, either is refused.
+    pub fn start_gated_change(
+        &self,
+        plan: &ChangePlan,
+        options: &RolloutOptions,
+        gates: &WaveGates,
+    ) -> Result<Change, Error> {
+        let body = plan.body(options, gates);
+        self.send(&Request::new(Method::POST, ApiPath::new("changes")).json(body).repeatable())?.json()
     }
 
     /// Sends the twins of a plan with [`ChangePlan::list`], each with its `desired` and `tags`; preconditions and keys are ignored. The
@@ -211,6 +223,13 @@ impl Client {
     /// Resumes a change, overriding its thresholds. Not retried after a lost response, because a retry could also override the next pause.
     pub fn resume_change(&self, id: &str) -> Result<Change, Error> {
         self.send(&action(id, "resume")?)?.json()
+    }
+
+    /// Approves the wave that follows `passed_wave`, which is [`Change::wave`]. Never overrides the thresholds: unless the change waits for
+    /// this approval, the call is refused with `no-approval-pending`.
+    pub fn approve_change(&self, id: &str, passed_wave: u32) -> Result<Change, Error> {
+        let path = path(id)?.segment("approve")?.query("wave", &passed_wave.to_string());
+        self.send(&Request::new(Method::POST, path))?.json()
     }
 
     /// Cancels a change. Twins that were already updated keep their new values.

@@ -18,7 +18,7 @@ mod twins;
 pub use alarms::{Alarm, AlarmFilter, AlarmStamp};
 pub use batch::{Batch, Updated};
 pub use behaviours::{BehaviourLogLine, BehaviourTest, TwinBehaviour};
-pub use change_plan::{ChangeMethod, ChangePlan, RolloutOptions, Wave};
+pub use change_plan::{ChangeMethod, ChangePlan, RolloutOptions, Wave, WaveGates};
 pub use changes::{Change, ChangeState, Counts, LateDevice, ListFault, Listed, SiteCounts, SitePrefetch};
 pub use definitions::{Definition, DefinitionInCell, DefinitionKind, RuleTest, SinkQueue, SinkTest};
 pub use history::{Author, HistoryEntry, SectionDiff};

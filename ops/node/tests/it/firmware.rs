@@ -11,7 +11,7 @@ use twin_core::time_text::rfc3339;
 use crate::gateway::Store;
 
 /// Uploads an image, and returns its name.
-fn upload(store: &Store, image: &str) -> String {
+pub fn upload(store: &Store, image: &str) -> String {
     let name = format!("content/{}", ContentId::from_slice(digest(&SHA256, image.as_bytes()).as_ref()).unwrap());
     let headers = [("Content-Type", "application/octet-stream")];
     store.client.send("PUT", &name, &headers, Some(image.as_bytes())).expect(201);

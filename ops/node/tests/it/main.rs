@@ -70,5 +70,6 @@ mod tokens;
 mod transactions;
 mod twins;
 mod waits;
+mod wave_gates;
 mod wills;
 mod world;

@@ -44,6 +44,16 @@ pub(crate) enum ChangeCommand {
         #[arg(long)]
         confirm: bool,
     },
+    /// Approve the next wave of a change that was started with --approve.
+    ///
+    /// Unlike `resume`, this never overrides --next and --halt, which judge the current wave once more.
+    Approve {
+        /// The change's id.
+        id: String,
+        /// Ask for confirmation before approving.
+        #[arg(long)]
+        confirm: bool,
+    },
     /// Cancel a change. Twins that were already updated keep their new values.
     Cancel {
         /// The change's id.
@@ -125,6 +135,13 @@ pub(crate) struct ChangeStartArgs {
     /// How long to wait for a wave's devices to respond, such as 90s, 30m or 12h.
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) settle: Option<u64>,
+    /// How long a wave that has passed waits before --next and --halt judge it again; 0s for no wait. [default: the shorter of --settle
+    /// and 10m for content in several waves, otherwise 0s]
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    pub(crate) soak: Option<u64>,
+    /// Pause before each wave after the first, until `twinctl change approve`.
+    #[arg(long, requires = "waves")]
+    pub(crate) approve: bool,
     /// Before each wave, let its gateways download the files that --desired references. Wait at most this long, such as 6h.
     #[arg(long, value_name = "TIME", value_parser = seconds, conflicts_with_all = ["method", "from"])]
     pub(crate) prefetch: Option<u64>,

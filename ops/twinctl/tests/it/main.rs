@@ -23,4 +23,5 @@ mod tls;
 mod tokens;
 mod twinctl;
 mod uplink;
+mod wave_gates;
 mod windows_files;

@@ -80,7 +80,7 @@ use crate::rest::routing::routes;
         crate::rest::resources::tunnels::open, crate::rest::resources::tunnels::use_tunnel,
         tokens::delete, tokens::list, tokens::post, tokens::shown, console_codes::invite, audit::list, certificates::reload, backup::post,
         console_sessions::sign_in, console_sessions::sign_out,
-        changes::list, changes::post, changes::get, change_list::put, changes::pause, changes::resume, changes::cancel, changes::revert,
+        changes::list, changes::post, changes::get, change_list::put, changes::pause, changes::resume, changes::approve, changes::cancel, changes::revert,
         crate::rest::resources::changes::preview::post,
         crate::rest::resources::changes::list_file::put,
         crate::rest::resources::changes::list_file::preview,

@@ -65,6 +65,7 @@ const FILES: &[ConsoleAsset] = &files! {
     "transfers.js": SCRIPT;
     "trouble.js": SCRIPT;
     "value-field.js": SCRIPT;
+    "wave-gates.js": SCRIPT;
 };
 
 /// The files as they are served. JSDoc comments are a sixth of the scripts' compressed size, and only `tsc` needs them.

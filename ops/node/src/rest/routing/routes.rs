@@ -195,6 +195,9 @@ pub(crate) fn api() -> Vec<ApiEndpoint> {
         ApiEndpoint::at("/changes/{id}/resume")
             .on(Method::POST, web::to(changes::resume))
             .changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/changes/{id}/approve")
+            .on(Method::POST, web::to(changes::approve))
+            .changed_by(TokenScope::Steer),
         ApiEndpoint::at("/changes/{id}/cancel")
             .on(Method::POST, web::to(changes::cancel))
             .changed_by(TokenScope::Steer),

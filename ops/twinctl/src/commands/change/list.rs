@@ -122,6 +122,18 @@ impl<'a> ListFile<'a> {
         Err(CommandError::ChangeStopped { change })
     }
 
+    /// Does the list name content? Text is searched here, in any encoding; only the node can read a workbook.
+    pub(super) fn names_content(&self, client: &Client) -> Result<bool, CommandError> {
+        let mut bytes = self.piped.clone().map_or_else(|| std::fs::read(self.path), Ok)?;
+        if bytes.starts_with(b"PK\x03\x04") {
+            let answer = client.ask(self.request(Method::POST, ApiPath::new("lists:preview")).only_reads())?;
+            return Ok(answer.read::<serde_json::Value>()?["namesContent"] == true);
+        }
+        // Turns ASCII in UTF-16 into plain ASCII.
+        bytes.retain(|byte| *byte != 0);
+        Ok(twin_core::content::names_in_bytes(&bytes).next().is_some())
+    }
+
     /// Gives the list to a change that waits for it.
     pub(super) fn send(&self, client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
         let answer = client.ask(self.request(Method::PUT, path_of(&self.start.id)?.segment("list")?))?;

@@ -4,6 +4,7 @@ mod list;
 mod preview;
 mod resume;
 mod show;
+mod soak;
 mod start;
 mod view;
 mod watch;
@@ -12,6 +13,7 @@ use crate::cli::ChangeCommand;
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
+use resume::Release;
 use twin_client::{ApiPath, Method, Request};
 use view::ChangeView;
 
@@ -23,7 +25,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: ChangeCommand
         ChangeCommand::Show { id, by_site } => show::one(client, output, &id, by_site),
         ChangeCommand::Watch { id } => watch::run(client, output, &id),
         ChangeCommand::Pause { id } => steer(client, output, &id, "pause"),
-        ChangeCommand::Resume { id, confirm } => resume::run(client, output, &id, confirm),
+        ChangeCommand::Resume { id, confirm } => resume::run(client, output, &id, Release::Resume, confirm),
+        ChangeCommand::Approve { id, confirm } => resume::run(client, output, &id, Release::Approve, confirm),
         ChangeCommand::Cancel { id } => steer(client, output, &id, "cancel"),
         ChangeCommand::Revert { id } => steer(client, output, &id, "revert"),
     }

@@ -72,7 +72,8 @@ pub(super) fn count(client: &Client, body: &str) -> Result<Preview, CommandError
 }
 
 fn ask(client: &Client, path: ApiPath, body: &str) -> Result<SuccessResponse, CommandError> {
-    client.ask(Request::new(Method::POST, path).json(body).only_reads().wait_longer(QUESTION_TIMEOUT))
+    let request = Request::new(Method::POST, path).json(body).only_reads().wait_longer(QUESTION_TIMEOUT);
+    client.ask(request).inspect(SuccessResponse::print_warnings)
 }
 
 /// Prints a preview: as the result of a dry run, or else beside the question.

@@ -1,4 +1,4 @@
-//! `twinctl change resume`
+//! `twinctl change resume` and `approve`
 
 use twin_client::{Method, Request};
 
@@ -9,11 +9,25 @@ use crate::failure::CommandError;
 use crate::limits::QUESTION_TIMEOUT;
 use crate::output::{self, ResultPrinter};
 
-/// Says what comes next, and resumes a change.
-pub(super) fn run(client: &Client, output: ResultPrinter, id: &str, asks: bool) -> Result<(), CommandError> {
+/// The ways to end a pause.
+#[derive(Clone, Copy)]
+pub(super) enum Release {
+    Resume,
+    Approve,
+}
+
+/// Says what comes next, and resumes or approves a change.
+pub(super) fn run(
+    client: &Client,
+    output: ResultPrinter,
+    id: &str,
+    release: Release,
+    asks: bool,
+) -> Result<(), CommandError> {
     let before = client
         .ask(Request::get(path_of(id)?).wait_longer(QUESTION_TIMEOUT))
         .and_then(|answer| answer.read::<ChangeView>());
+    let shown_wave = before.as_ref().ok().map(|change| change.wave.to_string());
     match before {
         Ok(change) => {
             if let Some(next) = &change.next_wave {
@@ -34,10 +48,18 @@ pub(super) fn run(client: &Client, output: ResultPrinter, id: &str, asks: bool) 
         // Counts are refused while a cell has no leader, but resuming is not.
         Err(_) => {}
     }
+    let (question, path) = match release {
+        Release::Resume => ("Resume the change?", path_of(id)?.segment("resume")?),
+        Release::Approve => {
+            // Somebody else may approve meanwhile, and this approval must not count for a later wave.
+            let path = path_of(id)?.segment("approve")?;
+            ("Approve the next wave?", path.query_if("wave", shown_wave.as_deref()))
+        }
+    };
     if asks {
-        super::confirm("Resume the change?")?;
+        super::confirm(question)?;
     }
-    let answer = client.ask(Request::new(Method::POST, path_of(id)?.segment("resume")?))?;
+    let answer = client.ask(Request::new(Method::POST, path))?;
     let change: ChangeView = answer.read()?;
     if output.json {
         output::line(&answer.body)?;

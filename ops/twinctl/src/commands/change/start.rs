@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use twin_client::{ApiPath, Method, Request};
 
 use super::list::ListFile;
-use super::preview;
 use super::view::ChangeView;
+use super::{preview, soak};
 use crate::cli::ChangeStartArgs;
-use crate::client::Client;
+use crate::client::{Client, SuccessResponse};
 use crate::commands::body;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
@@ -43,6 +43,10 @@ struct StartChangeRequest<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     settle: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    soak: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    approve: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     prefetch: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     applied_if: Option<&'a str>,
@@ -61,6 +65,12 @@ struct MethodCallBody<'a> {
     timeout_seconds: Option<u64>,
 }
 
+impl StartChangeRequest<'_> {
+    fn to_json(&self) -> Result<String, CommandError> {
+        serde_json::to_string(self).map_err(|error| CommandError::Usage(error.to_string()))
+    }
+}
+
 /// Begins a change.
 pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArgs) -> Result<(), CommandError> {
     let patch = |given: &Option<String>| given.as_deref().map(json_text).transpose();
@@ -70,7 +80,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         waves.push(rest);
     }
     let payload = patch(&start.payload)?;
-    let body = StartChangeRequest {
+    let request = StartChangeRequest {
         id: &start.id,
         r#where: start.condition.as_deref(),
         list: start.from.as_ref().map(|_| true),
@@ -87,12 +97,14 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         halt: start.halt.map(|percent| json!({"rejectedPercent": percent})),
         at_least: start.at_least,
         settle: start.settle.map(|seconds| format!("PT{seconds}S")),
+        soak: start.soak.filter(|seconds| *seconds > 0).map(|seconds| format!("PT{seconds}S")),
+        approve: start.approve.then_some(true),
         prefetch: start.prefetch.map(|seconds| format!("PT{seconds}S")),
         applied_if: start.applied_if.as_deref(),
         failed_if: start.failed_if.as_deref(),
     };
-    let waves = (!body.waves.is_empty()).then(|| json!(body.waves).to_string());
-    let body = serde_json::to_string(&body).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let waves = (!request.waves.is_empty()).then(|| json!(request.waves).to_string());
+    let body = request.to_json()?;
     let prices = start.from.as_deref().map(|file| ListFile::open(file, start)).transpose()?;
     if start.at.as_deref().is_some_and(|at| !has_zone(at)) {
         eprintln!("warning: --at has no time zone, so it is read as UTC; add an offset such as +01:00 for local time");
@@ -102,13 +114,22 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         Some(_) => {}
         None => check_condition(client, output, start, &body)?,
     }
+    let default_soak_s = if start.soak.is_none() && request.waves.len() > 1 {
+        soak::default_seconds(client, start, request.desired.as_deref().map(RawValue::get), prices.as_ref())?
+    } else {
+        None
+    };
+    if let Some(seconds) = default_soak_s {
+        eprintln!(
+            "note: the change names content, so each wave soaks for {seconds} s before the next one; set this with --soak"
+        );
+    }
     if start.dry_run {
         return Ok(());
     } else if start.confirm {
         super::confirm(&format!("Start change {}?", printable(&start.id)))?;
     }
-    // Sent again it is the same change.
-    let answer = client.ask(Request::new(Method::POST, ApiPath::new("changes")).json(body))?;
+    let answer = send(client, request, default_soak_s)?;
     let change: ChangeView = answer.read()?;
     let id = printable(&change.id);
     // Both have one format and zone.
@@ -137,6 +158,27 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         return output::line(&format!("{change} already, so nothing was started; use a new id for a new change"));
     }
     output::line(&format!("{change}; follow its progress with `twinctl change watch {id}`"))
+}
+
+/// Sends the request, which is safe to repeat. Only a default soak time is dropped if the cluster refuses it, so that a command without
+/// `--soak` keeps working during an upgrade.
+fn send(
+    client: &Client,
+    mut request: StartChangeRequest<'_>,
+    default_soak_s: Option<u64>,
+) -> Result<SuccessResponse, CommandError> {
+    let post = |body: String| client.ask(Request::new(Method::POST, ApiPath::new("changes")).json(body));
+    let as_typed = request.to_json()?;
+    let Some(seconds) = default_soak_s else { return post(as_typed) };
+    request.soak = Some(format!("PT{seconds}S"));
+    match post(request.to_json()?) {
+        Err(error) if soak::is_refused(&error) => post(as_typed).inspect(|_| {
+            eprintln!(
+                "warning: the change has no soak time, because a node runs an earlier release or the change already existed without one"
+            );
+        }),
+        answer => answer,
+    }
 }
 
 /// Previews a change with `--where`, and fails if it would start now without any twin.

@@ -29,6 +29,10 @@ pub(super) struct ChangeView {
     pub(super) sites: Vec<SiteProgressView>,
     #[serde(default)]
     pub(super) late: Vec<LateTwinView>,
+    #[serde(default)]
+    soaking: bool,
+    #[serde(default)]
+    awaiting_approval: bool,
     pub(super) prefetch: Option<String>,
     #[serde(default)]
     pub(super) prefetching: bool,
@@ -160,7 +164,13 @@ impl fmt::Display for ChangeView {
         if self.prefetching {
             write!(f, " (prefetching)")?;
         }
+        if self.soaking {
+            write!(f, " (soaking)")?;
+        }
         match &self.why {
+            Some(why) if self.awaiting_approval => {
+                write!(f, ": {} (`twinctl change approve {}`)", printable(why), printable(&self.id))
+            }
             Some(why) => write!(f, ": {}", printable(why)),
             None => Ok(()),
         }

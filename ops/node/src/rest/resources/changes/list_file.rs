@@ -58,6 +58,7 @@ struct ListParameters {
 
 /// The result of parsing a list file.
 #[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 #[schema(as = ListReport)]
 pub(crate) struct ReportBody<'a> {
     /// Errors and ambiguities in the file or its columns. If there are any, the whole list is refused.
@@ -69,6 +70,10 @@ pub(crate) struct ReportBody<'a> {
     /// How each column was interpreted; empty if there are problems.
     #[schema(inline)]
     columns: Vec<ColumnBody<'a>>,
+    /// True if a line names content, such as a firmware.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    names_content: Option<bool>,
 }
 
 /// The reason why a list or a line is refused.
@@ -151,6 +156,7 @@ impl<'a> From<&'a ListReport> for ReportBody<'a> {
             refused: report.faults.count(),
             faults: report.faults.first().iter().map(problem).collect(),
             columns: report.columns.iter().map(column).collect(),
+            names_content: report.names_content.then_some(true),
         }
     }
 }

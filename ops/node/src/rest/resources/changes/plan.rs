@@ -54,6 +54,12 @@ pub(crate) struct PlanBody {
     /// How long the devices of a wave have to respond, as an ISO 8601 duration; 30 minutes by default, 30 days at most.
     #[schema(example = "PT30M", max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
     settle: Option<String>,
+    /// How long a wave that has passed waits before `next` and `halt` judge it again, as an ISO 8601 duration of at most 30 days; none by
+    /// default. Needs at least two waves.
+    #[schema(example = "PT10M", max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    soak: Option<String>,
+    /// Pauses before each wave after the first, until `POST /api/v1/changes/{id}/approve`. Needs at least two waves.
+    approve: Option<bool>,
     /// Sends the uploaded content that `desired` names to each wave's gateways before the wave's twins are patched, and waits for them at
     /// most this long. An ISO 8601 duration of at most 30 days.
     #[schema(example = "PT6H", max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
@@ -102,7 +108,7 @@ pub(crate) struct HaltBody {
     rejected_percent: f64,
 }
 
-const MEMBERS: [&str; 15] = [
+const MEMBERS: [&str; 17] = [
     "id",
     "where",
     "list",
@@ -115,6 +121,8 @@ const MEMBERS: [&str; 15] = [
     "halt",
     "atLeast",
     "settle",
+    "soak",
+    "approve",
     "prefetch",
     "appliedIf",
     "failedIf",
@@ -189,16 +197,32 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
     let settle_default_ms = if method.is_some() { 0 } else { CHANGE_SETTLE_DEFAULT.as_millis() as u64 };
     let settle_ms = duration_ms(&mut given, "settle")?.unwrap_or(settle_default_ms);
     let rule = WaveAdvanceRule { next_applied, halt_rejected, at_least, settle_ms };
-    let options = RolloutOptions {
-        prefetch_ms: duration_ms(&mut given, "prefetch")?,
-        applied_if: condition(&mut given, "appliedIf")?,
-        failed_if: condition(&mut given, "failedIf")?,
-    };
-    if method.is_some() && options.is_used() {
+    let options = options(&mut given, waves.len())?;
+    if method.is_some() && options.has_prefetch_or_conditions() {
         let detail = "a change that calls a method cannot have `prefetch`, `appliedIf` or `failedIf`";
         return Err(HttpProblem::rule("method", "/method", detail));
     }
     Ok((id, ChangePlan { targets, tags, desired, start_at, waves, rule, method, job: None, options }))
+}
+
+fn options(given: &mut Members, wave_count: usize) -> Result<RolloutOptions, HttpProblem> {
+    let needs_approval = match given.remove("approve") {
+        None => false,
+        Some(Value::Bool(approve)) => approve,
+        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/approve", "approve must be true or false")),
+    };
+    let options = RolloutOptions {
+        prefetch_ms: duration_ms(given, "prefetch")?,
+        applied_if: condition(given, "appliedIf")?,
+        failed_if: condition(given, "failedIf")?,
+        soak_ms: duration_ms(given, "soak")?.unwrap_or(0),
+        needs_approval,
+    };
+    if options.has_gates() && wave_count < 2 {
+        let detail = "`soak` and `approve` hold a change between its waves, so they need at least two waves";
+        return Err(HttpProblem::rule("waves", if needs_approval { "/approve" } else { "/soak" }, detail));
+    }
+    Ok(options)
 }
 
 fn duration_ms(given: &mut Members, member: &str) -> Result<Option<u64>, HttpProblem> {
@@ -362,6 +386,9 @@ mod tests {
             (r#""startAt": "tomorrow""#, "/startAt"),
             (r#""settle": "30 minutes""#, "/settle"),
             (r#""settle": "P31D""#, "/settle"),
+            (r#""soak": "PT1M""#, "/soak"),
+            (r#""approve": true, "waves": [{"percent": 100}]"#, "/approve"),
+            (r#""approve": "yes", "waves": [{"percent": 1}, {"percent": 100}]"#, "/approve"),
             (r#""prefetch": "6h""#, "/prefetch"),
             (r#""appliedIf": "tags.sku ~ 1""#, "/appliedIf"),
             (r#""failedIf": true"#, "/failedIf"),

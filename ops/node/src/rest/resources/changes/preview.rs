@@ -7,6 +7,7 @@ use serde::Serialize;
 use twin_changes::{ChangePreview, PreviewedWave, RolloutWave, wave_sizes};
 use twin_core::history::HistoryEntry;
 use twin_core::ids::TwinId;
+use twin_query::text_order_warning;
 use utoipa::ToSchema;
 
 use super::plan::{self, PlanBody};
@@ -41,6 +42,9 @@ pub(crate) struct PreviewBody<'a> {
     /// A suggestion if `where` selects no twins: the condition with numbers and strings swapped, if that matches any.
     #[schema(inline)]
     suggestion: Option<SuggestionBody<'a>>,
+    /// Likely mistakes in the conditions, such as versions that are compared as text.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -97,7 +101,9 @@ pub(crate) async fn post(
     if !with_values {
         (plan.tags, plan.desired) = (None, None);
     }
-    json(StatusCode::OK, &PreviewBody::new(&rest.cluster.changes()?.preview(&plan).await?, &plan.waves))
+    let preview = rest.cluster.changes()?.preview(&plan).await?;
+    let warnings = plan.conditions().filter_map(|(member, condition)| text_order_warning(member, condition)).collect();
+    json(StatusCode::OK, &PreviewBody { warnings, ..PreviewBody::new(&preview, &plan.waves) })
 }
 
 impl<'a> PreviewBody<'a> {
@@ -124,6 +130,7 @@ impl<'a> PreviewBody<'a> {
                 .suggestion
                 .as_ref()
                 .map(|(condition, twins)| SuggestionBody { r#where: condition, twins: *twins }),
+            warnings: Vec::new(),
         }
     }
 }

@@ -8,6 +8,7 @@ use twin_core::ids::ChangeId;
 
 use super::plan::{self, PlanBody};
 use super::view::{ChangeBody, ChangesBody};
+use crate::limits::CHANGE_WAVES_MAX;
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::rest::request::document::json;
@@ -27,9 +28,10 @@ impl From<ChangeError> for HttpProblem {
             ChangeError::Exists(_) => conflict("change-exists"),
             ChangeError::Begun(_) => conflict("change-begun"),
             ChangeError::Over(_) | ChangeError::PutAway(_) => conflict("change-over"),
+            ChangeError::NoApprovalPending(_) => conflict("no-approval-pending"),
             ChangeError::Irreversible(_) => conflict("change-irreversible"),
             ChangeError::TooMany => conflict("too-many-changes"),
-            ChangeError::NodesTooOld(_) => conflict("nodes-too-old"),
+            ChangeError::NodesTooOld(_) | ChangeError::OptionUnsupported(_) => conflict("nodes-too-old"),
         }
     }
 }
@@ -60,7 +62,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
         (status = 200, description = "The change had already been started", body = ChangeBody),
         (status = 201, description = "Started", body = ChangeBody),
         (status = 409, description = "A different change has this id, the limit of running changes is reached, or a node runs a release \
-            that does not support changes"),
+            that does not support changes or one of their options"),
         (status = 404, description = "A wave names a site that does not exist"),
     ),
 )]
@@ -140,7 +142,8 @@ pub(crate) async fn pause(
 
 #[utoipa::path(
     post, path = "/api/v1/changes/{id}/resume", tag = "changes", operation_id = "resumeChange", summary = "Resumes a change",
-    description = "If a rollout threshold (`next` or `halt`) paused the change, that threshold is ignored for the waves that have already started.",
+    description = "If a rollout threshold (`next` or `halt`) paused the change, that threshold is ignored for the waves that have already started. \
+                   If the change waits for approval, this approves its next wave.",
     params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
     responses(
         (status = 200, description = "Resumed", body = ChangeBody), (status = 404, description = "Change not found"),
@@ -154,6 +157,30 @@ pub(crate) async fn resume(
 ) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
     shown(rest.cluster.changes()?.resume(&id).await)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes/{id}/approve", tag = "changes", operation_id = "approveChange", summary = "Approves a change's next wave",
+    description = "The thresholds judge the current wave once more before the next one starts. Unlike `resume`, this never overrides them.",
+    params(
+        ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+        ("wave" = Option<u32>, Query, description = "Approve only if this is the change's current `wave`, the one that has passed", minimum = 1, maximum = 16),
+    ),
+    responses(
+        (status = 200, description = "Approved", body = ChangeBody), (status = 404, description = "Change not found"),
+        (status = 409, description = "The change is not waiting for this approval, or has ended"),
+    ),
+)]
+pub(crate) async fn approve(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let wave = QueryParameters::read(&request, &["wave"])?.number("wave", 1..=CHANGE_WAVES_MAX as u64)?;
+    keyless(&request, "an approval (the parameter `wave` makes retries safe)")?;
+    let id = change_id(&request)?;
+    bodiless(payload, "this request").await?;
+    shown(rest.cluster.changes()?.approve(&id, wave.map(|wave| wave as u32 - 1)).await)
 }
 
 #[utoipa::path(

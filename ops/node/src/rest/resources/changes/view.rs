@@ -71,6 +71,22 @@ pub(crate) struct ChangeBody {
     waves: Vec<WaveBody>,
     /// How long the devices of a wave have to respond.
     settle: String,
+    /// How long a wave that has passed waits before it is judged again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    soak: Option<String>,
+    /// True while the current wave waits for its soak time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    soaking: Option<bool>,
+    /// True if each wave after the first needs approval.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    approve: Option<bool>,
+    /// True while the change is paused until its next wave is approved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    awaiting_approval: Option<bool>,
     /// The longest wait for a wave's gateways to fetch the content.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
@@ -293,9 +309,11 @@ impl ChangeBody {
             ChangeTargets::Revert(other) => (None, Some(other.to_string())),
             ChangeTargets::List => (None, None),
         };
+        let awaiting_approval = (change.hold == Some(PauseReason::Approval)).then_some(true);
         let why = change.hold.map(|hold| match hold {
             PauseReason::Asked => "an operator paused it".to_owned(),
             PauseReason::Rule(why) => why,
+            PauseReason::Approval => format!("wave {} has passed, and the next wave needs approval", change.wave + 1),
             PauseReason::Restored => {
                 "the cluster was restored from a backup, or a cell (Raft group) was recovered: check the state of the devices, then resume or cancel \
                  the change".to_owned()
@@ -324,6 +342,10 @@ impl ChangeBody {
             wave: change.wave + 1,
             waves: change.plan.waves.into_iter().map(wave).collect(),
             settle: duration_text::write(change.plan.rule.settle_ms),
+            soak: Some(change.plan.options.soak_ms).filter(|soak_ms| *soak_ms > 0).map(duration_text::write),
+            soaking: change.is_soaking.then_some(true),
+            approve: change.plan.options.needs_approval.then_some(true),
+            awaiting_approval,
             prefetch: change.plan.options.prefetch_ms.map(duration_text::write),
             prefetching: change.is_prefetching.then_some(true),
             applied_if: change.plan.options.applied_if,

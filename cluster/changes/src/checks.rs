@@ -1,0 +1,155 @@
+//! Checks a plan, or a line of a list, before it is stored.
+
+use twin_content::Contents;
+use twin_core::command::{ChangeKind, SectionChange};
+use twin_core::content::{ContentId, names_in_value};
+use twin_core::limits::CALL_BYTES_MAX;
+use twin_core::numbers::{Version, WallTime};
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::section::{NoMetadata, PropertyMetadata, Section, Versioned};
+use twin_core::value::Value;
+use twin_storage::ClusterFeature;
+
+use crate::confirmation::ConfirmationRules;
+use crate::feature::Changes;
+use crate::find::question;
+use crate::limits::CHANGE_PREFETCH_CONTENTS_MAX;
+use crate::model::{ChangePlan, ChangeTargets};
+
+/// The paths under which other requests carry a patch of `desired`: ours, Azure's and AWS's.
+const DESIRED_WRAPPERS: [&str; 3] = ["desired", "properties.desired", "state.desired"];
+
+/// Refuses a plan whose patches, payload or conditions are invalid.
+pub(crate) fn check_plan(plan: &ChangePlan) -> Result<(), Refusal> {
+    // A job of Azure's takes any property name, as a hub does.
+    let check = if plan.job.is_some() { check_document_rules } else { check_patches };
+    check(plan.tags.as_ref(), plan.desired.as_ref())?;
+    plan.call_payload().check_within("method call", CALL_BYTES_MAX)?;
+    if let ChangeTargets::Where(condition) = &plan.targets {
+        question(condition)?;
+    }
+    ConfirmationRules::parse(&plan.options)?;
+    Ok(())
+}
+
+/// The named features that all nodes must support before the plan is stored.
+pub(crate) fn required_features(plan: &ChangePlan) -> Vec<ClusterFeature> {
+    let compares_versions = plan.conditions().any(|(_, condition)| twin_query::compares_versions(condition));
+    let features = [
+        (plan.options.has_gates(), ClusterFeature::WAVE_GATES),
+        (compares_versions, ClusterFeature::VERSION_COMPARISON),
+        (plan.needs_payload_text(), ClusterFeature::JOB_PAYLOADS),
+        (plan.options.has_prefetch_or_conditions(), ClusterFeature::ROLLOUT_OPTIONS),
+    ];
+    features.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature)).collect()
+}
+
+/// Refuses patches that no twin could take, and those that are wrapped in their section's name.
+pub(crate) fn check_patches(tags: Option<&Value>, desired: Option<&Value>) -> Result<(), Refusal> {
+    check_unwrapped("tags", tags, &["tags"])?;
+    check_unwrapped("desired", desired, &DESIRED_WRAPPERS)?;
+    check_document_rules(tags, desired)
+}
+
+/// Only an object counts as a wrapper, so `null` can remove one that an earlier change has written.
+fn check_unwrapped(section: &str, patch: Option<&Value>, wrappers: &[&str]) -> Result<(), Refusal> {
+    let is_object = |path: &str| {
+        let found = patch.and_then(|patch| path.split('.').try_fold(patch, |value, key| value.as_object()?.get(key)));
+        matches!(found, Some(Value::Object(_)))
+    };
+    let Some(wrapper) = wrappers.iter().find(|wrapper| is_object(wrapper)) else { return Ok(()) };
+    let message = format!(
+        "the patch of `{section}` is wrapped in `{wrapper}`, so it would write to `{section}.{wrapper}`: give only the members inside"
+    );
+    Err(Refusal::Invalid { message })
+}
+
+fn check_document_rules(tags: Option<&Value>, desired: Option<&Value>) -> Result<(), Refusal> {
+    check_section::<NoMetadata>(tags).and_then(|()| check_section::<Versioned>(desired))
+}
+
+fn check_section<S: PropertyMetadata>(patch: Option<&Value>) -> Result<(), Refusal> {
+    let now = WallTime::default();
+    let Some(patch) = patch else { return Ok(()) };
+    let mut section = Section::<S>::new(Version::new(1), now);
+    let ops = section.ops_of(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch.clone()) })?;
+    section.apply(ops, now).map(drop)
+}
+
+/// The refusal of a patch that names a content which the cluster does not have.
+pub(crate) fn not_uploaded(content: ContentId) -> Refusal {
+    let message = format!("content/{content} does not exist: upload it first, with `twinctl content put`");
+    Refusal::Invalid { message }
+}
+
+impl Changes {
+    /// Refuses a plan that names a content which was not uploaded, and a prefetch of no content or of too many.
+    pub(crate) async fn check_contents(&self, plan: &ChangePlan) -> Result<(), Refusal> {
+        let count = plan.contents().len();
+        if plan.options.prefetch_ms.is_some() && !(1..=CHANGE_PREFETCH_CONTENTS_MAX).contains(&count) {
+            let message = format!(
+                "`prefetch` needs 1 to {CHANGE_PREFETCH_CONTENTS_MAX} content references (content/SHA256) in `desired`, but it has {count}"
+            );
+            return Err(Refusal::Invalid { message });
+        }
+        if count > 0 {
+            self.cell.feature::<Contents>().catch_up().await?;
+        }
+        self.missing_content(plan.desired.as_ref())?.map_or(Ok(()), |content| Err(not_uploaded(content)))
+    }
+
+    /// The first content that a patch names and that this node's copy of the registry lacks. Call it on the first cell's leader.
+    pub(crate) fn missing_content(&self, desired: Option<&Value>) -> Result<Option<ContentId>, Refusal> {
+        for content in desired.map(names_in_value).unwrap_or_default() {
+            if self.cell.feature::<Contents>().info(content)?.is_none() {
+                return Ok(Some(content));
+            }
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{AzureJobFields, ChangeRow, ChangeStage};
+
+    fn plan() -> ChangePlan {
+        ChangeRow::for_tests(ChangeStage::Changing).plan
+    }
+
+    #[test]
+    fn a_wrapped_patch_is_refused_unless_it_removes_the_wrapper_or_is_a_job() {
+        let json = |text: &str| twin_core::json::parse(text.as_bytes(), "test").ok();
+        for (tags, desired, is_wrapped) in [
+            ("", r#"{"desired": {"price": 1}}"#, true),
+            ("", r#"{"tags": {"a": 1}, "properties": {"desired": {"price": 1}}}"#, true),
+            ("", r#"{"state": {"desired": {"price": 1}}}"#, true),
+            (r#"{"tags": {"a": 1}}"#, "", true),
+            (r#"{"tags": null}"#, r#"{"desired": null}"#, false),
+            ("", r#"{"desired": 4, "fan": {"desired": {"rpm": 1}}, "tags": {"a": 1}}"#, false),
+        ] {
+            let plan = ChangePlan { tags: json(tags), desired: json(desired), ..plan() };
+            assert_eq!(check_plan(&plan).is_err(), is_wrapped, "{tags} {desired}");
+            assert_eq!(check_plan(&ChangePlan { job: Some(AzureJobFields::default()), ..plan }), Ok(()));
+        }
+    }
+
+    #[test]
+    fn each_option_that_an_earlier_release_would_mishandle_requires_its_feature() {
+        const CONDITION: &str = "VERSION(tags.v) < '1.9'";
+        let required = |edit: fn(&mut ChangePlan)| {
+            let mut plan = plan();
+            edit(&mut plan);
+            required_features(&plan).into_iter().map(ClusterFeature::name).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(required(|_| {}), "");
+        assert_eq!(required(|plan| plan.options.soak_ms = 1), "wave-gates");
+        assert_eq!(required(|plan| plan.options.needs_approval = true), "wave-gates");
+        assert_eq!(required(|plan| plan.targets = ChangeTargets::Where(CONDITION.to_owned())), "version-comparison");
+        let both = "version-comparison rollout-options";
+        assert_eq!(required(|plan| plan.options.applied_if = Some(CONDITION.to_owned())), both);
+        assert_eq!(required(|plan| plan.options.failed_if = Some(CONDITION.to_owned())), both);
+    }
+}

@@ -1,0 +1,104 @@
+//! The gates between two waves: the soak time, and a person's approval.
+//!
+//! **Invariant:** the rule judges a wave again behind each gate, so neither time nor approval lets a wave pass that has failed meanwhile.
+
+use twin_core::numbers::WallTime;
+
+use super::rows::{ChangeRow, ChangeStage, PauseReason};
+
+impl ChangeRow {
+    /// Has the present wave passed once, and not yet been followed by the next?
+    pub(crate) fn is_at_gate(&self) -> bool {
+        matches!(self.stage, ChangeStage::Soaking | ChangeStage::Approving)
+    }
+
+    /// The time that the present stage waits for devices, in milliseconds. A wave of calls ends with its last call instead of settling.
+    pub(crate) fn stage_wait_ms(&self) -> u64 {
+        match self.stage {
+            ChangeStage::Settling if self.plan.method.is_none() => self.plan.rule.settle_ms,
+            ChangeStage::Soaking => self.plan.options.soak_ms,
+            _ => 0,
+        }
+    }
+
+    /// Moves a wave that has passed to its next gate, or else begins the next wave. `is_gated`: this wave and a later one have twins.
+    pub(crate) fn pass_wave(&mut self, is_gated: bool, now: WallTime) {
+        if self.is_at_last_wave() {
+            self.stage = ChangeStage::Completed;
+            self.ended_at = now;
+            return;
+        }
+        self.settled_ms = 0;
+        let options = &self.plan.options;
+        if is_gated && options.soak_ms > 0 && self.stage == ChangeStage::Settling && !self.is_overruled {
+            self.stage = ChangeStage::Soaking;
+        } else if is_gated && options.needs_approval && self.stage != ChangeStage::Approving {
+            self.stage = ChangeStage::Approving;
+            self.hold = Some(PauseReason::Approval);
+        } else {
+            self.stage = self.first_stage_of_wave();
+            self.wave += 1;
+            if std::mem::take(&mut self.is_overruled) {
+                self.first_watched_wave = self.wave;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twin_cluster::rows::{decode, encode};
+
+    use super::ChangeStage::{Approving, Changing, Completed, Settling, Soaking};
+    use super::*;
+    use crate::model::{RolloutOptions, RolloutWave};
+
+    fn row(soak_ms: u64, needs_approval: bool) -> ChangeRow {
+        let mut row = ChangeRow { settled_ms: 7, ..ChangeRow::for_tests(Settling) };
+        row.plan.waves = vec![RolloutWave::Percent(1), RolloutWave::Percent(10_000)];
+        row.plan.options = RolloutOptions { soak_ms, needs_approval, ..RolloutOptions::default() };
+        row
+    }
+
+    /// The stages from a wave's first pass to the next wave, or to the end.
+    fn stages(mut row: ChangeRow, is_gated: bool) -> Vec<ChangeStage> {
+        let mut stages = Vec::new();
+        while stages.is_empty() || row.is_at_gate() {
+            row.pass_wave(is_gated, WallTime::new(3));
+            assert_eq!(row.hold.take(), (row.stage == Approving).then_some(PauseReason::Approval));
+            assert!(row.is_over() || row.settled_ms == 0);
+            stages.push(row.stage.clone());
+        }
+        stages
+    }
+
+    #[test]
+    fn a_wave_soaks_and_then_waits_for_approval() {
+        assert_eq!(stages(row(0, false), true), [Changing]);
+        assert_eq!(stages(row(1, false), true), [Soaking, Changing]);
+        assert_eq!(stages(row(0, true), true), [Approving, Changing]);
+        assert_eq!(stages(row(1, true), true), [Soaking, Approving, Changing]);
+    }
+
+    #[test]
+    fn an_empty_or_last_wave_has_no_gates_and_an_overruled_one_still_needs_approval() {
+        assert_eq!(stages(row(1, true), false), [Changing]);
+        assert_eq!(stages(ChangeRow { wave: 1, ..row(1, true) }, true), [Completed]);
+        assert_eq!(stages(ChangeRow { is_overruled: true, ..row(1, true) }, true), [Approving, Changing]);
+    }
+
+    #[test]
+    fn a_restored_wave_passes_its_gates_again() {
+        for stage in [Soaking, Approving] {
+            let restored = ChangeRow { stage, ..row(1, true) }.restored();
+            assert_eq!((restored.stage, restored.hold), (Changing, Some(PauseReason::Restored)));
+        }
+    }
+
+    #[test]
+    fn options_that_an_earlier_release_stored_have_no_gates() {
+        let stored = encode(&(Some(5_u64), None::<String>, None::<String>));
+        let options: RolloutOptions = decode("options", &stored).unwrap();
+        assert_eq!(options, RolloutOptions { prefetch_ms: Some(5), ..RolloutOptions::default() });
+    }
+}

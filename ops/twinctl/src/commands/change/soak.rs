@@ -1,0 +1,31 @@
+//! The default soak time of `twinctl change start`.
+
+use twin_core::content::names_in_value;
+
+use super::list::ListFile;
+use crate::cli::ChangeStartArgs;
+use crate::client::Client;
+use crate::failure::CommandError;
+use crate::limits::CHANGE_SOAK_DEFAULT_S;
+
+/// The soak time of a change with several waves and without `--soak`, in seconds. `None`: it names no content, or does not settle.
+pub(super) fn default_seconds(
+    client: &Client,
+    start: &ChangeStartArgs,
+    desired: Option<&str>,
+    list: Option<&ListFile<'_>>,
+) -> Result<Option<u64>, CommandError> {
+    let seconds = start.settle.unwrap_or(u64::MAX).min(CHANGE_SOAK_DEFAULT_S);
+    let desired = desired.and_then(|desired| twin_core::json::parse(desired.as_bytes(), "--desired").ok());
+    let names_content = match list {
+        Some(list) => list.names_content(client)?,
+        None => desired.is_some_and(|desired| !names_in_value(&desired).is_empty()),
+    };
+    Ok((names_content && seconds > 0).then_some(seconds))
+}
+
+/// May the same change be accepted without a soak time? A node runs an earlier release, or the change was already started without one.
+pub(super) fn is_refused(error: &CommandError) -> bool {
+    let CommandError::Refused(problem) = error else { return false };
+    problem.is("nodes-too-old") || problem.is("change-exists") || problem.pointer.as_deref() == Some("/soak")
+}
