@@ -66,6 +66,9 @@ impl Automation {
         };
         // Tried first: an invalid request must not close the way back to an earlier release.
         let tried = put(&mut self.definitions().await?)?;
+        if tried.definition.compares_versions() {
+            self.cell.require(ClusterFeature::VERSION_COMPARISON).await?;
+        }
         // An earlier release cannot read the member `run`, whatever its value.
         if tried.definition.body.as_object().is_some_and(|members| members.contains_key("run")) {
             self.cell.require(ClusterFeature::STORE_EDITS).await?;

@@ -43,6 +43,9 @@ pub struct RulePreview {
     /// Some twins for which a store rule would not run, because no agent serves them.
     #[serde(default)]
     pub without_agent: Vec<String>,
+    /// Likely mistakes in the rule's conditions. The node that asks the cells finds them.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
 }
 
 impl Automation {
@@ -52,7 +55,7 @@ impl Automation {
         set.put(DefinitionKind::Rule, name.clone(), body, None)?;
         let rule = Box::new(set.get(DefinitionKind::Rule, name).cloned().ok_or_else(owner_changed)?);
         let ask = |cell| self.cell.ask::<Self>(cell, Request::Preview(rule.clone()));
-        let mut all = RulePreview::default();
+        let mut all = RulePreview { warnings: rule.text_order_warnings(), ..RulePreview::default() };
         for response in try_join_all(self.cell.cell_ids()?.into_iter().map(ask)).await? {
             let Response::Preview(part) = response else { return Err(owner_changed()) };
             (all.matches, all.holds_now, all.unknown) =

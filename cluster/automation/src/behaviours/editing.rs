@@ -46,12 +46,15 @@ impl Automation {
             Ok(PutOutcome { definition, is_created, new_secret: None })
         };
         // Tried first: an invalid request must not close the way back to an earlier release.
-        put(&mut self.definitions().await?)?;
+        let tried = put(&mut self.definitions().await?)?;
         let code = script.as_ref().map(|(_, code)| code);
         if let Some(code) = code {
             let runtime = self.leader()?.runtime;
             let mut runner = runtime.settings.runners.lock_any().await;
             runner.check(code).await.map_err(refusal_of)?;
+        }
+        if tried.definition.compares_versions() {
+            self.cell.require(ClusterFeature::VERSION_COMPARISON).await?;
         }
         if members.contains_key("run") {
             self.cell.require(ClusterFeature::STORE_EDITS).await?;

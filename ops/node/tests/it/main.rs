@@ -25,6 +25,7 @@ mod cells_uplink;
 mod cells_zones;
 mod certificates;
 mod change_calls;
+mod change_checks;
 mod changes;
 mod changes_in_cells;
 mod conditional;

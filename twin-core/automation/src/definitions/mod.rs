@@ -9,6 +9,7 @@ mod schema;
 mod series;
 mod sink;
 mod stored;
+mod versions;
 
 pub use behaviour::Behaviour;
 pub use compiled::Definitions;

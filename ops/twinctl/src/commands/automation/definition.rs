@@ -44,6 +44,7 @@ pub(in crate::commands) fn rule(
     };
     let body = body.map_or_else(|| Ok(client.get(RULE.path(&name)?)?.body), |body| body::read(&body))?;
     let response = test_rule(client, &name, &body)?;
+    response.print_warnings();
     if output.json {
         return output.document(&response.body);
     }
@@ -74,7 +75,9 @@ fn test_rule(client: &Client, name: &str, body: &str) -> Result<SuccessResponse,
 
 /// Points out a rule that can do nothing at present, as that may be a typo.
 fn rule_warning(client: &Client, name: &str, body: &str) -> Option<&'static str> {
-    let test: RuleTest = test_rule(client, name, body).ok()?.read().ok()?;
+    let response = test_rule(client, name, body).ok()?;
+    response.print_warnings();
+    let test: RuleTest = response.read().ok()?;
     match test.matches {
         0 => Some("; the rule matches no twins yet"),
         all if test.unknown == all => {

@@ -35,6 +35,9 @@ pub(crate) struct RuleTestBody<'a> {
     /// Up to ten twins for which a store rule would not run, because their gateway is not `twin-agent`, or they have none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     without_agent: Vec<&'a str>,
+    /// Likely mistakes in the conditions, such as versions that are compared as text.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<&'a str>,
 }
 
 #[utoipa::path(
@@ -59,6 +62,7 @@ pub(crate) async fn post(
         conflicts: preview.conflicts.iter().map(DefinitionName::as_str).collect(),
         not_editable: preview.not_editable.iter().map(String::as_str).collect(),
         without_agent: preview.without_agent.iter().map(String::as_str).collect(),
+        warnings: preview.warnings.iter().map(String::as_str).collect(),
     };
     json(StatusCode::OK, &body)
 }

@@ -1,0 +1,20 @@
+//! Comparisons of versions in a definition's conditions.
+
+use super::StoredDefinition;
+
+impl StoredDefinition {
+    /// Does a condition use `VERSION()`, which an earlier release cannot parse?
+    pub fn compares_versions(&self) -> bool {
+        self.conditions().any(|(_, condition)| twin_query::compares_versions(condition))
+    }
+
+    /// A warning for each condition that seems to order versions as text.
+    pub fn text_order_warnings(&self) -> Vec<String> {
+        self.conditions().filter_map(|(member, condition)| twin_query::text_order_warning(member, condition)).collect()
+    }
+
+    fn conditions(&self) -> impl Iterator<Item = (&str, &str)> {
+        let condition = |member: &'static str| Some((member, self.body.as_object()?.get(member)?.as_str()?));
+        ["where", "when", "until", "require"].into_iter().filter_map(condition)
+    }
+}
