@@ -108,7 +108,7 @@ impl PartRequest {
             let rows = rows.as_mut().ok_or_else(|| failed(&point_expired()))?;
             match self.step {
                 PartStep::Poll | PartStep::CatchUp => {
-                    rows.queue_changed(self.step == PartStep::Poll).map_err(refused)?
+                    rows.queue_changed(self.step == PartStep::Poll).map_err(refused)?;
                 }
                 PartStep::Hold => {
                     let hold = timeout(BACKUP_HOLD_WAIT, cell.hold_transfers()).await;
@@ -120,7 +120,7 @@ impl PartRequest {
                 PartStep::FixPoint => {
                     rows.fix_point().await.map_err(refused)?;
                     expire(rest, Arc::downgrade(&part), BACKUP_POINT_KEPT_FOR, |part| {
-                        drop(part.rows.blocking_lock().take())
+                        drop(part.rows.blocking_lock().take());
                     });
                     return done();
                 }
