@@ -53,7 +53,7 @@ fn every_built_in_format_is_read_as_shown_or_refused() {
 #[test]
 fn currency_grouping_and_colour_are_no_part_of_a_number() {
     for (cell, format) in [
-        ("1299.5", r##"#,##0.00\ "€""##),
+        ("1299.5", r#"#,##0.00\ "€""#),
         ("1299.5", r"#,##0.00\ [$€-407];[Red]\-#,##0.00\ [$€-407]"),
         ("-1299.5", r"#,##0.00\ [$€-407];[Red]\-#,##0.00\ [$€-407]"),
         ("-1299.5", r#""Fr."\ #'##0.00_);\("Fr."\ #'##0.00\)"#),
