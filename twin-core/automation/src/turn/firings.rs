@@ -91,7 +91,7 @@ impl<'t> Turn<'t, '_> {
         let now = self.hooked.now();
         match rule.severity.filter(|_| phase.is_active) {
             Some(severity) => {
-                self.open_alarm(AlarmSource::Rule, rule.name.as_str(), severity, firing.details.clone(), now)
+                self.open_alarm(AlarmSource::Rule, rule.name.as_str(), severity, firing.details.clone(), now);
             }
             None => self.clear_alarm(AlarmSource::Rule, rule.name.as_str(), now),
         }
