@@ -8,6 +8,7 @@ use twin_core::record;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
+use crate::definitions::Definitions;
 use crate::limits::ALARM_DETAILS_BYTES_MAX;
 
 /// The gateway name under which the cluster's own alarms appear in a twin's latest alarms and in event streams.
@@ -117,6 +118,8 @@ record! {
         pub cleared: Option<Stamp>,
         /// The time of the opening or of the clearing is an estimate.
         pub is_approximate: bool = false,
+        /// The numbers of the sinks that know of the alarm. They get its further changes, even if they no longer select it.
+        pub sinks: Vec<u64> = Vec::new(),
     }
 }
 
@@ -137,6 +140,7 @@ impl Alarm {
             acknowledged,
             cleared,
             is_approximate: false,
+            sinks: Vec::new(),
         }
     }
 
@@ -144,6 +148,14 @@ impl Alarm {
     pub fn with_details(self, details: Value) -> Self {
         let is_cut = compact_len(&details) > ALARM_DETAILS_BYTES_MAX;
         Self { details: if is_cut { Value::Null } else { details }, is_cut, ..self }
+    }
+
+    /// Adds the sinks that select the alarm now to [`Self::sinks`], and leaves out deleted ones.
+    pub fn add_sinks(&mut self, selecting: impl Iterator<Item = u64>, definitions: &Definitions) {
+        self.sinks.retain(|sink| definitions.sink(*sink).is_some());
+        self.sinks.extend(selecting);
+        self.sinks.sort_unstable();
+        self.sinks.dedup();
     }
 
     /// Is the alarm open?

@@ -1,7 +1,7 @@
 //! The items that wait in a sink's queue.
 
 use serde::{Deserialize, Serialize};
-use twin_core::ids::TwinId;
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::record;
 use twin_core::value::Value;
@@ -9,7 +9,7 @@ use twin_core::value::Value;
 use crate::alarm::{Alarm, AlarmChange};
 
 record! {
-    /// Something that a sink delivers. The site is that of the queue.
+    /// Something that a sink delivers. The site is that of the queue, unless the item has an origin.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Item {
         /// The twin; `None` for an item about the site itself.
@@ -20,13 +20,28 @@ record! {
         pub content: ItemContent,
         /// `at` is an estimate.
         pub is_approximate: bool = false,
+        /// Set if the item was taken over from the queue of a deleted site.
+        pub origin: Option<Box<ItemOrigin>> = None,
+    }
+}
+
+record! {
+    /// The place that an [`Item`] had in its first queue.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct ItemOrigin {
+        /// The queue's site.
+        pub site: SiteId,
+        /// The queue's stream.
+        pub stream: u64,
+        /// The item's sequence number.
+        pub sequence: u64,
     }
 }
 
 impl Item {
     /// Creates an item with an exact time.
     pub const fn new(twin: Option<TwinId>, at: WallTime, content: ItemContent) -> Self {
-        Self { twin, at, content, is_approximate: false }
+        Self { twin, at, content, is_approximate: false, origin: None }
     }
 }
 

@@ -33,7 +33,7 @@ pub use definitions::{
     SinkTls, StoredDefinition,
 };
 pub use fields::{LocalFields, TwinFields};
-pub use item::{Item, ItemContent};
+pub use item::{Item, ItemContent, ItemOrigin};
 pub use points::{Point, SeriesPoints};
 pub use request::{BehaviourView, NewReminder, ReminderView, SeriesView, TwinRequest, TwinResponse};
 pub use time::SiteTime;

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use twin_core::ids::DefinitionName;
+use twin_core::numbers::WallTime;
 use twin_core::path::Path;
 use twin_core::record;
 use twin_core::refusal::Refusal;
@@ -61,6 +62,8 @@ record! {
         pub secret: Option<String>,
         /// The private key of the client certificate, in PEM format.
         pub client_key: Option<String> = None,
+        /// Replaced secrets, oldest first, each with the time until which it also signs.
+        pub former_secrets: Vec<(String, WallTime)> = Vec::new(),
     }
 }
 

@@ -25,8 +25,7 @@ impl Turn<'_, '_> {
         if let Some(at) = open.filter(|at| self.agenda.alarms[*at].severity == new.severity) {
             let alarm = &mut self.edit().alarms[at];
             (alarm.count, alarm.details, alarm.is_cut) = (alarm.count + 1, new.details, new.is_cut);
-            let alarm = alarm.clone();
-            self.effects.alarms.push((alarm.clone(), true));
+            let alarm = self.store_changed(at);
             return self.queue(ItemKind::Alarm, now, ItemContent::Alarm(AlarmChange::Repeated, whole(alarm)));
         }
         if let Some(at) = open {
@@ -94,8 +93,7 @@ impl Turn<'_, '_> {
             AlarmAction::Acknowledge if self.agenda.alarms[at].acknowledged.is_some() => self.agenda.alarms[at].clone(),
             AlarmAction::Acknowledge => {
                 self.edit().alarms[at].acknowledged = Some(stamp);
-                let alarm = self.agenda.alarms[at].clone();
-                self.effects.alarms.push((alarm.clone(), true));
+                let alarm = self.store_changed(at);
                 self.queue(
                     ItemKind::Alarm,
                     self.hooked.now(),
@@ -133,7 +131,9 @@ impl Turn<'_, '_> {
         self.agenda.alarms.iter().position(|alarm| alarm.is_open() && alarm.source == source && alarm.name == name)
     }
 
-    fn dated(&self, alarm: Alarm, opened_at: WallTime) -> Alarm {
+    /// Completes a new alarm with its time and its sinks.
+    fn dated(&self, mut alarm: Alarm, opened_at: WallTime) -> Alarm {
+        self.note_sinks(&mut alarm);
         let is_late = opened_at < self.hooked.now().minus_ms(BACKLOG_AGE_MS);
         Alarm { opened_at, is_late, is_approximate: self.is_approximate, ..alarm }
     }
@@ -154,6 +154,15 @@ impl Turn<'_, '_> {
     fn store_open(&mut self, alarm: Alarm) {
         self.effects.alarms.push((alarm.clone(), true));
         self.edit().alarms.push(alarm);
+    }
+
+    /// Stores an open alarm whose change goes to the sinks, and returns it.
+    fn store_changed(&mut self, index: usize) -> Alarm {
+        let mut alarm = self.agenda.alarms[index].clone();
+        self.note_sinks(&mut alarm);
+        self.edit().alarms[index] = alarm.clone();
+        self.effects.alarms.push((alarm.clone(), true));
+        alarm
     }
 
     fn clear_at(&mut self, index: usize, stamp: Stamp) -> Alarm {

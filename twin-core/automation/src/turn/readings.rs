@@ -87,6 +87,7 @@ impl Turn<'_, '_> {
             at: own_time.unwrap_or(measured_at),
             content: ItemContent::Reading(values),
             is_approximate: self.is_approximate && own_time.is_none(),
+            origin: None,
         })
     }
 

@@ -17,6 +17,7 @@ use super::availability::DeclaredTimes;
 use super::effects::{Effects, Environment};
 use super::held::held_values;
 use crate::agenda::Agenda;
+use crate::alarm::Alarm;
 use crate::definitions::{Definitions, ItemKind, Selection};
 use crate::item::{Item, ItemContent};
 use crate::limits::ITEM_PAYLOAD_BYTES_MAX;
@@ -220,13 +221,24 @@ impl<'t, 'h> Turn<'t, 'h> {
         self.forget_alarms(agenda.alarms);
     }
 
-    /// Queues an item for the twin's sinks that send its kind.
-    pub(super) fn queue(&mut self, kind: ItemKind, at: WallTime, content: ItemContent) {
-        let sinks: Vec<u64> = self.sinks_of(kind).collect();
+    /// Queues an item for the twin's sinks that send its kind, and an alarm also for those that know of it.
+    pub(super) fn queue(&mut self, kind: ItemKind, at: WallTime, mut content: ItemContent) {
+        let sinks: Vec<u64> = if let ItemContent::Alarm(_, alarm) = &mut content {
+            self.note_sinks(alarm);
+            std::mem::take(&mut alarm.sinks)
+        } else {
+            self.sinks_of(kind).collect()
+        };
         if !sinks.is_empty() {
             let twin = Some(self.hooked.twin().id().clone());
-            self.effects.items.push((Item { twin, at, content, is_approximate: self.is_approximate }, sinks));
+            let item = Item { is_approximate: self.is_approximate, ..Item::new(twin, at, content) };
+            self.effects.items.push((item, sinks));
         }
+    }
+
+    /// Records in an alarm the sinks that learn of its change.
+    pub(super) fn note_sinks(&self, alarm: &mut Alarm) {
+        alarm.add_sinks(self.sinks_of(ItemKind::Alarm), self.definitions);
     }
 
     pub(super) fn finish(self) -> Option<(SiteId, Effects)> {

@@ -14,6 +14,7 @@ mod readings;
 mod reconciling;
 mod reminders;
 mod rules;
+mod sink_routing;
 mod store_behaviours;
 mod store_box;
 mod store_rules;
