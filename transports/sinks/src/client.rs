@@ -154,9 +154,9 @@ impl SinkClient {
         if let Some((scheme, credentials)) = authorization(self.format, &self.target, &self.endpoint) {
             request = request.header(header::AUTHORIZATION, format!("{scheme} {credentials}"));
         }
-        if let (SinkFormat::Webhook, Some(secret), [delivery]) = (self.format, &self.target.secret, batch) {
+        if let (SinkFormat::Webhook, Some(_), [delivery]) = (self.format, &self.target.secret, batch) {
             let (id, timestamp_s) = (delivery.id(), self.clock.wall().get().div_euclid(1000));
-            let signature = sign(secret, &id, timestamp_s, &body).unwrap_or_default();
+            let signature = sign(&self.target, &id, timestamp_s, &body).unwrap_or_default();
             request = request
                 .header("webhook-id", id)
                 .header("webhook-timestamp", timestamp_s)

@@ -26,4 +26,4 @@ pub use connect::TlsSettings;
 pub use endpoint::{AllowedHost, Endpoint};
 pub use error::{Rejection, SendError};
 pub use reason::Reason;
-pub use signature::new_secret;
+pub use signature::{former_secrets, new_secret};

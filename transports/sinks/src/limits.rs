@@ -22,6 +22,10 @@ pub const SECRET_SEGMENT_BYTES_MIN: usize = 8;
 pub const KEY_BYTES_MAX: usize = 8 * 1024;
 /// Largest file of trusted certificates. Debian's has 220 KiB.
 pub const PEM_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Time for which a webhook's replaced secret still signs, as Standard Webhooks suggests for a rotation.
+pub const SECRET_OVERLAP: Duration = Duration::from_secs(24 * 3600);
+/// Replaced secrets that still sign. Each adds 48 bytes to a request.
+pub const FORMER_SECRETS_MAX: usize = 3;
 /// Most lines in a request to InfluxDB, which recommends about 5,000.
 pub const INFLUX_BATCH: usize = 4096;
 /// Most alerts in a request to Alertmanager.
