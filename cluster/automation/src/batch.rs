@@ -13,8 +13,7 @@ use serde::de::DeserializeOwned;
 use twin_automation::limits::{EDIT_BYTES_MAX, SERIES_POINTS_MAX};
 use twin_automation::store::EditRecord;
 use twin_automation::{
-    Agenda, Alarm, Effects, Environment as _, ItemContent, OfflineGateway, OutageChange, Point, SeriesPoints, SiteTime,
-    TurnCounts,
+    Agenda, Alarm, Effects, Environment as _, OfflineGateway, OutageChange, Point, SeriesPoints, SiteTime, TurnCounts,
 };
 use twin_cluster::rows::encode;
 use twin_consensus::CommitCallback;
@@ -27,7 +26,7 @@ use twin_storage::families::RowType;
 
 use crate::behaviours::mailbox::{Addressees, TurnMail};
 use crate::keys::{self, FAMILY};
-use crate::queues::{QueueRow, SinkQueues};
+use crate::queues::{ItemClass, QueueRow, SinkQueues};
 use crate::runtime::Runtime;
 
 /// Upper bound of a small row with its key, such as a clock's or a queue's counters.
@@ -68,8 +67,8 @@ pub(crate) struct TurnRows {
     rows: Vec<RowChange>,
     wake_added: Option<SiteTime>,
     points: Vec<(u64, Option<Point>)>,
-    /// Encoded items, whether each is an alarm, and its sinks.
-    items: Vec<(Bytes, bool, Vec<u64>)>,
+    /// Encoded items, each with its class and its sinks.
+    items: Vec<(Bytes, ItemClass, Vec<u64>)>,
     offline_gateways: Vec<OfflineGateway>,
     outages: Vec<(String, OutageChange)>,
     mail: TurnMail,
@@ -101,9 +100,7 @@ impl TurnRows {
         rows.extend(wakes_removed.into_iter().map(|due| RowChange::delete(FAMILY, keys::wake_up(&site, due, twin))));
         rows.extend(wake_added.map(|due| RowChange::put(FAMILY, keys::wake_up(&site, due, twin), encode(&()))));
         rows.extend(alarms.iter().map(|(alarm, is_kept)| alarm_row(&site, Some(twin), alarm, *is_kept)));
-        let items = items
-            .into_iter()
-            .map(|(item, sinks)| (encode(&item), matches!(item.content, ItemContent::Alarm(..)), sinks));
+        let items = items.into_iter().map(|(item, sinks)| (encode(&item), ItemClass::of(&item), sinks));
         Self {
             site,
             twin: twin.clone(),
@@ -190,9 +187,9 @@ impl<'a> Batch<'a> {
         if !points.is_empty() {
             self.change_points(&twin, points);
         }
-        for (item, is_alarm, sinks) in items {
+        for (item, class, sinks) in items {
             for sink in sinks {
-                self.enqueue(&site, sink, item.clone(), is_alarm);
+                self.enqueue(&site, sink, item.clone(), class);
             }
         }
         if let Some(record) = edit {

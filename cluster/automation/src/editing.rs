@@ -14,7 +14,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_runner::Code;
 use twin_sinks::limits::URL_BYTES_MAX;
-use twin_sinks::{Delivery, Endpoint, SendError, SinkClient, TlsSettings, new_secret};
+use twin_sinks::{Delivery, Endpoint, SendError, SinkClient, TlsSettings, former_secrets, new_secret};
 use twin_storage::families::RowType;
 use twin_storage::{ClusterFeature, RowChange};
 
@@ -44,7 +44,7 @@ impl Automation {
 
     /// Creates or replaces a definition. All cells that can be reached use it when this returns.
     ///
-    /// A sink without `url` keeps its stored one. Another `url` discards the stored token and signing secret.
+    /// A sink without `url` keeps its stored one. Another `url` discards the stored token, and generates a signing secret.
     pub async fn put(
         &self,
         kind: DefinitionKind,
@@ -77,7 +77,11 @@ impl Automation {
             self.cell.require(SINK_TLS).await?;
         }
         self.cell.require(ClusterFeature::AUTOMATION).await?;
-        Ok(self.edit(put).await?)
+        let outcome = self.edit(put).await?;
+        if kind == DefinitionKind::Sink {
+            self.tell_cells(|| Request::RetrySink(outcome.definition.number)).await;
+        }
+        Ok(outcome)
     }
 
     /// Removes a definition. Returns whether it existed.
@@ -85,18 +89,24 @@ impl Automation {
         Ok(self.definitions().await?.get(kind, name).is_some() && self.edit(|set| Ok(set.remove(kind, name))).await?)
     }
 
-    /// Resumes a paused sink. Returns whether it exists.
+    /// Resumes a paused sink, and retries its failed deliveries at once. Returns whether it exists.
     pub async fn resume_sink(&self, name: &DefinitionName) -> Result<bool, Refusal> {
         match self.definitions().await?.get(DefinitionKind::Sink, name) {
             None => Ok(false),
             Some(sink) if sink.target.is_none() => {
                 Err(Refusal::Invalid { message: format!("sink {name} has no URL; save the sink again with its `url`") })
             }
-            Some(_) => self.edit(|set| Ok(set.pause_sink(name, None))).await,
+            Some(sink) => {
+                let exists = self.edit(|set| Ok(set.pause_sink(name, None))).await?;
+                self.tell_cells(|| Request::RetrySink(sink.number)).await;
+                Ok(exists)
+            }
         }
     }
 
     /// Sends a sample to a sink from this node, past its queues. Returns the HTTP status or the error; `None`: there is no such sink.
+    ///
+    /// If the receiver accepts the sample, failed deliveries are retried at once.
     pub async fn test_sink(&self, name: &DefinitionName) -> Result<Option<Result<Option<u16>, SendError>>, Refusal> {
         self.refresh().await?;
         let runtime = self.leader()?.runtime;
@@ -106,7 +116,11 @@ impl Automation {
         let sample = [Delivery { site: SiteId::default_site(), stream: runtime.nonce(), sequence: 0, item }];
         let client =
             SinkClient::new(sink, &runtime.settings.sink_hosts, runtime.nonce(), runtime.context.clock.clone());
-        Ok(Some(async { client?.send(&sample).await }.await))
+        let result = async { client?.send(&sample).await }.await;
+        if result.is_ok() {
+            self.tell_cells(|| Request::RetrySink(sink.number)).await;
+        }
+        Ok(Some(result))
     }
 
     /// Begins the use of automation in the cluster and in this cell, unless it has begun.
@@ -166,9 +180,14 @@ impl Automation {
         }
         drop(writing);
         // A cell that misses this finds the definitions by polling.
-        let tell = |cell| timeout(CELL_TIMEOUT, self.cell.ask::<Self>(cell, Request::Refresh));
-        join_all(self.cell.cell_ids()?.into_iter().map(tell)).await;
+        self.tell_cells(|| Request::Refresh).await;
         Ok(result)
+    }
+
+    /// Sends a request to all cells that can be reached.
+    async fn tell_cells(&self, request: impl Fn() -> Request) {
+        let tell = |cell| timeout(CELL_TIMEOUT, self.cell.ask::<Self>(cell, request()));
+        join_all(self.cell.cell_ids().into_iter().flatten().map(tell)).await;
     }
 
     fn stored_definitions(&self) -> Result<DefinitionSet, Refusal> {
@@ -207,7 +226,9 @@ fn take_target(runtime: &Runtime, body: &mut Value, old: Option<&SinkTarget>) ->
     let token = token.or_else(|| kept.and_then(|old| old.token.clone()));
     let tls = SinkTls::of(body)?;
     let client_key = client_key.or_else(|| kept?.client_key.clone().filter(|_| tls.client_certificate.is_some()));
-    let target = SinkTarget { endpoint: endpoint.to_string(), url, token, secret: secret.transpose()?, client_key };
+    let secret = secret.transpose()?;
+    let former_secrets = former_secrets(old, secret.as_deref(), runtime.context.clock.wall());
+    let target = SinkTarget { endpoint: endpoint.to_string(), url, token, secret, client_key, former_secrets };
     TlsSettings::parse(&tls, &target).map_err(|(member, why)| invalid(format!("/{member}"), why))?;
     Ok(target)
 }

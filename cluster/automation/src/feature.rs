@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twin_automation::store::{BoxRequest, FEATURE_NAME};
-use twin_automation::{Agenda, DefinitionSet, MailItem, Message, StoredDefinition};
+use twin_automation::{Agenda, DefinitionSet, Item, MailItem, Message, StoredDefinition};
 use twin_cluster::feature::{CellHook, Feature, FeatureContext, HookContext};
 use twin_cluster::rows::{RowError, decode, encode};
 use twin_consensus::LeaderHandle;
@@ -55,6 +55,10 @@ pub enum Request {
     Deliver(SiteId, Vec<Message>),
     /// Reads the cell's latest log lines of the behaviour with this number.
     Logs(u64),
+    /// Ends the pauses after failures of the sink with this number.
+    RetrySink(u64),
+    /// To the first cell: queues a deleted site's alarm messages for the sink with this number.
+    Adopt(u64, Vec<Item>),
 }
 
 /// The response to a [`Request`].
@@ -121,12 +125,18 @@ impl Feature for Automation {
             Request::Preview(rule) => return self.own_preview(*rule).await.map(Response::Preview),
             Request::Deliver(site, messages) => return self.deliver(site, messages).await.map(Response::Receipts),
             Request::Logs(number) => return Ok(Response::Logs(self.leader()?.runtime.own_logs(number))),
+            Request::RetrySink(sink) => self.leader()?.runtime.retry_sink(sink),
+            Request::Adopt(sink, items) => self.adopt(sink, items).await?,
         }
         Ok(Response::Done)
     }
 
     async fn answer_gateway(self, gateway: GatewayId, body: Bytes) -> Result<Bytes, Refusal> {
         Ok(self.answer_box(&gateway, BoxRequest::decode(&body)?).await?.encode())
+    }
+
+    async fn settle_site(self, site: SiteId) {
+        self.hand_over_alarms(&site).await;
     }
 
     fn restore_row(row_type: &RowType, value: Bytes, raise: CounterRaise) -> Result<Bytes, RowError> {

@@ -25,18 +25,48 @@ pub const QUEUE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 pub const SINK_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// The number of parts that a queue is divided into. One part is reserved for alarms, and a full queue is trimmed one part at a time.
 pub const QUEUE_PARTS: u64 = 16;
-/// Most items that are read, sent and deleted in one round. Their deletions fit an entry.
-pub const ROUND_ITEMS_MAX: usize = 4096;
-/// Most bytes of a round's items.
-pub const ROUND_BYTES_MAX: usize = 1024 * 1024;
-/// Most requests of one connection in a round, so that sites take turns and accepted items are deleted soon.
-pub const ROUND_REQUESTS_MAX: usize = 16;
-/// Connections to a webhook. Each site uses one at a time, which keeps its order.
-pub const WEBHOOK_CONNECTIONS: usize = 4;
+/// Most items of a sink's turn, and of a removal. Their deletions fit an entry.
+pub const TURN_ITEMS_MAX: usize = 4096;
+/// Most bytes of the items of a sink's turn.
+pub const TURN_BYTES_MAX: usize = 1024 * 1024;
+/// Most requests of a site's turn. They share one read and one removal.
+pub const TURN_REQUESTS_MAX: usize = 16;
+/// Time after which a site's turn begins no further request, so that sites take turns at a slow receiver.
+pub const TURN_TIME_MAX: Duration = Duration::from_millis(100);
+/// Turns of one sink in flight, each of other sites.
+pub const TURNS_IN_FLIGHT: usize = 8;
+/// The part of [`TURNS_IN_FLIGHT`] that sites with a failure may take. Their requests may hang.
+pub const RETRIES_IN_FLIGHT: usize = 4;
+/// Longest time for which a request can hold up other sites' items.
+pub const OTHER_SITES_WAIT_MAX: Duration = Duration::from_millis(1500);
+/// Time for which sites share no request after a shared one has failed.
+pub const SHARING_PAUSE: Duration = Duration::from_secs(60);
 /// First pause after a failed delivery. It doubles with each further failure.
 pub const BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// Longest pause after a failed delivery.
+/// Longest pause after a failed delivery, and longest `Retry-After` that is obeyed.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
+/// Untried sites, or untried items of a site, that follow a failure without a pause. If they fail too, the receiver is the likely cause.
+pub const PROBES_AT_ONCE: u32 = 2;
+/// Items after a rejected one that are tried in their order, before the newest is. The pauses between them add up to half a minute.
+pub const WITNESSES_IN_ORDER: u32 = 8;
+/// Time for which an item may keep failing while others are accepted. It allows for a repair on the next working day.
+pub const GIVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// Time for which throttled requests pause all sites. After that, the cause may be one site's item.
+pub const THROTTLE_WINDOW: Duration = Duration::from_secs(1);
+/// First pause after a throttled request without `Retry-After`.
+pub const THROTTLE_PAUSE_MIN: Duration = Duration::from_millis(10);
+/// Longest interval between paced requests. Slower receivers are served by their `Retry-After`, or by probes.
+pub const PACE_INTERVAL_MAX: Duration = Duration::from_secs(20);
+/// Factor from an interval that was throttled to the next one. It must stay below 1.25 to reach 80 % of the receiver's rate.
+pub const PACE_MARGIN: f64 = 1.15;
+/// Time in which the interval halves again, in multiples of what a throttling costs. The cost is then a few percent of the rate.
+pub const PACE_PLATEAU: f64 = 60.0;
+/// Time for which a sink's status shows its latest dropped item.
+pub const DROP_SHOWN_MS: u64 = 24 * 3600 * 1000;
+/// Most bytes of a deleted site's queue that one request hands over.
+pub const HANDOVER_BYTES_MAX: usize = 64 * 1024;
+/// Attempts of a request that repeats open alarms. After twice as many failures in a row, the other alarms wait for the next interval.
+pub const ALERT_REPEAT_ATTEMPTS: u32 = 2;
 /// Interval at which open alarms are sent to Alertmanager again. By default it resolves an alert after five minutes without.
 pub const ALERT_REPEAT: Duration = Duration::from_secs(60);
 

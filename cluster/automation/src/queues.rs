@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use foldhash::HashSet;
 use tokio::sync::Notify;
+use twin_automation::{Item, ItemContent};
 use twin_cluster::rows::encode;
+use twin_core::alarm::Severity;
 use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;
 use twin_core::record;
@@ -14,7 +17,7 @@ use twin_storage::{GroupReader, RowChange};
 
 use crate::batch::Batch;
 use crate::keys::{self, FAMILY};
-use crate::limits::{QUEUE_BYTES_MAX, QUEUE_PARTS, ROUND_ITEMS_MAX, SINK_BYTES_MAX};
+use crate::limits::{QUEUE_BYTES_MAX, QUEUE_PARTS, SINK_BYTES_MAX, TURN_ITEMS_MAX};
 
 record! {
     /// The counters of a queue.
@@ -36,6 +39,36 @@ record! {
         pub(crate) dropped: u64,
         /// The part of `dropped` that the receiver has been told of.
         pub(crate) reported: u64,
+        /// The sequence number of the latest message about an open critical alarm.
+        pub(crate) last_critical: Option<u64> = None,
+        /// When an item was last dropped.
+        pub(crate) dropped_at: Option<WallTime> = None,
+    }
+}
+
+impl QueueRow {
+    pub(crate) fn has_critical_alarm(&self) -> bool {
+        self.last_critical.is_some_and(|sequence| sequence >= self.first)
+    }
+}
+
+/// How a queue treats an item.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ItemClass {
+    Other,
+    /// A full queue drops other items first.
+    Alarm,
+    /// An alarm that also puts its site ahead of others.
+    Critical,
+}
+
+impl ItemClass {
+    pub(crate) fn of(item: &Item) -> Self {
+        match &item.content {
+            ItemContent::Alarm(_, alarm) if alarm.is_open() && alarm.severity == Severity::Critical => Self::Critical,
+            ItemContent::Alarm(..) => Self::Alarm,
+            _ => Self::Other,
+        }
     }
 }
 
@@ -67,15 +100,35 @@ pub(crate) struct Removal {
     pub(crate) reported: u64,
 }
 
+impl Removal {
+    /// Creates an empty removal.
+    pub(crate) const fn new(site: SiteId, row: &QueueRow) -> Self {
+        Self { site, stream: row.stream, items: Vec::new(), first: row.first, reported: 0 }
+    }
+}
+
+/// A sink's latest errors, each with the time since when requests have failed.
+#[derive(Default)]
+pub(crate) struct SinkFailures {
+    pub(crate) of_queues: Option<(String, WallTime)>,
+    /// The error of repeating the open alarms to Alertmanager.
+    pub(crate) of_repeats: Option<(String, WallTime)>,
+}
+
 /// The queues of one sink that have work for its sender.
 #[derive(Default)]
 pub(crate) struct SinkQueues {
     pub(crate) sites: BTreeMap<SiteId, QueueRow>,
     pub(crate) bytes: u64,
-    /// The latest error, and since when deliveries have failed.
-    pub(crate) failure: Option<(String, WallTime)>,
-    /// Notified when a queue has work.
+    /// The sites whose queues have changed since the sender looked.
+    pub(crate) changed: HashSet<SiteId>,
+    pub(crate) failures: SinkFailures,
+    /// Why this leader last dropped an item.
+    pub(crate) drop_reason: Option<String>,
+    /// Notified when a queue has changed.
     pub(crate) filled: Arc<Notify>,
+    /// Notified when an operator ends the pauses after failures.
+    pub(crate) retry: Arc<Notify>,
     /// Notified when a bound is exceeded.
     pub(crate) overfull: Arc<Notify>,
 }
@@ -114,10 +167,10 @@ pub(crate) fn pick_oldest(
     target_bytes: u64,
     oldest: impl IntoIterator<Item = QueuedItem>,
 ) -> Removal {
-    let mut removal = Removal { site, stream: row.stream, items: Vec::new(), first: row.first, reported: 0 };
+    let mut removal = Removal::new(site, &row);
     let (mut bytes, mut alarm_bytes, mut is_prefix) = (row.bytes, row.alarm_bytes, true);
     for item in oldest {
-        if bytes <= target_bytes || removal.items.len() == ROUND_ITEMS_MAX {
+        if bytes <= target_bytes || removal.items.len() == TURN_ITEMS_MAX {
             break;
         }
         if item.is_alarm && alarm_bytes <= target_bytes / (QUEUE_PARTS - 1) {
@@ -136,7 +189,8 @@ pub(crate) fn pick_oldest(
 
 impl Batch<'_> {
     /// Appends an encoded item, unless its sink has just been removed.
-    pub(crate) fn enqueue(&mut self, site: &SiteId, sink: u64, value: Bytes, is_alarm: bool) {
+    pub(crate) fn enqueue(&mut self, site: &SiteId, sink: u64, value: Bytes, class: ItemClass) {
+        let is_alarm = class != ItemClass::Other;
         let id = (site.clone(), sink);
         let mut row = match self.queues.get(&id) {
             Some(Some(row)) => *row,
@@ -149,6 +203,9 @@ impl Batch<'_> {
         };
         let key = keys::item(site, sink, row.next, Some(is_alarm));
         let bytes = (key.len() + value.len()) as u64;
+        if class == ItemClass::Critical {
+            row.last_critical = Some(row.next);
+        }
         (row.next, row.items, row.bytes) = (row.next + 1, row.items + 1, row.bytes + bytes);
         row.alarm_bytes += if is_alarm { bytes } else { 0 };
         self.rows.push(RowChange::put(FAMILY, key, value));
@@ -169,6 +226,9 @@ impl Batch<'_> {
         }
         (row.first, row.reported, row.dropped) =
             (row.first.max(first), row.reported.max(reported), row.dropped + dropped);
+        if dropped > 0 {
+            row.dropped_at = Some(self.runtime.context.clock.wall());
+        }
         let is_needed = row.items > 0 || self.runtime.definitions.borrow().sink(sink).is_some();
         self.queues.insert((site, sink), is_needed.then_some(row));
         dropped
@@ -198,16 +258,15 @@ impl Batch<'_> {
         let is_removed = || self.runtime.definitions.borrow().sink(sink).is_none();
         let row = row.filter(|row| row.items > 0 || row.dropped > row.reported || is_removed());
         let queues = self.ledger.sinks.entry(sink).or_default();
+        queues.changed.insert(site.clone());
         let before = match row {
             Some(row) => queues.sites.insert(site, row),
             None => queues.sites.remove(&site),
         };
         queues.bytes = queues.bytes - before.map_or(0, |row| row.bytes) + row.map_or(0, |row| row.bytes);
-        if let Some(row) = row {
-            queues.filled.notify_one();
-            if row.bytes > QUEUE_BYTES_MAX || queues.bytes > SINK_BYTES_MAX {
-                queues.overfull.notify_one();
-            }
+        queues.filled.notify_one();
+        if row.is_some_and(|row| row.bytes > QUEUE_BYTES_MAX || queues.bytes > SINK_BYTES_MAX) {
+            queues.overfull.notify_one();
         }
     }
 }
@@ -243,6 +302,12 @@ mod tests {
         let (row, items) = queue(count, is_alarm);
         let removal = pick_oldest(SiteId::default_site(), row, target_bytes, items);
         (removal.items.iter().map(|(item, _)| item.sequence).collect(), removal.first)
+    }
+
+    #[test]
+    fn a_queue_row_of_an_earlier_release_is_read() {
+        let row: QueueRow = keys::parse(&encode(&[7, 1, 3, 2, 200, 100, 5, 4])).unwrap();
+        assert_eq!((row.reported, row.has_critical_alarm(), row.dropped_at), (4, false, None));
     }
 
     #[test]

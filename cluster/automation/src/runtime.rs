@@ -127,6 +127,13 @@ impl Runtime {
         Some(self.start_clock(site, stored))
     }
 
+    /// Ends a sink's pauses after failures.
+    pub(crate) fn retry_sink(&self, sink: u64) {
+        if let Some(queues) = self.ledger.lock().sinks.get(&sink) {
+            queues.retry.notify_waiters();
+        }
+    }
+
     /// A random number, or the wall clock if the system has none.
     pub(crate) fn nonce(&self) -> u64 {
         let mut bytes = [0; 8];

@@ -17,6 +17,7 @@ use crate::batch::{Batch, alarm_row};
 use crate::keys;
 use crate::limits::{GATEWAYS_NAMED_MAX, GATEWAYS_WATCHED_MAX};
 use crate::outages::Outage;
+use crate::queues::ItemClass;
 use crate::settings::count;
 
 record! {
@@ -133,8 +134,9 @@ impl Batch<'_> {
     pub(crate) fn open_site_alarm(&mut self, site: &SiteId, row: &mut SiteAlarms, alarm: Alarm) {
         row.last_number += 1;
         let is_late = alarm.opened_at < self.runtime.context.clock.wall().minus_ms(BACKLOG_AGE_MS);
-        let alarm = Alarm { number: row.last_number, is_late, ..alarm };
-        self.announce(site, AlarmChange::Opened, &alarm, alarm.opened_at);
+        let mut alarm = Alarm { number: row.last_number, is_late, ..alarm };
+        let opened_at = alarm.opened_at;
+        self.announce(site, AlarmChange::Opened, &mut alarm, opened_at);
         row.alarms.push(alarm);
         count(&self.runtime.settings.counters.alarms_opened, 1);
     }
@@ -144,8 +146,8 @@ impl Batch<'_> {
         self.rows.push(alarm_row(site, None, &open, false));
         row.gateways.retain(|(rule, _)| open.source != AlarmSource::Rule || rule.as_str() != open.name);
         let cleared_at = stamp.at;
-        let cleared = Alarm { cleared: Some(stamp), ..open };
-        self.announce(site, AlarmChange::Cleared, &cleared, cleared_at);
+        let mut cleared = Alarm { cleared: Some(stamp), ..open };
+        self.announce(site, AlarmChange::Cleared, &mut cleared, cleared_at);
         row.alarms.push(cleared.clone());
         if row.alarms.iter().filter(|alarm| !alarm.is_open()).count() > CLEARED_ALARMS_MAX
             && let Some(oldest) = row.alarms.iter().position(|alarm| !alarm.is_open())
@@ -155,16 +157,17 @@ impl Batch<'_> {
         cleared
     }
 
-    /// Writes the alarm's row, and queues it for the site's sinks.
-    pub(crate) fn announce(&mut self, site: &SiteId, change: AlarmChange, alarm: &Alarm, at: WallTime) {
-        self.rows.push(alarm_row(site, None, alarm, true));
-        let content = ItemContent::Alarm(change, Box::new(alarm.clone()));
-        let item = encode(&Item::new(None, at, content));
+    /// Writes the alarm's row, and queues it for the site's sinks and for those that know of it.
+    pub(crate) fn announce(&mut self, site: &SiteId, change: AlarmChange, alarm: &mut Alarm, at: WallTime) {
         let definitions = self.runtime.definitions();
-        for sink in
-            definitions.sinks.iter().filter(|sink| sink.sends_alarms() && sink.selects(TwinFields::Site(site.as_str())))
-        {
-            self.enqueue(site, sink.number, item.clone(), true);
+        let sinks = definitions.sinks.iter();
+        let selecting = sinks.filter(|sink| sink.sends_alarms() && sink.selects(TwinFields::Site(site.as_str())));
+        alarm.add_sinks(selecting.map(|sink| sink.number), &definitions);
+        self.rows.push(alarm_row(site, None, alarm, true));
+        let item = Item::new(None, at, ItemContent::Alarm(change, Box::new(alarm.clone())));
+        let encoded = encode(&item);
+        for sink in &alarm.sinks {
+            self.enqueue(site, *sink, encoded.clone(), ItemClass::of(&item));
         }
     }
 

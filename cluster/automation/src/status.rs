@@ -1,15 +1,23 @@
 //! How far each cell is with the definitions, and how its sinks are doing.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeMap as _;
+use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::timeout;
 use twin_automation::Sink;
 use twin_core::ids::DefinitionName;
 use twin_core::numbers::WallTime;
+use twin_core::record;
 use twin_core::refusal::Refusal;
+use twin_storage::families::RowType;
 
 use crate::feature::{Automation, Request, Response};
-use crate::limits::CELL_TIMEOUT;
+use crate::jobs::Leader;
+use crate::keys::{self, FAMILY};
+use crate::limits::{CELL_TIMEOUT, DROP_SHOWN_MS};
+use crate::queues::QueueRow;
 use crate::sweep::unswept_sites;
 
 /// The state of automation in one cell.
@@ -25,7 +33,7 @@ pub struct CellStatus {
 }
 
 /// The state of a sink in one cell.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[non_exhaustive]
 pub struct SinkStatus {
     /// The sink's name.
@@ -38,6 +46,36 @@ pub struct SinkStatus {
     pub dropped_items: u64,
     /// The latest error, and since when deliveries have failed.
     pub failure: Option<(String, WallTime)>,
+    /// Set if an item was dropped within the last day. Only [`Automation::status`] reads it.
+    #[serde(default)]
+    pub drops: Option<SinkDrops>,
+}
+
+record! {
+    /// The dropped items of a sink in one cell.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct SinkDrops {
+        /// Items that the cell's sites have ever dropped.
+        pub total: u64,
+        /// When the latest was dropped.
+        pub last_at: WallTime,
+        /// Why; `None`: an earlier leader dropped it.
+        pub reason: Option<String>,
+    }
+}
+
+/// Writes a map: earlier releases skip its unknown keys, but refuse an array with more fields.
+impl Serialize for SinkStatus {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(6))?;
+        map.serialize_entry("name", &self.name)?;
+        map.serialize_entry("queued_items", &self.queued_items)?;
+        map.serialize_entry("queued_bytes", &self.queued_bytes)?;
+        map.serialize_entry("dropped_items", &self.dropped_items)?;
+        map.serialize_entry("failure", &self.failure)?;
+        map.serialize_entry("drops", &self.drops)?;
+        map.end()
+    }
 }
 
 impl Automation {
@@ -64,7 +102,8 @@ impl Automation {
                 queued_items: queues.sites.values().map(|row| row.items).sum(),
                 queued_bytes: queues.bytes,
                 dropped_items: queues.sites.values().map(|row| row.dropped - row.reported).sum(),
-                failure: queues.failure.clone(),
+                failure: queues.failures.of_queues.clone().or_else(|| queues.failures.of_repeats.clone()),
+                drops: None,
             })
         };
         definitions.sinks.iter().filter_map(status).collect()
@@ -77,6 +116,64 @@ impl Automation {
             // A new site has no record of a sweep, though its twins were evaluated when they were created.
             leader.runtime.signals.sweep.notify_one();
         }
-        Ok(CellStatus { revision: leader.runtime.revision(), sites_to_sweep, sinks: self.sink_status() })
+        let mut sinks = self.sink_status();
+        let mut drops = leader.blocking(recent_drops).await?;
+        for sink in &mut sinks {
+            sink.drops = drops.remove(&sink.name);
+        }
+        Ok(CellStatus { revision: leader.runtime.revision(), sites_to_sweep, sinks })
+    }
+}
+
+/// Reads the drops of the sinks that have a recent one. Blocks.
+fn recent_drops(Leader { cell, runtime }: &Leader) -> Result<BTreeMap<DefinitionName, SinkDrops>, Refusal> {
+    let definitions = runtime.definitions();
+    let mut drops = BTreeMap::new();
+    keys::each(cell.reader(), (FAMILY, RowType::QUEUE.prefix), |key, value| {
+        let row: QueueRow = keys::parse(value).unwrap_or_default();
+        if row.dropped > 0
+            && let Some(sink) = definitions.sink(keys::sink_of_queue(key)?)
+            && cell.is_site_placed_here(&keys::site_of(key)?)?
+        {
+            let own = drops.entry(sink.name.clone()).or_insert_with(|| {
+                let reason =
+                    runtime.ledger.lock().sinks.get(&sink.number).and_then(|queues| queues.drop_reason.clone());
+                SinkDrops { total: 0, last_at: WallTime::default(), reason }
+            });
+            own.total += row.dropped;
+            own.last_at = own.last_at.max(row.dropped_at.unwrap_or_default());
+        }
+        Ok(())
+    })?;
+    let since = cell.clock().wall().minus_ms(DROP_SHOWN_MS);
+    drops.retain(|_, drops| drops.last_at > since);
+    Ok(drops)
+}
+
+#[cfg(test)]
+mod tests {
+    use twin_cluster::rows::encode;
+
+    use super::*;
+
+    /// The status as d63ce038 sends and reads it.
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Released {
+        name: DefinitionName,
+        queued_items: u64,
+        queued_bytes: u64,
+        dropped_items: u64,
+        failure: Option<(String, WallTime)>,
+    }
+
+    #[test]
+    fn a_sink_status_passes_between_releases() {
+        let failure = Some(("status 500".to_owned(), WallTime::new(4)));
+        let released =
+            Released { name: "ops".parse().unwrap(), queued_items: 1, queued_bytes: 2, dropped_items: 3, failure };
+        let mut status: SinkStatus = keys::parse(&encode(&released)).unwrap();
+        status.drops = Some(SinkDrops { total: 5, last_at: WallTime::new(6), reason: None });
+        assert_eq!(keys::parse::<Released>(&encode(&status)).unwrap(), released);
+        assert_eq!(keys::parse::<SinkStatus>(&encode(&status)).unwrap().drops, status.drops);
     }
 }

@@ -33,6 +33,7 @@ pub struct Receiver {
     /// The address.
     pub addr: SocketAddr,
     status: Arc<AtomicU16>,
+    rejected_text: Arc<Mutex<Option<String>>>,
     received: Arc<Mutex<Vec<Received>>>,
 }
 
@@ -40,8 +41,12 @@ impl Receiver {
     /// Starts a server that answers with status 200.
     pub fn start() -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let receiver =
-            Self { addr: listener.local_addr()?, status: Arc::new(AtomicU16::new(200)), received: Arc::default() };
+        let receiver = Self {
+            addr: listener.local_addr()?,
+            status: Arc::new(AtomicU16::new(200)),
+            rejected_text: Arc::default(),
+            received: Arc::default(),
+        };
         let server = receiver.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -52,9 +57,14 @@ impl Receiver {
         Ok(receiver)
     }
 
-    /// Answers with this status from now on. Only with 200 are requests recorded.
+    /// Answers with this status from now on. Only with 200 are requests recorded, and 429 asks for a pause of five minutes.
     pub fn answer_with(&self, status: u16) {
         self.status.store(status, Ordering::SeqCst);
+    }
+
+    /// Answers with status 400 to every request whose body contains this text.
+    pub fn reject_bodies_with(&self, text: &str) {
+        *self.rejected_text.lock() = Some(text.to_owned());
     }
 
     /// The requests so far, in order of arrival.
@@ -79,13 +89,14 @@ impl Receiver {
             if reader.by_ref().take(length).read_to_string(&mut request.body)? as u64 != length {
                 return Ok(());
             }
-            let status = self.status.load(Ordering::SeqCst);
+            let is_rejected = self.rejected_text.lock().as_ref().is_some_and(|text| request.body.contains(text));
+            let status = if is_rejected { 400 } else { self.status.load(Ordering::SeqCst) };
+            let header = if status == 429 { "retry-after: 300" } else { "location: /elsewhere" };
             if status == 200 {
                 self.received.lock().push(request);
             }
-            stream.write_all(
-                format!("HTTP/1.1 {status} Status\r\nlocation: /elsewhere\r\ncontent-length: 0\r\n\r\n").as_bytes(),
-            )?;
+            stream
+                .write_all(format!("HTTP/1.1 {status} Status\r\n{header}\r\ncontent-length: 0\r\n\r\n").as_bytes())?;
         }
     }
 }

@@ -1,18 +1,27 @@
-//! The life of a sender: rounds, pauses after failures, and the end of its sink.
+//! The life of a sender: runs the schedule's turns, removes their items, and ends with its sink.
 
+use std::collections::VecDeque;
+use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep_until};
 use twin_automation::{Sink, SinkFormat};
 use twin_cluster::FIRST_CELL;
-use twin_sinks::{SendError, SinkClient};
+use twin_core::ids::SiteId;
+use twin_sinks::SinkClient;
 
 use super::alerts::repeat_open_alarms;
 use super::outlet::Outlet;
-use super::round::{Progress, RoundError, send_round};
+use super::schedule::{FailureKind, Outcome, Schedule, Turn};
+use super::turn::{Entries, take_turn};
 use crate::feature::{Automation, Request};
 use crate::jobs::{Leader, pause};
-use crate::limits::{ALERT_REPEAT, BACKOFF_MAX, BACKOFF_MIN, RETRY_PAUSE, WEBHOOK_CONNECTIONS};
+use crate::limits::{RETRY_PAUSE, TURN_ITEMS_MAX};
+use crate::queues::{Removal, SinkFailures};
 use crate::settings::count;
 
 /// Runs until the sink is removed and its queues are deleted.
@@ -34,7 +43,7 @@ async fn follow_definition(leader: &Leader, outlet: &Outlet<'_>) {
         let Some(sink) = definitions.borrow_and_update().sink(outlet.sink).cloned() else { return };
         let is_same = |other: &Sink| (other.revision, &other.paused) == (sink.revision, &sink.paused);
         let edited = async { drop(definitions.wait_for(|all| !all.sink(sink.number).is_some_and(is_same)).await) };
-        outlet.set_failure(None);
+        outlet.with_queues(|queues| queues.failures = SinkFailures::default());
         tokio::select! {
             () = edited => {}
             () = deliver(leader, outlet, &sink), if sink.paused.is_none() => {}
@@ -44,71 +53,147 @@ async fn follow_definition(leader: &Leader, outlet: &Outlet<'_>) {
 
 /// Never returns.
 async fn deliver(leader: &Leader, outlet: &Outlet<'_>, sink: &Sink) {
-    let (runtime, name) = (&leader.runtime, &sink.name);
-    let connections = if sink.format == SinkFormat::Webhook { WEBHOOK_CONNECTIONS } else { 1 };
-    let client =
-        |_| SinkClient::new(sink, &runtime.settings.sink_hosts, runtime.nonce(), runtime.context.clock.clone());
-    let mut clients = match (0..connections).map(client).collect::<Result<Vec<_>, _>>() {
-        Ok(clients) => clients,
+    let runtime = &leader.runtime;
+    let client = match SinkClient::new(
+        sink,
+        &runtime.settings.sink_hosts,
+        runtime.nonce(),
+        runtime.context.clock.clone(),
+    ) {
+        Ok(client) => client,
         Err(error) => {
-            tracing::error!(sink = %name, %error, "cannot deliver to the sink: its URL or settings are not usable on this node");
-            outlet.set_failure(Some(error.to_string()));
-            return std::future::pending().await;
+            tracing::error!(sink = %sink.name, %error, "cannot deliver to the sink: its URL or settings are not usable on this node");
+            outlet.set_failure(sink, |failures| &mut failures.of_queues, Some(error.to_string()));
+            return pending().await;
         }
     };
-    let (mut last_site, mut backoff) = (None, BACKOFF_MIN);
-    let mut repeat_at = (sink.format == SinkFormat::Alertmanager).then(Instant::now);
-    loop {
-        let result = if repeat_at.is_some_and(|at| at <= Instant::now()) {
-            let repeated = repeat_open_alarms(leader, sink, &mut clients[0]).await;
-            repeated.inspect(|_| repeat_at = Some(Instant::now() + ALERT_REPEAT))
-        } else {
-            send_round(leader, outlet, &mut clients, &mut last_site).await
-        };
-        match result {
-            Ok(Progress::Delivered) => {
-                if outlet.set_failure(None) {
-                    tracing::info!(sink = %name, "delivery to the sink (external system) works again");
+    let repeating = RwLock::new(());
+    let repeat = async {
+        if sink.format == SinkFormat::Alertmanager {
+            repeat_open_alarms(leader, outlet, sink, &client, &repeating).await;
+        }
+    };
+    let schedule = Schedule::new(client.batch_max());
+    let sender = Sender { leader, outlet, sink, schedule, begun: Instant::now(), removals: VecDeque::new() };
+    tokio::join!(sender.run(&client, &repeating), repeat);
+}
+
+struct Sender<'a> {
+    leader: &'a Leader,
+    outlet: &'a Outlet<'a>,
+    sink: &'a Sink,
+    schedule: Schedule,
+    begun: Instant,
+    /// The removals that wait for the current one to be applied. They then share an entry.
+    removals: VecDeque<Removal>,
+}
+
+impl Sender<'_> {
+    /// Never returns.
+    async fn run(mut self, client: &SinkClient, repeating: &RwLock<()>) {
+        let Self { leader, outlet, sink, begun, .. } = self;
+        let mut turns = FuturesUnordered::new();
+        let mut removing = FuturesUnordered::new();
+        let mut pausing = FuturesUnordered::new();
+        outlet.with_queues(|queues| queues.changed.extend(queues.sites.keys().cloned()));
+        let mut retry = pin!(outlet.retry.notified());
+        loop {
+            self.read_queues();
+            outlet.set_failure(sink, |failures| &mut failures.of_queues, self.schedule.failure());
+            let wake_at = loop {
+                match self.schedule.next(begun.elapsed(), |site| outlet.is_available(site)) {
+                    Ok(turn) => turns.push(take_turn(leader, sink.number, client, repeating, turn)),
+                    Err(wake_at) => break wake_at,
                 }
-                backoff = BACKOFF_MIN;
+            };
+            if removing.is_empty() && !self.removals.is_empty() {
+                removing.push(remove(leader, outlet, self.next_removals()));
             }
-            Ok(Progress::Rejected(error)) => {
-                if !outlet.set_failure(Some(format!("{error}; the item was dropped"))) {
-                    tracing::warn!(sink = %name, %error, "dropping sink items that the receiving server rejects");
+            let filled = async {
+                outlet.filled.notified().await;
+                while !self.read_queues() {
+                    outlet.filled.notified().await;
                 }
-            }
-            Ok(Progress::Idle) => {
-                tokio::select! {
-                    () = outlet.filled.notified() => {}
-                    () = sleep_until(repeat_at.unwrap_or_else(|| Instant::now() + Duration::from_secs(3600))) => {}
+            };
+            tokio::select! {
+                () = filled => {}
+                () = sleep_until(begun + wake_at.unwrap_or_default()), if wake_at.is_some() => {}
+                () = &mut retry => {
+                    retry.set(outlet.retry.notified());
+                    self.schedule.retry_now();
                 }
-            }
-            Ok(Progress::Blocked) => {
-                tokio::select! {
-                    () = outlet.filled.notified() => {}
-                    () = pause(RETRY_PAUSE) => {}
+                Some((turn, outcome, entries)) = turns.next() => {
+                    let gone = outcome.failed.as_ref().filter(|request| request.failure.kind == FailureKind::Gone);
+                    if let Some(request) = gone.filter(|_| pausing.is_empty()) {
+                        let reason = request.failure.message.clone();
+                        let request = Request::PauseSink { name: sink.name.clone(), revision: sink.revision, reason };
+                        pausing.push(leader.cell.ask::<Automation>(FIRST_CELL, request));
+                    }
+                    self.finish(&turn, outcome, entries);
                 }
-            }
-            Err(RoundError::Cell) => pause(RETRY_PAUSE).await,
-            Err(RoundError::Receiver(error)) => {
-                pause(note_failure(leader, outlet, sink, error).await.max(backoff).min(BACKOFF_MAX)).await;
-                backoff = (2 * backoff).min(BACKOFF_MAX);
+                Some((sites, pause)) = removing.next() => {
+                    self.read_queues();
+                    for site in &sites {
+                        self.schedule.release(site, begun.elapsed() + pause);
+                    }
+                }
+                // If the registry is unavailable, the next probe asks again.
+                Some(_) = pausing.next() => {}
             }
         }
+    }
+
+    /// Passes the changed queues to the schedule. Returns whether it needs to be asked again.
+    fn read_queues(&mut self) -> bool {
+        let changed: Vec<_> = self.outlet.with_queues(|queues| {
+            let changed = std::mem::take(&mut queues.changed).into_iter();
+            changed.map(|site| (queues.sites.get(&site).copied(), site)).collect()
+        });
+        let mut has_changed = false;
+        for (queue, site) in changed {
+            has_changed |= self.schedule.set_queue(site, queue);
+        }
+        has_changed
+    }
+
+    fn finish(&mut self, turn: &Turn, outcome: Outcome, entries: Entries) {
+        let error = outcome.failed.as_ref().map(|request| request.failure.message.clone());
+        let is_dropped = self.schedule.finish(turn, outcome, self.begun.elapsed());
+        let removals = entries.into_removals(turn, is_dropped);
+        match error {
+            Some(error) if is_dropped => {
+                if removals.iter().flat_map(|removal| &removal.items).any(|(_, is_dropped)| *is_dropped) {
+                    self.outlet.set_drop_reason(&turn.queues[0].0, &error);
+                }
+            }
+            Some(_) => count(&self.leader.runtime.settings.counters.delivery_failures, 1),
+            None => {}
+        }
+        for (site, _) in turn.queues.iter().filter(|(site, _)| removals.iter().all(|removal| removal.site != *site)) {
+            self.schedule.release(site, Duration::ZERO);
+        }
+        self.removals.extend(removals);
+    }
+
+    /// Takes the oldest removals that fit one entry.
+    fn next_removals(&mut self) -> Vec<Removal> {
+        let mut items = 0;
+        let fitting = self.removals.iter().take_while(|removal| {
+            items += removal.items.len().max(1);
+            items <= TURN_ITEMS_MAX
+        });
+        let fitting = fitting.count();
+        self.removals.drain(..fitting).collect()
     }
 }
 
-/// Records a failed delivery, and returns the pause that the receiver has asked for.
-async fn note_failure(leader: &Leader, outlet: &Outlet<'_>, sink: &Sink, error: SendError) -> Duration {
-    count(&leader.runtime.settings.counters.delivery_failures, 1);
-    if !outlet.set_failure(Some(error.to_string())) {
-        tracing::warn!(sink = %sink.name, %error, "failed to deliver to the sink (external system); retrying");
-    }
-    if matches!(error, SendError::Gone(_)) {
-        let request =
-            Request::PauseSink { name: sink.name.clone(), revision: sink.revision, reason: error.to_string() };
-        // If the registry is unavailable, the next attempt asks again.
-        drop(leader.cell.ask::<Automation>(FIRST_CELL, request).await);
-    }
-    if let SendError::Status { retry_after: Some(asked), .. } = error { asked } else { Duration::ZERO }
+/// Returns the sites of the removals, and the pause before their next turns.
+async fn remove(leader: &Leader, outlet: &Outlet<'_>, removals: Vec<Removal>) -> (Vec<SiteId>, Duration) {
+    let counters = &leader.runtime.settings.counters;
+    let sites = removals.iter().map(|removal| removal.site.clone()).collect();
+    let delivered = removals.iter().flat_map(|removal| &removal.items).filter(|(_, is_dropped)| !is_dropped).count();
+    count(&counters.items_delivered, delivered as u64);
+    let Ok(dropped) = outlet.remove(removals).await else { return (sites, RETRY_PAUSE) };
+    count(&counters.items_dropped, dropped);
+    (sites, Duration::ZERO)
 }

@@ -1,42 +1,105 @@
 //! Sends the open alarms to Alertmanager again, which would otherwise resolve them.
 
 use bytes::Bytes;
+use tokio::sync::RwLock;
+use tokio::time::Instant;
 use twin_automation::{Alarm, AlarmChange, Item, ItemContent, Sink, TwinFields};
 use twin_core::refusal::Refusal;
 use twin_core::view::StoredTwin;
-use twin_sinks::{Delivery, SendError, SinkClient};
+use twin_sinks::{Delivery, SinkClient};
 use twin_storage::families::{Family, RowType};
 
-use super::round::{Progress, RoundError};
-use crate::jobs::Leader;
+use super::outlet::Outlet;
+use super::schedule::{Failure, FailureKind};
+use crate::jobs::{Leader, pause};
 use crate::keys::{self, broken};
+use crate::limits::{ALERT_REPEAT, ALERT_REPEAT_ATTEMPTS, BACKOFF_MIN, OTHER_SITES_WAIT_MAX, RETRY_PAUSE};
+use crate::settings::count;
 
+/// Never returns. Locks `repeating` from the read of a page to its response, so that an alarm's clearing does not overtake its repetition.
 pub(super) async fn repeat_open_alarms(
     leader: &Leader,
+    outlet: &Outlet<'_>,
     sink: &Sink,
-    client: &mut SinkClient,
-) -> Result<Progress, RoundError> {
-    let (mut after, mut progress) = (None, Progress::Blocked);
+    client: &SinkClient,
+    repeating: &RwLock<()>,
+) {
     loop {
-        leader.runtime.lead.confirmed().await?;
-        let (own, limit) = (sink.clone(), client.batch_max());
-        let (alerts, next) = leader.blocking(move |leader| read_open_alarms(leader, &own, after, limit)).await?;
-        if !alerts.is_empty() {
-            progress = match client.send(&alerts).await {
-                Ok(_) => Progress::Delivered,
-                // Alertmanager has taken the valid alerts of the request.
-                Err(error @ SendError::Rejected(_)) => Progress::Rejected(error),
-                Err(error) => return Err(RoundError::Receiver(error)),
-            };
-        }
-        after = next;
-        if after.is_none() {
-            return Ok(progress);
+        let begun = Instant::now();
+        match repeat_all(leader, outlet, sink, client, repeating).await {
+            Ok(error) => {
+                outlet.set_failure(sink, |failures| &mut failures.of_repeats, error);
+                tokio::select! {
+                    () = pause(ALERT_REPEAT.saturating_sub(begun.elapsed())) => {}
+                    () = outlet.retry.notified() => {}
+                }
+            }
+            Err(_) => pause(RETRY_PAUSE).await,
         }
     }
 }
 
-/// Reads a page of the open alarms that the sink selects, and the key after which the next page begins. Blocks.
+/// Returns the last error of the receiver.
+async fn repeat_all(
+    leader: &Leader,
+    outlet: &Outlet<'_>,
+    sink: &Sink,
+    client: &SinkClient,
+    repeating: &RwLock<()>,
+) -> Result<Option<String>, Refusal> {
+    let mut after = None;
+    let mut error = None;
+    let mut failures_in_a_row = 0;
+    while failures_in_a_row < 2 * ALERT_REPEAT_ATTEMPTS {
+        let lock = repeating.write().await;
+        leader.runtime.lead.confirmed().await?;
+        let (own, from, limit) = (sink.clone(), after.clone(), client.batch_max());
+        let (alerts, next) = leader.blocking(move |leader| read_open_alarms(leader, &own, from, limit)).await?;
+        // A site with queued items goes alone: one of its alarms may be the reason that they wait.
+        let requests: Vec<&[Delivery]> = outlet.with_queues(|queues| {
+            let waits = |alert: &Delivery| queues.sites.contains_key(&alert.site);
+            alerts.chunk_by(|a, b| a.site == b.site || !waits(a) && !waits(b)).collect()
+        });
+        let failure = tokio::select! {
+            failure = send_all(client, requests) => failure,
+            never = async { pause(OTHER_SITES_WAIT_MAX).await; drop(lock); std::future::pending().await } => never,
+        };
+        // Alertmanager takes the valid alerts of a request that it rejects.
+        if let Some(failure) = failure.as_ref().filter(|failure| failure.kind != FailureKind::Rejected) {
+            count(&leader.runtime.settings.counters.delivery_failures, 1);
+            failures_in_a_row += 1;
+            if failures_in_a_row % ALERT_REPEAT_ATTEMPTS != 0 {
+                pause(failure.retry_after.unwrap_or(BACKOFF_MIN)).await;
+                continue;
+            }
+        } else {
+            failures_in_a_row = 0;
+        }
+        error = failure.map(|failure| failure.message).or(error);
+        after = next;
+        if after.is_none() {
+            break;
+        }
+    }
+    Ok(error)
+}
+
+/// Sends requests until two in a row have failed. Returns the last failure.
+async fn send_all(client: &SinkClient, requests: Vec<&[Delivery]>) -> Option<Failure> {
+    let mut failure = None;
+    let mut has_just_failed = false;
+    for request in requests {
+        let error = client.send(request).await.err();
+        let had_just_failed = std::mem::replace(&mut has_just_failed, error.is_some());
+        failure = error.map(Failure::from).or(failure);
+        if had_just_failed && has_just_failed {
+            break;
+        }
+    }
+    failure
+}
+
+/// Reads a page of the open alarms that the sink selects or knows of, and the key after which the next page begins. Blocks.
 fn read_open_alarms(
     leader: &Leader,
     sink: &Sink,
@@ -57,8 +120,8 @@ fn read_open_alarms(
         let rows = StoredTwin { head: head.as_deref(), ..StoredTwin::default() };
         let fields =
             twin.as_ref().map_or(TwinFields::Site(site.as_str()), |twin| TwinFields::Stored(twin.as_str(), rows));
-        if sink.selects(fields) && leader.is_open(&site) {
-            let alarm: Alarm = keys::parse(value)?;
+        let alarm: Alarm = keys::parse(value)?;
+        if (alarm.sinks.contains(&sink.number) || sink.selects(fields)) && leader.is_open(&site) {
             let item = Item::new(twin, alarm.opened_at, ItemContent::Alarm(AlarmChange::Repeated, Box::new(alarm)));
             alerts.push(Delivery { site, stream: 0, sequence: 0, item });
         }

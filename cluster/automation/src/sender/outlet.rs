@@ -3,20 +3,23 @@
 use std::sync::Arc;
 
 use tokio::sync::{Mutex, Notify};
+use twin_automation::Sink;
 use twin_core::ids::SiteId;
+use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
 use crate::batch::Batch;
 use crate::jobs::{Leader, pause};
 use crate::keys::{FAMILY, broken};
-use crate::limits::{QUEUE_BYTES_MAX, RETRY_PAUSE, ROUND_ITEMS_MAX};
-use crate::queues::{QueueRow, Removal, SinkQueues, pick_oldest, read_items};
+use crate::limits::{QUEUE_BYTES_MAX, RETRY_PAUSE, TURN_ITEMS_MAX};
+use crate::queues::{QueueRow, Removal, SinkFailures, SinkQueues, pick_oldest, read_items};
 use crate::settings::count;
 
 pub(super) struct Outlet<'a> {
     leader: &'a Leader,
     pub(super) sink: u64,
     pub(super) filled: Arc<Notify>,
+    pub(super) retry: Arc<Notify>,
     overfull: Arc<Notify>,
     /// Held until a removal is applied, so that no item is subtracted from its queue twice.
     removing: Mutex<()>,
@@ -30,6 +33,7 @@ impl<'a> Outlet<'a> {
             leader,
             sink,
             filled: queues.filled.clone(),
+            retry: queues.retry.clone(),
             overfull: queues.overfull.clone(),
             removing: Mutex::new(()),
         }
@@ -39,14 +43,38 @@ impl<'a> Outlet<'a> {
         work(self.leader.runtime.ledger.lock().sinks.entry(self.sink).or_default())
     }
 
-    /// Sets the error that the sink's status shows. Returns whether there was one before.
-    pub(super) fn set_failure(&self, error: Option<String>) -> bool {
-        let now = self.leader.cell.clock().wall();
-        self.with_queues(|queues| {
-            let since = queues.failure.take().map(|(_, since)| since);
-            queues.failure = error.map(|error| (error, since.unwrap_or(now)));
+    /// Sets one of the errors that the sink's status shows, and logs when it begins or ends.
+    pub(super) fn set_failure(
+        &self,
+        sink: &Sink,
+        slot: impl FnOnce(&mut SinkFailures) -> &mut Option<(String, WallTime)>,
+        error: Option<String>,
+    ) {
+        let had_failed = self.with_queues(|queues| {
+            let failure = slot(&mut queues.failures);
+            let since = failure.take().map(|(_, since)| since);
+            *failure = error.clone().map(|error| (error, since.unwrap_or_else(|| self.leader.cell.clock().wall())));
             since.is_some()
-        })
+        });
+        match error {
+            Some(error) if !had_failed => {
+                tracing::warn!(sink = %sink.name, %error, "failed to deliver to the sink (external system); retrying");
+            }
+            None if had_failed => {
+                tracing::info!(sink = %sink.name, "delivery to the sink (external system) works again")
+            }
+            _ => {}
+        }
+    }
+
+    /// Sets the reason that the sink's status shows for dropped items, and logs it if it is new.
+    pub(super) fn set_drop_reason(&self, site: &SiteId, why: &str) {
+        let reason = format!("site {site}: {why}");
+        if self.with_queues(|queues| queues.drop_reason.replace(reason.clone())).as_ref() != Some(&reason)
+            && let Some(sink) = self.leader.runtime.definitions().sink(self.sink)
+        {
+            tracing::warn!(sink = %sink.name, %reason, "dropping items of the sink");
+        }
     }
 
     /// Returns whether a site's queue can be worked on. One that has left the cell is forgotten.
@@ -87,6 +115,7 @@ impl<'a> Outlet<'a> {
                 self.overfull.notified().await;
                 continue;
             };
+            self.set_drop_reason(&site, "the queue was full");
             match self.drop_oldest(site, row, target_bytes).await {
                 Ok(dropped @ 1..) => count(&self.leader.runtime.settings.counters.items_dropped, dropped),
                 _ => pause(RETRY_PAUSE).await,
@@ -106,12 +135,8 @@ impl<'a> Outlet<'a> {
         self.leader.runtime.lead.confirmed().await?;
         let sink = self.sink;
         let pick = move |leader: &Leader| {
-            let oldest = read_items(
-                leader.cell.reader(),
-                (&site, sink),
-                row.first,
-                (ROUND_ITEMS_MAX, QUEUE_BYTES_MAX as usize),
-            )?;
+            let oldest =
+                read_items(leader.cell.reader(), (&site, sink), row.first, (TURN_ITEMS_MAX, QUEUE_BYTES_MAX as usize))?;
             Ok(pick_oldest(site, row, target_bytes, oldest))
         };
         self.remove(vec![self.leader.blocking(pick).await?]).await

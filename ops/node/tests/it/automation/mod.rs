@@ -4,6 +4,7 @@ mod behaviours;
 mod brokers;
 mod cells;
 mod dead_bus;
+mod delivery;
 mod outages;
 mod servers;
 mod sinks;

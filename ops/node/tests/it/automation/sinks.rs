@@ -73,17 +73,25 @@ async fn a_full_queue_drops_its_oldest_events_keeps_the_alarm_and_reports_the_ga
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_site_leaves_nothing_in_a_paused_sink() {
+async fn a_deleted_site_leaves_only_its_alarm_messages_in_a_paused_sink() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
     store.client.put("sinks/ops", webhook(&receiver)).expect(201);
     receiver.answer_with(410);
     report(&store.gateway, "fridge", 9.0).await;
     store.until("sinks/ops", |sink| sink["paused"].is_string() && sink["cells"]["first"]["queue"]["items"] == 1);
+    store.gateway.event(&TwinId::new("fridge").unwrap(), "door", &json!(null)).await.unwrap();
+    store.gateway.drained().await.unwrap();
     assert!(store.client.delete("sites/store?cascade=true").status < 300);
     until(|| store.client.get("sites/store").status, |status| *status == 404);
-    assert_eq!(store.client.get("sinks/ops").json()["cells"]["first"]["queue"]["items"], 0);
+    assert_eq!(store.client.get("sinks/ops").json()["cells"]["first"]["queue"]["items"], 2);
     assert_eq!(store.client.get("alarms").json()["items"], json!([]));
+    receiver.answer_with(200);
+    store.client.send("POST", "sinks/ops/resume", &[], None).expect(204);
+    assert_eq!(
+        messages(&receiver, 2).iter().map(summary).collect::<Vec<_>>(),
+        ["fridge alarm warm opened", "fridge alarm warm cleared"]
+    );
     store.world.node.shutdown().await;
 }
 

@@ -1,0 +1,174 @@
+//! One site's state in the schedule, and the evidence against its oldest item.
+
+use std::time::Duration;
+
+use super::probes::{ProbeKind, backoff};
+use super::turn::{FailedRequest, Failure, FailureKind, GAP, Work};
+use crate::limits::{GIVE_UP_AFTER, WITNESSES_IN_ORDER};
+use crate::queues::QueueRow;
+
+#[derive(Debug, Default)]
+pub(super) struct Lane {
+    /// `None`: the queue has emptied during the site's turn.
+    pub(super) queue: Option<QueueRow>,
+    /// A turn is under way, or its items are being removed.
+    pub(super) is_busy: bool,
+    /// The site's place in the rotation.
+    pub(super) place: u64,
+    pub(super) not_before: Duration,
+    pub(super) fault: Option<Fault>,
+    follow_up: Option<FollowUp>,
+    /// Most deliveries of a request, while a failed batch is being divided.
+    batch: Option<usize>,
+    /// The sequence number of an accepted witness.
+    witness: Option<u64>,
+}
+
+/// The failures of a site's oldest delivery.
+#[derive(Debug)]
+pub(super) struct Fault {
+    sequence: u64,
+    /// The latest failure, and its time.
+    pub(super) failure: Failure,
+    pub(super) at: Duration,
+    pub(super) failures: u32,
+    /// The failures before which the receiver had accepted something else, and the time of the first.
+    strikes: Option<(u32, Duration)>,
+    /// The number of witnesses that were sent, and the highest sequence number among them.
+    witnesses: u32,
+    tried: u64,
+}
+
+/// The request that follows a rejection at once, as part of the same probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FollowUp {
+    /// The first half of the rejected batch.
+    Half,
+    /// A witness, from this sequence number on.
+    Witness(u64),
+    /// The item again, before it is dropped. One of several servers behind the URL may be misconfigured.
+    Confirmation,
+}
+
+impl Lane {
+    pub(super) fn at(place: u64) -> Self {
+        Self { place, ..Self::default() }
+    }
+
+    /// The kind of probe that the next turn is; `None`: it continues a probe.
+    pub(super) fn probe_kind(&self) -> Option<ProbeKind> {
+        self.follow_up.is_none().then(|| match &self.fault {
+            None => ProbeKind::NewSite,
+            Some(fault) if fault.failure.kind == FailureKind::Rejected && fault.tried < self.newest() => {
+                ProbeKind::NewItem
+            }
+            Some(_) => ProbeKind::Retry,
+        })
+    }
+
+    /// Has the site failed again after the receiver accepted something else?
+    pub(super) fn is_singled_out(&self) -> bool {
+        self.fault.as_ref().is_some_and(|fault| fault.strikes.is_some())
+    }
+
+    /// Is no failure being looked into?
+    pub(super) const fn is_healthy(&self) -> bool {
+        self.fault.is_none() && self.batch.is_none() && self.witness.is_none()
+    }
+
+    pub(super) fn work(&self, batch_max: usize, requests: usize) -> Work {
+        if let Some(FollowUp::Witness(from)) = self.follow_up {
+            return Work::Witness(from);
+        }
+        let is_gap_failing = self.fault.as_ref().is_some_and(|fault| fault.sequence == GAP);
+        Work::Oldest {
+            batch: if self.witness.is_some() { 1 } else { self.batch.unwrap_or(batch_max) },
+            requests: if self.is_healthy() { requests } else { 1 },
+            // One gap reports all items that a witness has shown to be at fault.
+            with_gap: self.witness.is_none() || is_gap_failing,
+            accepted: self.witness,
+        }
+    }
+
+    /// Notes that the oldest items were delivered.
+    pub(super) fn advance(&mut self, batch_max: usize) {
+        self.fault = None;
+        self.follow_up = None;
+        // A witness that has overtaken a good item is sent again, in its order.
+        self.witness = None;
+        self.batch = self.batch.map(|batch| 2 * batch).filter(|batch| *batch < batch_max);
+    }
+
+    /// Notes the end of a witness's turn, with its sequence number if it was accepted.
+    pub(super) fn end_witness(&mut self, accepted: Option<u64>) {
+        if let (Some(FollowUp::Witness(from)), Some(fault)) = (self.follow_up.take(), &mut self.fault) {
+            fault.witnesses = fault.witnesses.saturating_add(1);
+            fault.tried = fault.tried.max(from);
+            self.witness = accepted;
+        }
+    }
+
+    /// Notes that a request with the oldest items has failed, and returns whether to drop its only delivery. `accepted_from` is the start of
+    /// the latest request that the receiver has accepted from any site.
+    pub(super) fn fail(&mut self, request: FailedRequest, accepted_from: Option<Duration>, now: Duration) -> bool {
+        let FailedRequest { first: sequence, deliveries, failure } = request;
+        let is_rejected = failure.kind == FailureKind::Rejected;
+        let earlier = self.fault.take().filter(|fault| fault.sequence == sequence);
+        let is_confirmation = self.follow_up.take() == Some(FollowUp::Confirmation) && earlier.is_some();
+        // Only a request that began after the earlier failure shows that the receiver worked in between.
+        let is_strike = earlier.as_ref().is_some_and(|fault| accepted_from >= Some(fault.at));
+        let was_rejected = earlier.as_ref().is_some_and(|fault| fault.failure.kind == FailureKind::Rejected);
+        self.witness = self.witness.filter(|witness| *witness > sequence);
+
+        let mut fault = match earlier {
+            Some(earlier) => Fault { failure, at: now, failures: earlier.failures.saturating_add(1), ..earlier },
+            None => Fault { sequence, failure, at: now, failures: 1, strikes: None, witnesses: 0, tried: sequence },
+        };
+        let mut is_overdue = false;
+        if is_strike && !is_rejected {
+            let (strikes, since) = fault.strikes.unwrap_or((0, now));
+            fault.strikes = Some((strikes.saturating_add(1), since));
+            self.not_before = self.not_before.max(now + backoff(strikes));
+            is_overdue = now >= since + GIVE_UP_AFTER;
+        }
+        if deliveries > 1 {
+            if is_rejected || is_strike {
+                self.batch = Some(deliveries / 2);
+            }
+            self.follow_up = is_rejected.then_some(FollowUp::Half);
+        } else if is_overdue || is_rejected && is_confirmation {
+            return true;
+        } else if is_rejected && (is_strike && was_rejected || self.witness.is_some()) {
+            self.follow_up = Some(FollowUp::Confirmation);
+        } else if is_rejected {
+            self.follow_up = self.next_witness(&fault).map(FollowUp::Witness);
+        }
+        self.fault = Some(fault);
+        false
+    }
+
+    /// Forgets the evidence, and ends the site's own pause: the failures were the receiver's.
+    pub(super) fn acquit(&mut self) {
+        if self.fault.as_mut().and_then(|fault| fault.strikes.take()).is_some() {
+            self.not_before = Duration::ZERO;
+        }
+    }
+
+    /// The next items are tried in their order. After many rejections the newest is, to get past a long run of bad items.
+    fn next_witness(&self, fault: &Fault) -> Option<u64> {
+        let newest = self.newest();
+        let from = if fault.tried >= newest {
+            fault.sequence + 1
+        } else if fault.witnesses < WITNESSES_IN_ORDER {
+            fault.tried + 1
+        } else {
+            newest
+        };
+        (from <= newest).then(|| from.max(self.queue.map_or(0, |queue| queue.first)))
+    }
+
+    /// The sequence number of the newest item, or zero.
+    fn newest(&self) -> u64 {
+        self.queue.filter(|queue| queue.items > 0).map_or(0, |queue| queue.next - 1)
+    }
+}

@@ -1,0 +1,56 @@
+//! Limits the requests to a receiver that has accepted nothing since its last failure.
+
+use std::time::Duration;
+
+use crate::limits::{BACKOFF_MAX, BACKOFF_MIN, PROBES_AT_ONCE};
+
+/// The kinds of probes, most promising first. Each has its own pause, which the later kinds do not lengthen: so one site's failing items
+/// never hold up another site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ProbeKind {
+    /// The site has not failed.
+    NewSite,
+    /// The site's oldest item was rejected, and it has a later one that was never sent.
+    NewItem,
+    Retry,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Probes {
+    /// By kind, the number of probes and the earliest start of the next one.
+    counts: [u32; 3],
+    open_at: [Duration; 3],
+}
+
+impl Probes {
+    pub(super) const fn open_at(&self, kind: ProbeKind) -> Duration {
+        self.open_at[kind as usize]
+    }
+
+    /// The number of sites that were tried since the first failure.
+    pub(super) const fn sites_tried(&self) -> u32 {
+        self.counts[ProbeKind::NewSite as usize]
+    }
+
+    pub(super) const fn has_started(&self) -> bool {
+        self.counts[ProbeKind::Retry as usize] > 0
+    }
+
+    pub(super) fn start(&mut self, kind: ProbeKind, now: Duration) {
+        let count = self.counts[kind as usize].saturating_add(1);
+        self.counts[kind as usize..].fill(count);
+        self.open_at[kind as usize..].fill(now + count.checked_sub(PROBES_AT_ONCE).map_or(Duration::ZERO, backoff));
+        self.fail(now);
+    }
+
+    /// Begins the pause before the next retry.
+    pub(super) fn fail(&mut self, now: Duration) {
+        let retry = ProbeKind::Retry as usize;
+        self.open_at[retry] = now + backoff(self.counts[retry]);
+    }
+}
+
+/// The pause after so many repeated failures.
+pub(super) fn backoff(repeats: u32) -> Duration {
+    BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(repeats)).min(BACKOFF_MAX)
+}

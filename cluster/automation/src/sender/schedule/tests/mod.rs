@@ -1,0 +1,5 @@
+//! The schedule against simulated receivers, on a simulated clock.
+
+mod faults;
+mod rates;
+mod world;

@@ -1,0 +1,95 @@
+//! The schedule's output and input: a turn to take, and its outcome.
+
+use std::time::Duration;
+
+use twin_core::ids::SiteId;
+use twin_sinks::SendError;
+
+use crate::limits::BACKOFF_MAX;
+use crate::queues::QueueRow;
+
+/// Stands for a gap message among the sequence numbers of items, which begin at 1.
+pub(crate) const GAP: u64 = 0;
+
+/// Requests to send, one after the other.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    /// The sites and their queues. Several sites share one request, which holds all their items.
+    pub(crate) queues: Vec<(SiteId, QueueRow)>,
+    pub(crate) work: Work,
+    pub(super) started_at: Duration,
+    pub(super) is_retry: bool,
+}
+
+/// The items of a [`Turn`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Work {
+    /// Sends the oldest items, until a request fails.
+    Oldest {
+        /// Most deliveries of a request.
+        batch: usize,
+        /// Most requests.
+        requests: usize,
+        /// Whether a pending gap message goes first.
+        with_gap: bool,
+        /// An item that the receiver has already accepted as a witness. If it is the oldest, it is removed without a request.
+        accepted: Option<u64>,
+    },
+    /// Sends the first item from this sequence number on, and leaves it in the queue. If the receiver accepts this **witness**, then the
+    /// configuration is right, and an earlier item that it rejects is at fault.
+    Witness(u64),
+}
+
+/// The result of a [`Turn`]. The default: there was nothing to send, or the cell could not confirm its leader.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    /// Number of accepted requests.
+    pub(crate) accepted: u32,
+    /// The sequence number of the last delivery that is done with.
+    pub(crate) last: Option<u64>,
+    /// The request that ended the turn.
+    pub(crate) failed: Option<FailedRequest>,
+}
+
+#[derive(Debug)]
+pub(crate) struct FailedRequest {
+    /// The sequence number of the first delivery.
+    pub(crate) first: u64,
+    /// Number of deliveries.
+    pub(crate) deliveries: usize,
+    pub(crate) failure: Failure,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub(crate) kind: FailureKind,
+    pub(crate) retry_after: Option<Duration>,
+    pub(crate) message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FailureKind {
+    /// The receiver rejects the content. A wrong secret or URL has the same status as a bad item.
+    Rejected,
+    /// Status 429.
+    TooManyRequests,
+    /// Status 503: an outage, or nginx's default for a rate limit.
+    Unavailable,
+    /// Status 410.
+    Gone,
+    Other,
+}
+
+impl From<SendError> for Failure {
+    fn from(error: SendError) -> Self {
+        let kind = match error.status() {
+            _ if matches!(error, SendError::Rejected { .. }) => FailureKind::Rejected,
+            Some(429) => FailureKind::TooManyRequests,
+            Some(503) => FailureKind::Unavailable,
+            Some(410) => FailureKind::Gone,
+            _ => FailureKind::Other,
+        };
+        let retry_after = if let SendError::Status { retry_after, .. } = error { retry_after } else { None };
+        Self { kind, retry_after: retry_after.map(|asked| asked.min(BACKOFF_MAX)), message: error.to_string() }
+    }
+}

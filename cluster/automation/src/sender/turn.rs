@@ -1,0 +1,134 @@
+//! Takes one turn: reads the items, and sends them.
+
+use tokio::sync::RwLock;
+use tokio::time::{Instant, timeout};
+use twin_automation::{Item, ItemContent, ItemOrigin};
+use twin_core::ids::SiteId;
+use twin_core::refusal::Refusal;
+use twin_sinks::{Delivery, SendError, SinkClient};
+
+use super::schedule::{FailedRequest, GAP, Outcome, Turn, Work};
+use crate::jobs::Leader;
+use crate::keys;
+use crate::limits::{OTHER_SITES_WAIT_MAX, TURN_BYTES_MAX, TURN_ITEMS_MAX, TURN_TIME_MAX};
+use crate::queues::{QueueRow, QueuedItem, Removal, read_items};
+
+/// The deliveries of a turn, by their places in the queues.
+#[derive(Default)]
+pub(super) struct Entries {
+    /// The index of each delivery's queue in the turn, and its item; `None`: a gap message.
+    all: Vec<(usize, Option<QueuedItem>)>,
+    /// Number of deliveries that the receiver has accepted.
+    delivered: usize,
+}
+
+impl Entries {
+    /// The removals of the delivered items, and of the next one if it is dropped. A dropped gap message counts as reported.
+    pub(super) fn into_removals(self, turn: &Turn, drops_next: bool) -> Vec<Removal> {
+        let mut removals: Vec<Removal> = Vec::new();
+        let handled = if let Work::Witness(_) = turn.work { 0 } else { self.delivered + usize::from(drops_next) };
+        for (at, (queue, item)) in self.all.into_iter().take(handled).enumerate() {
+            let (site, row) = &turn.queues[queue];
+            let mut removal =
+                removals.pop_if(|last| last.site == *site).unwrap_or_else(|| Removal::new(site.clone(), row));
+            match item {
+                Some(item) => {
+                    removal.first = item.sequence + 1;
+                    removal.items.push((item, at == self.delivered));
+                }
+                None => removal.reported = row.dropped,
+            }
+            removals.push(removal);
+        }
+        removals
+    }
+
+    fn sequence(&self, at: usize) -> u64 {
+        self.all[at].1.as_ref().map_or(GAP, |item| item.sequence)
+    }
+}
+
+/// `repeating` is locked while a request repeats open alarms.
+pub(super) async fn take_turn(
+    leader: &Leader,
+    sink: u64,
+    client: &SinkClient,
+    repeating: &RwLock<()>,
+    turn: Turn,
+) -> (Turn, Outcome, Entries) {
+    let (queues, work) = (turn.queues.clone(), turn.work);
+    let read = async {
+        leader.runtime.lead.confirmed().await?;
+        leader.blocking(move |leader| read_deliveries(leader, sink, &queues, work)).await
+    };
+    let (mut entries, deliveries) = read.await.unwrap_or_default();
+    drop(repeating.read().await);
+
+    let mut outcome = Outcome::default();
+    let (batch, accepted) = if let Work::Oldest { batch, accepted, .. } = work { (batch, accepted) } else { (1, None) };
+    let end = Instant::now() + TURN_TIME_MAX;
+    for request in deliveries.chunks(batch) {
+        let first = entries.sequence(entries.delivered);
+        if accepted != Some(first) {
+            if let Err(error) = send(client, request, turn.queues.len() > 1).await {
+                outcome.failed = Some(FailedRequest { first, deliveries: request.len(), failure: error.into() });
+                break;
+            }
+            outcome.accepted += 1;
+        }
+        entries.delivered += request.len();
+        outcome.last = Some(entries.sequence(entries.delivered - 1));
+        if Instant::now() >= end {
+            break;
+        }
+    }
+    (turn, outcome, entries)
+}
+
+/// A request that several sites share gets little time, since the item of one may make it hang.
+async fn send(client: &SinkClient, request: &[Delivery], is_shared: bool) -> Result<Option<u16>, SendError> {
+    let sent = client.send(request);
+    if !is_shared {
+        return sent.await;
+    }
+    let timed_out = |_| Err(SendError::Connection("a request of several sites timed out".to_owned()));
+    timeout(OTHER_SITES_WAIT_MAX, sent).await.unwrap_or_else(timed_out)
+}
+
+/// Blocks.
+fn read_deliveries(
+    Leader { cell, .. }: &Leader,
+    sink: u64,
+    queues: &[(SiteId, QueueRow)],
+    work: Work,
+) -> Result<(Entries, Vec<Delivery>), Refusal> {
+    let mut entries = Entries::default();
+    let mut deliveries = Vec::new();
+    for (queue, (site, row)) in queues.iter().enumerate() {
+        let (from, mut limit, with_gap) = match work {
+            Work::Oldest { batch, requests, with_gap, .. } => {
+                (row.first, TURN_ITEMS_MAX.min(batch * requests), with_gap)
+            }
+            Work::Witness(from) => (from, 1, false),
+        };
+        if with_gap && row.dropped > row.reported {
+            let content = ItemContent::Gap { dropped: row.dropped - row.reported, total: row.dropped };
+            let item = Item::new(None, cell.clock().wall(), content);
+            deliveries.push(Delivery { site: site.clone(), stream: row.stream, sequence: row.dropped, item });
+            entries.all.push((queue, None));
+            limit -= 1;
+        }
+        limit = limit.min(row.items as usize);
+        if limit == 0 {
+            continue;
+        }
+        for stored in read_items(cell.reader(), (site, sink), from, (limit, TURN_BYTES_MAX))? {
+            let mut item: Item = keys::parse(&stored.value)?;
+            let own = || ItemOrigin { site: site.clone(), stream: row.stream, sequence: stored.sequence };
+            let ItemOrigin { site, stream, sequence } = item.origin.take().map_or_else(own, |origin| *origin);
+            deliveries.push(Delivery { site, stream, sequence, item });
+            entries.all.push((queue, Some(stored)));
+        }
+    }
+    Ok((entries, deliveries))
+}
