@@ -1,6 +1,6 @@
 // The screens for rules (with filters and series) and for sinks.
 import { Refusal, ask, get, may, path } from './node.js';
-import { confirm, count, enable, h, link, many, say, section, setText, stacking, table, to } from './parts.js';
+import { confirm, count, enable, h, link, many, say, section, setText, stacking, table, to, when } from './parts.js';
 
 /** @typedef {import('./types.d.ts').Definition} Definition */
 /** @typedef {import('./types.d.ts').Child} Child */
@@ -34,7 +34,9 @@ const screen = (collections, address, heading) => ({
 export const rules = screen(['rules', 'filters', 'series'], '#/rules', all => all.length ? many(all.length, 'rule') : 'No rules yet');
 export const sinks = screen(['sinks'], '#/sinks', all => {
   const stopped = all.filter(sink => sink.paused || failure(sink)).length;
-  return stopped ? `${stopped} of ${many(all.length, 'sink')} not delivering` : all.length ? many(all.length, 'sink') : 'No sinks yet';
+  const dropping = all.filter(dropped).length;
+  return stopped ? `${stopped} of ${many(all.length, 'sink')} not delivering`
+    : dropping ? `${dropping} of ${many(all.length, 'sink')} dropped items` : all.length ? many(all.length, 'sink') : 'No sinks yet';
 });
 
 /** The members that a definition was put with. @param {Definition} definition */
@@ -43,13 +45,23 @@ const members = ({ name, revision, cells, endpoint, paused, ...rest }) =>
 /** @param {Definition} sink */
 const failure = sink => Object.values(sink.cells).find(cell => cell?.queue?.error)?.queue?.error;
 
+/** Describes a sink's dropped items, if there is a recent one. @param {Definition} sink */
+function dropped(sink) {
+  const cells = Object.values(sink.cells).flatMap(cell => cell?.queue?.drops ?? []).sort((a, b) => b.lastAt.localeCompare(a.lastAt));
+  if (!cells.length) return null;
+  const { lastAt, reason } = cells[0], total = cells.reduce((sum, drops) => sum + drops.total, 0);
+  return `Dropped ${many(total, 'item')}, last: ${when(lastAt)}${reason ? `: ${reason}` : ''}`;
+}
+
 /** @param {Definition} definition @returns {Child} */
 function stateOf(definition) {
   const cells = Object.entries(definition.cells), silent = cells.find(([, cell]) => !cell), error = failure(definition);
   const queued = cells.reduce((sum, [, cell]) => sum + (cell?.queue?.items ?? 0), 0);
   const trouble = definition.paused ? `Paused: ${definition.paused}` : error ? `Failing: ${error}` : silent && `Cell ${silent[0]} is not responding`;
   const isApplying = cells.some(([, cell]) => cell && (cell.revision < definition.revision || !cell.queue && cell.sitesToSweep > 0));
-  return [trouble ? h('mark', trouble) : isApplying ? 'Applying' : 'Active', queued > 0 && h('div', { class: 'soft' }, `${count(queued)} queued`)];
+  const drops = dropped(definition);
+  return [trouble ? h('mark', trouble) : isApplying ? 'Applying' : 'Active', drops && h('div', h('mark', drops)),
+    queued > 0 && h('div', { class: 'soft' }, `${count(queued)} queued`)];
 }
 
 /** @param {string} collection @param {Definition[]} all @param {string} address @param {() => void} reload */
@@ -107,8 +119,10 @@ function editor(collection, edited, reload) {
         return;
       }
       own = name.value;
-      const { secret } = await ask('PUT', address, body);
-      result.append(h('span', `Saved ${noun} ${name.value}.`, secret && [' Its signing secret is shown only once: ', h('code', secret)]));
+      const { secret, readings, send, format } = await ask('PUT', address, body);
+      const omitsAlarms = readings?.length > 0 && !send && format !== 'influx';
+      result.append(h('span', `Saved ${noun} ${name.value}.`, omitsAlarms && ' It sends no alarms, because it has readings: add "send": ["alarm"] for both.',
+        secret && [' Its signing secret is shown only once: ', h('code', secret)]));
       reload();
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;

@@ -66,8 +66,10 @@ export type Device = {
 /** A rule, filter, series or sink. The members that it was put with are beside these. */
 export type Definition = {
   name: string; revision: number; endpoint?: string; paused?: string;
-  cells: Record<string, { revision: number; sitesToSweep: number; queue?: { items: number; error: string | null } } | null>;
+  cells: Record<string, { revision: number; sitesToSweep: number; queue?: { items: number; error: string | null; drops?: SinkDrops | null } } | null>;
 };
+
+export type SinkDrops = { total: number; lastAt: string; reason: string | null };
 
 export type ClusterNode = {
   name: string; state: string; startedAt: string | null; needed: boolean | null; draining: boolean | null; lagEntries: number | null;

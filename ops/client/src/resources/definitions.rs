@@ -89,6 +89,21 @@ pub struct SinkQueue {
     pub error: Option<String>,
     /// When deliveries started failing, in RFC 3339.
     pub failing_since: Option<String>,
+    /// The dropped items, if one was dropped within the last 24 hours.
+    pub drops: Option<SinkDrops>,
+}
+
+/// The items that a sink has dropped in one cell.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct SinkDrops {
+    /// The number of items dropped since the sink was created.
+    pub total: u64,
+    /// When the latest was dropped, in RFC 3339.
+    pub last_at: String,
+    /// Why the latest was dropped, unless the cell's leader has changed since.
+    pub reason: Option<String>,
 }
 
 /// The result of a rule's dry run.

@@ -20,7 +20,7 @@ pub use batch::{Batch, Updated};
 pub use behaviours::{BehaviourLogLine, BehaviourTest, TwinBehaviour};
 pub use change_plan::{ChangeMethod, ChangePlan, RolloutOptions, Wave, WaveGates};
 pub use changes::{Change, ChangeState, Counts, LateDevice, ListFault, Listed, SiteCounts, SitePrefetch};
-pub use definitions::{Definition, DefinitionInCell, DefinitionKind, RuleTest, SinkQueue, SinkTest};
+pub use definitions::{Definition, DefinitionInCell, DefinitionKind, RuleTest, SinkDrops, SinkQueue, SinkTest};
 pub use history::{Author, HistoryEntry, SectionDiff};
 pub use methods::MethodAnswer;
 pub use pages::{Pages, TwinFilter};

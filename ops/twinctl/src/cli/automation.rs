@@ -65,7 +65,7 @@ pub(crate) enum SinkCommand {
         /// The sink's name.
         name: String,
     },
-    /// Resume a sink that was paused by a restore or by an HTTP 410 response.
+    /// Resume a sink that was paused by a restore or by an HTTP 410 response, and retry its failed deliveries now.
     Resume {
         /// The sink's name.
         name: String,

@@ -105,6 +105,23 @@ fn twinctl_defines_lists_and_tests_and_doctor_names_a_failing_sink() {
 }
 
 #[test]
+fn twinctl_shows_dropped_items_and_says_when_a_sink_omits_alarms() {
+    let fridge = WarmFridge::start();
+    let url = format!("http://{}/", fridge.receiver.addr);
+    let mut sink = json!({"format": "webhook", "url": url, "readings": ["properties.reported.door"]});
+    fridge.says("sink put ops", Some(&sink.to_string()), 0, "it sends no alarms");
+    sink["send"] = json!(["alarm"]);
+    fridge.says("sink put ops", Some(&sink.to_string()), 0, "sink ops: replaced\n");
+    fridge.receiver.reject_bodies_with("opened");
+    fridge.says("rule put warm", Some(WARM), 0, "created");
+    wait_for("the sink fails", || fridge.twinctl("sink list", None).1, |list| list.contains("failing: "));
+    fridge.says("rule delete warm", None, 0, "deleted");
+    wait_for("the drop", || fridge.twinctl("sink list", None).1, |list| list.contains("  dropped 1 item, last at"));
+    fridge.says("sink test ops", None, 0, "site kassel: the receiver rejected the request with status 400");
+    assert!(fridge.twinctl("doctor", None).1.contains("ops dropped 1 item"));
+}
+
+#[test]
 fn twinctl_tries_runs_and_rolls_back_the_example_behaviours() {
     let fridge = WarmFridge::start();
     let example = |name: &str| format!("{}/../../docs/behaviours/{name}", env!("CARGO_MANIFEST_DIR"));

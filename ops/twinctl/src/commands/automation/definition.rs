@@ -134,6 +134,13 @@ pub(in crate::commands) fn sink(
             if test.delivered || output.json {
                 report(output, &response.body, &format!("sink {name}: the receiver accepted the test message"))?;
             }
+            // A receiver may accept the test message, and reject real items.
+            if !output.json
+                && let Ok(sink) = client.get(SINK.path(&name)?).and_then(|response| response.read())
+                && let Some(drops) = sink_drops(&sink)
+            {
+                output::line(&printable(&format!("sink {name}: {drops}")))?;
+            }
             test.error.map_or(Ok(()), |why| Err(CommandError::Undelivered { sink: name, why: printable(&why) }))
         }
     }
@@ -168,6 +175,10 @@ impl Collection {
                 if self.kind == DefinitionKind::Rule && !output.json {
                     message.extend(rule_warning(client, &name, &response.body));
                 }
+                if self.kind == DefinitionKind::Sink && omits_alarms(&definition) {
+                    message
+                        .push_str(r#"; it sends no alarms, because it has `readings`: add "send": ["alarm"] for both"#);
+                }
                 message.extend(definition.paused.map(|why| format!("; paused, because {why}")));
                 message.extend(definition.secret.map(|secret| format!("; signing secret (shown only once): {secret}")));
                 report(output, &response.body, &message)
@@ -180,6 +191,22 @@ impl Collection {
     }
 }
 
+/// Has a sink that could send alarms lost them by default, through `readings` without `send`?
+fn omits_alarms(Definition { body, .. }: &Definition) -> bool {
+    body.get("readings").and_then(Value::as_array).is_some_and(|readings| !readings.is_empty())
+        && body.get("send").is_none_or(Value::is_null)
+        && body.get("format").is_some_and(|format| format != "influx")
+}
+
+/// Describes a sink's dropped items, if there is a recent one.
+pub(in crate::commands) fn sink_drops(sink: &Definition) -> Option<String> {
+    let cells = || sink.cells.values().filter_map(|cell| cell.as_ref()?.queue.as_ref()?.drops.as_ref());
+    let latest = cells().max_by_key(|drops| &drops.last_at)?;
+    let total: u64 = cells().map(|drops| drops.total).sum();
+    let reason = latest.reason.as_deref().unwrap_or("the reason is in the log of the node that led then");
+    Some(format!("dropped {total} item{}, last at {}: {reason}", if total == 1 { "" } else { "s" }, latest.last_at))
+}
+
 fn add_sink(table: &mut TextTable, sink: Definition) {
     let queues = || sink.cells.values().filter_map(|cell| cell.as_ref()?.queue.as_ref());
     let silent_cell = sink.cells.iter().find(|(_, cell)| cell.is_none());
@@ -187,7 +214,13 @@ fn add_sink(table: &mut TextTable, sink: Definition) {
         (Some(why), ..) => format!("paused: {why}"),
         (_, Some(error), _) => format!("failing: {error}"),
         (.., Some((cell, _))) => format!("unknown: cell {cell} (Raft group) is not responding"),
-        _ => "ok".to_owned(),
+        _ => String::new(),
+    };
+    let state = match sink_drops(&sink) {
+        Some(drops) if state.is_empty() => drops,
+        Some(drops) => format!("{state}; {drops}"),
+        None if state.is_empty() => "ok".to_owned(),
+        None => state,
     };
     let format = sink.body.get("format").and_then(Value::as_str).unwrap_or_default().to_owned();
     let queued = queues().map(|queue| queue.items).sum::<u64>().to_string();

@@ -20,7 +20,7 @@ use crate::table::{TextTable, printable};
 
 pub(super) use alarm::run as alarm;
 pub(super) use behaviour::run as behaviour;
-pub(super) use definition::{filter, rule, series, sink};
+pub(super) use definition::{filter, rule, series, sink, sink_drops};
 pub(super) use reminder::run as reminder;
 
 /// A page of a list, with each item as it was sent.

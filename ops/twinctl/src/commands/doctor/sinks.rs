@@ -7,6 +7,7 @@ use twin_client::{ApiPath, Definition, DefinitionKind};
 use super::finding::{DoctorFindings, FindingSeverity};
 use super::survey::NodeRestAddress;
 use crate::client::Client;
+use crate::commands::automation::sink_drops;
 use crate::failure::CommandError;
 
 #[derive(Deserialize)]
@@ -32,6 +33,11 @@ pub(super) fn look(
             let queue = cell.as_ref()?.queue.as_ref()?;
             Some(format!("{name} has been failing since {}: {}", queue.failing_since.as_ref()?, queue.error.as_ref()?))
         });
+        let drops = sink_drops(sink);
+        if let Some(drops) = &drops {
+            let remedy = "correct the receiver, or the device whose items it rejects; this warning ends 24 hours after the last drop";
+            findings.add(FindingSeverity::Warning, "sinks", &format!("{name} {drops}"), remedy)?;
+        }
         if let Some(why) = &sink.paused {
             let remedy =
                 format!("the sink's queue is filling up: run `twinctl sink resume {name}`, or delete the sink");
@@ -40,7 +46,7 @@ pub(super) fn look(
             let remedy =
                 format!("check the receiver, then try `twinctl sink test {name}`; a full queue drops its oldest items");
             findings.add(FindingSeverity::Wrong, "sinks", &found, &remedy)?;
-        } else {
+        } else if drops.is_none() {
             findings.fine("sinks", &format!("{name} has no failed deliveries"))?;
         }
     }

@@ -1,7 +1,7 @@
 //! From a new rule to its acknowledged alarm, a chart and a sink.
 
 use serde_json::json;
-use twin_client::{ApiPath, DefinitionKind, Method, Request};
+use twin_client::{AlarmFilter, ApiPath, DefinitionKind, Method, Request};
 use twin_testkit::blocking::wait_for;
 
 use super::MARKUP;
@@ -45,6 +45,10 @@ fn an_operator_saves_a_rule_acknowledges_its_alarm_and_sees_the_chart() {
     fridge.node.client().put_definition(DefinitionKind::Sink, "team", &sink).unwrap();
     browser.follow("Sinks");
     browser.press_until("Test", "The receiver accepted the test message");
+    fridge.receiver.reject_bodies_with("cleared");
+    let client = fridge.node.client();
+    client.clear_alarm(&client.alarms(&AlarmFilter::default()).next().unwrap().unwrap()).unwrap();
+    browser.press_until("Test", "Dropped 1 item");
     browser.is_accessible();
     assert!(browser.run("return window.hit").is_null());
 }

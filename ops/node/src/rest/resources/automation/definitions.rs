@@ -92,6 +92,21 @@ struct QueueBody<'a> {
     error: Option<&'a str>,
     /// When deliveries started failing.
     failing_since: Option<String>,
+    /// The dropped items; null unless one was dropped within the last 24 hours.
+    drops: Option<DropsBody<'a>>,
+}
+
+/// The items that a sink has dropped in one cell.
+#[derive(Serialize, ToSchema)]
+#[schema(as = SinkDrops)]
+#[serde(rename_all = "camelCase")]
+struct DropsBody<'a> {
+    /// Number of items that the cell's sites have dropped since the sink was created.
+    total: u64,
+    /// When the latest item was dropped.
+    last_at: String,
+    /// Why the latest item was dropped; null if the cell's leader has changed since.
+    reason: Option<&'a str>,
 }
 
 /// All definitions of one kind.
@@ -113,6 +128,11 @@ impl<'a> DefinitionBody<'a> {
                 dropped: sink.dropped_items,
                 error: sink.failure.as_ref().map(|(error, _)| error.as_str()),
                 failing_since: sink.failure.as_ref().map(|(_, since)| rfc3339(*since)),
+                drops: sink.drops.as_ref().map(|drops| DropsBody {
+                    total: drops.total,
+                    last_at: rfc3339(drops.last_at),
+                    reason: drops.reason.as_deref(),
+                }),
             });
             CellBody { revision: cell.revision, sites_to_sweep: cell.sites_to_sweep, queue }
         };

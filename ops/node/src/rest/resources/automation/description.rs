@@ -99,7 +99,7 @@ struct SinkInput {
     /// Selects the twins by their id, site and tags; all by default.
     #[schema(nullable = false)]
     r#where: Option<String>,
-    /// Any of `alarm`, `event` and `reminder`. A sink without `readings` sends alarms by default.
+    /// Any of `alarm`, `event` and `reminder`. Without `send`, a sink with `readings` sends no alarms, and any other sends only alarms.
     #[schema(nullable = false)]
     send: Option<Vec<String>>,
     /// Reported properties to send whenever they are reported.

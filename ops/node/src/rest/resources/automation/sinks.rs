@@ -46,7 +46,7 @@ async fn sink_of_action(request: &HttpRequest, payload: Payload) -> Result<Defin
 
 #[utoipa::path(
     post, path = "/api/v1/sinks/{name}/test", tag = "automation", operation_id = "testSink", summary = "Sends a test message to a sink, such as a webhook",
-    description = "The active node immediately sends one item of type `test`, bypassing the queue, even if the sink is paused.",
+    description = "The active node immediately sends one item of type `test`, bypassing the queue, even if the sink is paused. If the receiver accepts it, failed deliveries are retried at once.",
     responses((status = 200, description = "Whether the test message was delivered", body = SinkTestBody), (status = 404, description = "Sink not found")),
 )]
 pub(crate) async fn test(
@@ -65,6 +65,7 @@ pub(crate) async fn test(
 
 #[utoipa::path(
     post, path = "/api/v1/sinks/{name}/resume", tag = "automation", operation_id = "resumeSink", summary = "Resumes delivery to a paused sink, such as a webhook",
+    description = "Failed deliveries are retried at once.",
     responses((status = 204, description = "The sink is resumed, or was not paused"), (status = 404, description = "Sink not found")),
 )]
 pub(crate) async fn resume(
