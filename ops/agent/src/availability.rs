@@ -54,7 +54,7 @@ pub(crate) fn follow_maps(agent: &Agent, left: Vec<TwinId>, polled: &BTreeSet<Tw
         twins.unsaved.insert(id);
     }
     let mapped =
-        twins.by_id.iter().filter(|(id, twin)| twin.is_unmapped && (twin.mqtt.is_some() || polled.contains(id)));
+        twins.by_id.iter().filter(|(id, twin)| twin.is_unmapped && (twin.mqtt.is_some() || polled.contains(*id)));
     for id in mapped.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
         serve_again(agent, &mut twins, &id);
     }
