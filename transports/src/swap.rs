@@ -81,17 +81,20 @@ impl CertificateFiles {
         })
     }
 
-    /// Refuses a certificate from these files that has expired or is not valid yet.
+    /// Refuses a chain whose first certificate, or its issuer's, has expired or is not valid yet. Later ones may be old cross-signatures.
     pub(crate) fn check_dates(&self, loaded: &CertifiedKey, now: UnixTime) -> Result<(), TlsError> {
-        // The dates are checked before the issuer, so no roots are needed.
-        let verified = ParsedCertificate::try_from(loaded.end_entity_cert()?).and_then(|parsed| {
-            verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], now, &[])
-        });
-        let message = match verified {
-            Err(InvalidCertificate(Expired | ExpiredContext { .. })) => "has expired",
-            Err(InvalidCertificate(NotValidYet | NotValidYetContext { .. })) => "is not valid yet",
-            _ => return Ok(()),
-        };
-        Err(TlsError::Pair { path: self.chain.clone(), message: message.to_owned() })
+        for (certificate, subject) in loaded.cert.iter().zip(["", "has an intermediate certificate that "]) {
+            // The dates are checked before the issuer, so no roots are needed.
+            let verified = ParsedCertificate::try_from(certificate).and_then(|parsed| {
+                verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], now, &[])
+            });
+            let flaw = match verified {
+                Err(InvalidCertificate(Expired | ExpiredContext { .. })) => "has expired",
+                Err(InvalidCertificate(NotValidYet | NotValidYetContext { .. })) => "is not valid yet",
+                _ => continue,
+            };
+            return Err(TlsError::Pair { path: self.chain.clone(), message: format!("{subject}{flaw}") });
+        }
+        Ok(())
     }
 }

@@ -120,12 +120,10 @@ impl Batch<'_> {
         }
     }
 
-    /// Postpones an outage's alarm after an operator has cleared it. Ends an outage whose named devices have all returned, since a
-    /// recovery may have lost the twins of the others.
+    /// Postpones an outage's alarm after an operator has cleared it.
     pub(crate) fn rearm_outage(&mut self, site: &SiteId, row: &mut SiteAlarms, cleared: &Alarm) {
-        let is_cleared = |outage: &Outage| cleared.source == AlarmSource::System && outage.name == cleared.name;
-        row.outages.retain(|outage| !is_cleared(outage) || !outage.named.is_empty());
-        if let Some(outage) = row.outages.iter_mut().find(|outage| is_cleared(outage)) {
+        let is_cleared = |outage: &&mut Outage| cleared.source == AlarmSource::System && outage.name == cleared.name;
+        if let Some(outage) = row.outages.iter_mut().find(is_cleared) {
             outage.due = self.runtime.site_time(site).plus(OFFLINE_ALARM_MS);
             outage.alarm_at =
                 WallTime::new(self.runtime.context.clock.wall().get().saturating_add_unsigned(OFFLINE_ALARM_MS));

@@ -31,6 +31,7 @@ export async function loadMostUrgent(parameters, timeoutMs) {
       for (let cursor = '', pages = 0; found.size < limit && pages < PAGES_MAX && (cursor || !pages); pages++) {
         const page = await load({ severity, acknowledged, ...cursor && { cursor } });
         add(page.items);
+        first.missingCells ??= page.missingCells;
         cursor = page.next;
       }
     }

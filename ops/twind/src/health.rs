@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use rustls::CertificateError;
+use rustls::CertificateError::{BadSignature, ExpiredContext, NotValidYetContext};
 use twin_small_file::read_small_file;
 use ureq::http::Response;
 use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsConfigBuilder};
@@ -51,14 +51,14 @@ fn get(url: &str, tls: TlsConfigBuilder) -> Result<Response<Body>, ureq::Error> 
     config.timeout_global(Some(TIMEOUT)).build().new_agent().get(url).call()
 }
 
-/// Has the server shown a certificate that no node has issued? All nodes' CAs have one name, so another node's has a bad signature.
+/// Has the server shown a current certificate that no node has issued? All nodes' CAs have one name, so another node's has a bad signature.
 fn is_foreign_certificate(error: &ureq::Error) -> bool {
     let error = match error {
         ureq::Error::Rustls(error) => Some(error),
         ureq::Error::Io(error) => error.get_ref().and_then(|inner| inner.downcast_ref()),
         _ => None,
     };
-    matches!(error, Some(rustls::Error::InvalidCertificate(why)) if *why != CertificateError::BadSignature)
+    matches!(error, Some(rustls::Error::InvalidCertificate(why)) if !matches!(why, BadSignature | ExpiredContext { .. } | NotValidYetContext { .. }))
 }
 
 /// The base URL at which a node that listens on `http` is reached from its own machine: over TLS beyond loopback, as `twind dev` serves it.

@@ -158,7 +158,9 @@ fn twinctl_tries_runs_and_rolls_back_the_example_behaviours() {
 
     let put_all =
         |name: &str| fridge.twinctl(&format!("behaviour put {name} --where site='kassel'"), Some(&store_js)).1;
-    assert!(put_all("all").contains("all takes 1 twin from behaviour fridge (fridge-3), whose state"));
+    fridge.says("behaviour put a-tag --where tags.sku=1", Some(&store_js), 0, "created");
+    let output = put_all("all");
+    assert!(output.contains("all takes from behaviour fridge,") && output.contains(": 1 twin (fridge-3)"), "{output}");
     for name in ["all", "other"] {
         let output = put_all(name);
         assert!(!output.contains("takes"), "{output}");

@@ -42,23 +42,30 @@ fn beyond_loopback_it_trusts_the_nodes_own_ca() {
 fn a_node_with_the_companys_certificate_is_healthy_and_keeps_it_when_the_new_one_is_out_of_date() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-    let issue = |from_year, to_year| {
-        let mut params = rcgen::CertificateParams::new(["twins.example".to_owned()]).unwrap();
-        params.not_before = rcgen::date_time_ymd(from_year, 1, 1);
-        params.not_after = rcgen::date_time_ymd(to_year, 1, 1);
+    let issue = |years: &[(i32, i32)]| {
         let key = rcgen::KeyPair::generate().unwrap();
-        std::fs::write(path("tls.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
+        let chain = years.iter().map(|(from, to)| {
+            let mut params = rcgen::CertificateParams::new(["twins.example".to_owned()]).unwrap();
+            params.not_before = rcgen::date_time_ymd(*from, 1, 1);
+            params.not_after = rcgen::date_time_ymd(*to, 1, 1);
+            params.self_signed(&key).unwrap().pem()
+        });
+        std::fs::write(path("tls.crt"), chain.collect::<String>()).unwrap();
         std::fs::write(path("tls.key"), key.serialize_pem()).unwrap();
     };
-    issue(2020, 3000);
+    issue(&[(2020, 3000)]);
     let mut command = twind(&["serve", "--quic", "127.0.0.1:0", "--http", "0.0.0.0:0", "--data-dir", &path("data")]);
     command.args(["--tls-cert", &path("tls.crt"), "--tls-key", &path("tls.key")]);
     command.stderr(std::fs::File::create(path("log")).unwrap());
     let node = Twind::run(command, &dir.path().join("data"));
     let at = format!("0.0.0.0:{}", node.ready["http"].as_str().unwrap().rsplit_once(':').unwrap().1);
     assert_eq!(health(&["--http", &at, "--data-dir", &path("data")]), (true, String::new()));
-    for (from_year, to_year, refusal) in [(2020, 2021, "has expired"), (2999, 3000, "is not valid yet")] {
-        issue(from_year, to_year);
+    for (years, refusal) in [
+        ([(2020, 2021), (2020, 3000)], "has expired"),
+        ([(2999, 3000), (2020, 3000)], "is not valid yet"),
+        ([(2020, 3000), (2020, 2021)], "has an intermediate certificate that has expired"),
+    ] {
+        issue(&years);
         node.signal("-HUP");
         let refusal = format!("tls.crt {refusal}; keeping the current certificate");
         until(&refusal, || std::fs::read_to_string(path("log")).unwrap().contains(&refusal));

@@ -1,5 +1,7 @@
 //! Finds the twins that a behaviour's new `where` takes from other behaviours. A twin has the first behaviour by name that selects it.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use twin_client::{ApiPath, DefinitionKind, Method, Request};
 
@@ -7,7 +9,9 @@ use crate::client::Client;
 use crate::failure::CommandError;
 use crate::table::printable;
 
-const EXAMPLES_MAX: usize = 5;
+const EXAMPLES_MAX: u64 = 5;
+/// The query language's limit.
+const TOP_MAX: u64 = 10_000;
 
 /// Returns a line for each behaviour that loses twins. Must be called before the behaviour is stored.
 pub(super) fn describe_takeovers(client: &Client, name: &str, selector: &str) -> Vec<String> {
@@ -23,31 +27,33 @@ fn takeovers(client: &Client, name: &str, selector: &str) -> Result<Vec<String>,
     for behaviour in page["items"].as_array().into_iter().flatten() {
         let other = behaviour["name"].as_str().unwrap_or_default();
         let own = behaviour["where"].as_str().unwrap_or("IS_DEFINED(deviceId)");
-        let including = format!("{earlier} OR ({own})");
         if other > name {
-            // A difference, since `NOT` also skips the twins that lack a tag.
-            let count = |others: &str| count_twins(client, &format!("({selector}) AND ({others})"));
-            let taken = count(&including)?.saturating_sub(count(&earlier)?);
-            if taken > 0 {
-                let query = format!(
-                    "SELECT TOP {EXAMPLES_MAX} deviceId FROM devices WHERE ({selector}) AND ({own}) AND NOT ({earlier})"
-                );
-                let found = ask(client, &query)?;
-                let ids = found.as_array().into_iter().flatten().filter_map(|twin| twin["deviceId"].as_str());
-                let ids: Vec<_> = ids.map(printable).collect();
-                let examples = match ids.len() as u64 {
-                    0 => String::new(),
-                    named => format!(" ({}{})", ids.join(", "), if named < taken { ", ..." } else { "" }),
-                };
-                let twins = if taken == 1 { "twin" } else { "twins" };
-                lines.push(format!(
-                    "{name} takes {taken} {twins} from behaviour {other}{examples}, whose state and alarms there are removed"
-                ));
-            }
+            lines.extend(describe_loss(client, &format!("({selector}) AND ({own})"), &earlier)?.map(|twins| {
+                format!("{name} takes from behaviour {other}, and removes its state and alarms there: {twins}")
+            }));
         }
-        earlier = including;
+        earlier = format!("{earlier} OR ({own})");
     }
     Ok(lines)
+}
+
+/// Counts and names the twins that meet `both` and not `earlier`. Subtracts, since `NOT` also skips the twins that lack a tag.
+fn describe_loss(client: &Client, both: &str, earlier: &str) -> Result<Option<String>, CommandError> {
+    let spared = format!("{both} AND ({earlier})");
+    let spared_count = count_twins(client, &spared)?;
+    let count = count_twins(client, both)?.saturating_sub(spared_count);
+    let text = format!("{count} {}", if count == 1 { "twin" } else { "twins" });
+    let top = spared_count + EXAMPLES_MAX;
+    if count == 0 || top > TOP_MAX {
+        return Ok((count > 0).then_some(text));
+    }
+    let ids = |condition: &str| {
+        let found = ask(client, &format!("SELECT TOP {top} deviceId FROM devices WHERE {condition}"))?;
+        let ids = found.as_array().into_iter().flatten().filter_map(|twin| twin["deviceId"].as_str());
+        Ok::<BTreeSet<_>, CommandError>(ids.map(printable).collect())
+    };
+    let examples: Vec<_> = ids(both)?.difference(&ids(&spared)?).take(EXAMPLES_MAX as usize).cloned().collect();
+    Ok(Some(format!("{text} ({}{})", examples.join(", "), if count > EXAMPLES_MAX { ", ..." } else { "" })))
 }
 
 pub(super) fn count_twins(client: &Client, condition: &str) -> Result<u64, CommandError> {

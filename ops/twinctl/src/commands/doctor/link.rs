@@ -4,7 +4,13 @@ use super::finding::{DoctorFindings, FindingSeverity};
 use crate::failure::CommandError;
 
 /// Known causes of a failed connection: the words in its error, what they mean, and what to do. The words are those of rustls and of the system.
-const CAUSES: [(&[&str], &str, &str, &str); 7] = [
+const CAUSES: [(&[&str], &str, &str, &str); 8] = [
+    (
+        &["CaUsedAsEndEntity"],
+        "tls",
+        "the node serves a CA's certificate as its own",
+        "create the node's --tls-cert with `-addext basicConstraints=critical,CA:FALSE`, or have a CA issue it",
+    ),
     (
         &["UnknownIssuer", "BadSignature", "unknown issuer"],
         "tls",
