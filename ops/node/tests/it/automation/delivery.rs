@@ -61,7 +61,7 @@ async fn a_rate_limiting_nginx_gets_every_item_in_order_and_refuses_few() {
     store.until("sinks/ops", |sink| queue(sink)["items"] == 0);
     let expected: Vec<String> = (0..EVENTS).map(|number| format!("fridge event {number}")).collect();
     assert_eq!(summaries(&receiver, EVENTS), expected);
-    let refused: usize = store.client.get("/metrics").metric("twinmesh_sink_failures_total");
+    let refused: usize = store.client.metric("twinmesh_sink_failures_total");
     assert!(refused < EVENTS, "{refused}");
     store.world.node.shutdown().await;
 }
@@ -73,7 +73,7 @@ async fn a_wrong_configuration_drops_nothing_and_a_bad_item_shows_with_its_reaso
     store.client.put("sinks/ops", webhook(&receiver)).expect(201);
     receiver.answer_with(400);
     send_events(&store, ["first", "second"].map(String::from)).await;
-    until(|| store.client.get("/metrics").metric::<u64>("twinmesh_sink_failures_total"), |failures| *failures >= 4);
+    until(|| store.client.metric::<u64>("twinmesh_sink_failures_total"), |failures| *failures >= 4);
     let sink = store.until("sinks/ops", |sink| queue(sink)["error"].is_string());
     assert_eq!(json!([queue(&sink)["items"], queue(&sink)["drops"]]), json!([2, null]));
 
@@ -98,7 +98,7 @@ async fn a_test_a_resume_and_a_put_each_end_the_pause() {
     let store = store_sending_to(receiver.addr).await;
     let client = &store.client;
     client.put("sinks/ops", webhook(&receiver)).expect(201);
-    let failures = || client.get("/metrics").metric::<u64>("twinmesh_sink_failures_total");
+    let failures = || client.metric::<u64>("twinmesh_sink_failures_total");
     for action in ["test", "resume", "put"] {
         let before = failures();
         // The receiver asks for a pause that outlasts the test.
