@@ -20,7 +20,7 @@ pub(crate) struct RuleWrite<'r> {
 
 /// The index of the next rule whose transition is not written yet.
 ///
-/// Ends come first, and from the last name. So no property passes to a rule that is about to end, even if the transitions arrive one at a time.
+/// Ends come first, and from the last name, so that a holder does not pass its properties to a later rule that ends too.
 pub(crate) fn next_write(states: &[RuleState]) -> Option<usize> {
     let ending = states.iter().rposition(|state| !state.phase.is_active && state.held.is_some());
     ending.or_else(|| states.iter().position(|state| state.phase.is_active && state.held.is_none()))
@@ -102,10 +102,14 @@ impl RuleState {
 }
 
 /// The first active rule that writes a property: the index of its state, and what it writes.
+///
+/// A rule counts until its end is written. So transitions have the same result in one turn as in a box's firings, which arrive one at a time.
 fn writer_of<'r>(states: &[RuleState], rules: &[&'r Rule], path: &Path) -> Option<(usize, &'r RuleProperty)> {
     rules.iter().find_map(|rule| {
         let property = rule.property(path)?;
-        let at = states.iter().position(|state| state.name == rule.name && state.phase.is_active)?;
+        let at = states
+            .iter()
+            .position(|state| state.name == rule.name && (state.phase.is_active || state.held.is_some()))?;
         Some((at, property))
     })
 }

@@ -145,6 +145,8 @@ impl Pair {
             Step::SwapBoxes => self.between_rests(|pair| {
                 std::mem::swap(&mut pair.store.disk, &mut pair.other_disk);
                 pair.store.kill();
+                // A start under definitions that have changed since is a conflict.
+                pair.sync();
             }),
             Step::Backup => self.between_rests(|pair| pair.backup = (pair.store.cell.clone(), pair.reference.clone())),
             Step::Restore => self.between_rests(|pair| {
@@ -300,7 +302,9 @@ fn run(seed: u64) -> Pair {
 #[test]
 fn a_store_rule_and_a_cluster_rule_give_the_same_desired_and_alarms() {
     let seeds = std::env::var("TWINMESH_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
-    let counts: Vec<_> = (0..seeds).map(run).map(|pair| (pair.comparisons, pair.conflicts)).collect();
+    let runs = (0..seeds).map(|seed| std::panic::catch_unwind(|| run(seed)).ok());
+    let counts: Vec<_> = runs.flatten().map(|pair| (pair.comparisons, pair.conflicts)).collect();
+    assert_eq!(counts.len() as u64, seeds, "each failed seed has printed its steps");
     assert!(counts.iter().map(|(comparisons, _)| comparisons).sum::<usize>() > counts.len() * STEPS / 2);
     assert!(counts.iter().any(|(_, conflicts)| *conflicts > 0), "the seeds reach conflicts");
 }
