@@ -160,12 +160,10 @@ impl Sender<'_> {
         let error = outcome.failed.as_ref().map(|request| request.failure.message.clone());
         let is_dropped = self.schedule.finish(turn, outcome, self.begun.elapsed());
         let removals = entries.into_removals(turn, is_dropped);
+        // A dropped gap message is no lost item.
+        let has_lost_item = removals.iter().flat_map(|removal| &removal.items).any(|(_, is_dropped)| *is_dropped);
         match error {
-            Some(error) if is_dropped => {
-                if removals.iter().flat_map(|removal| &removal.items).any(|(_, is_dropped)| *is_dropped) {
-                    self.outlet.set_drop_reason(&turn.queues[0].0, &error);
-                }
-            }
+            Some(error) if has_lost_item => self.outlet.set_drop_reason(&turn.queues[0].0, &error),
             Some(_) => count(&self.leader.runtime.settings.counters.delivery_failures, 1),
             None => {}
         }

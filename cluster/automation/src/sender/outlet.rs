@@ -61,7 +61,7 @@ impl<'a> Outlet<'a> {
                 tracing::warn!(sink = %sink.name, %error, "failed to deliver to the sink (external system); retrying");
             }
             None if had_failed => {
-                tracing::info!(sink = %sink.name, "delivery to the sink (external system) works again")
+                tracing::info!(sink = %sink.name, "delivery to the sink (external system) works again");
             }
             _ => {}
         }
