@@ -126,8 +126,9 @@ pub(crate) async fn respond(
 ) -> Result<HttpResponse, HttpProblem> {
     let (to_client, chunks) = mpsc::channel(BACKUP_CHUNKS_MAX);
     let data = rest.clone();
-    let filter = BackupRowFilter::new(rest.cluster.registry()?.lineage(), keys)?;
-    let is_part = wanted_part(request).is_some();
+    // The coordinator filters the rows of a part, once it has merged them.
+    let is_part = PartRequest::of(request).is_some();
+    let filter = if is_part { None } else { Some(BackupRowFilter::new(rest.cluster.registry()?.lineage(), keys)?) };
     let begun = rest.runtime.spawn_blocking(move || {
         let (writer, head) = begin(&data, estimate, (keys, files))?;
         let closing = data.closing.clone();
@@ -210,7 +211,7 @@ pub(crate) fn begin(
 fn run(
     mut next_chunk: impl FnMut() -> Result<Option<BackupChunk>, BackupError>,
     mut writer: BackupWriter,
-    mut checking: BackupRowFilter,
+    mut filter: Option<BackupRowFilter>,
     head: Vec<u8>,
     to_client: &Sender<Bytes>,
     closing: &CancellationToken,
@@ -227,10 +228,13 @@ fn run(
             break "the node is stopping".to_owned();
         }
         next = match next_chunk() {
-            Ok(Some(chunk)) => match checking.pass(chunk) {
-                Ok(chunk) => writer.frame(&frame(chunk)).into(),
-                Err(why) => break why,
-            },
+            Ok(Some(chunk)) => {
+                let passed = if let Some(filter) = &mut filter { filter.pass(chunk) } else { Ok(chunk) };
+                match passed {
+                    Ok(chunk) => writer.frame(&frame(chunk)).into(),
+                    Err(why) => break why,
+                }
+            }
             Ok(None) => {
                 // Before the end mark is sent, so that a client that has it may begin the next backup at once.
                 drop(next_chunk);
