@@ -46,7 +46,7 @@ impl<'a> Cell<'a> {
         let whole = self.text.trim_end_matches(is_dash);
         let text = match whole.strip_suffix(if mark == DecimalSeparator::Point { '.' } else { ',' }) {
             _ if whole.len() == self.text.len() => self.text,
-            Some(_) => whole,
+            Some(digits) => digits,
             None => return None,
         };
         let text = mark.number(text)?;

@@ -21,7 +21,7 @@ async fn begin(contents: &Contents, id: u8, size_bytes: u64) -> Result<ContentUp
 async fn uploads_in_progress_count_against_the_quota() {
     let world = World::new().await;
     let contents = world.cluster.feature::<Contents>();
-    contents.put("stored", vec![0; QUOTA_BYTES as usize / 4].into()).await.unwrap();
+    contents.put("old", vec![0; QUOTA_BYTES as usize / 4].into()).await.unwrap();
     let first = begin(&contents, 1, QUOTA_BYTES / 2).await.unwrap();
     let retry = begin(&contents, 1, QUOTA_BYTES / 2).await.unwrap();
     drop(first);

@@ -35,14 +35,14 @@ fn bodies_scripts_and_bulk_files_are_sent_as_utf_8() {
         (&["import", "file"], item, result.clone()),
         (&["apply", "file"], &format!("[\n{item}]\n"), result.clone()),
     ] {
-        // `behaviour put` first reads the stored behaviour, and counts its twins.
-        let requests = if arguments[0] == "behaviour" { 3 } else { 1 };
         for bytes in saved(text) {
             fs::write(operator.path("file"), &bytes).unwrap();
-            let server = Server::start(vec![response.clone(); requests]);
+            let server = Server::start(vec![response.clone(); 8]);
             let ran = operator.run(&server.url(), arguments);
             assert_ne!(ran.code, 2, "{arguments:?} {bytes:x?}: {ran:?}");
-            let body: String = (0..requests).map(|_| server.asked().body).collect();
+            // `behaviour put` first reads the stored behaviour, and counts twins.
+            let is_write = |line: &str| !line.starts_with("GET") && !line.contains("/query");
+            let body = std::iter::repeat_with(|| server.asked()).find(|asked| is_write(&asked.line)).unwrap().body;
             assert!(body.contains("Käse") && !body.contains('\u{feff}'), "{arguments:?}: {body}");
         }
     }
