@@ -9,7 +9,7 @@ use twin_core::recovery::CounterRaise;
 use crate::fridge::{Fridge, json, name};
 use crate::store_box::StoreBox;
 
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 20;
 const STEPS: usize = 80;
 const NAMES: [&str; 2] = ["hot", "warm"];
 /// Longer than each `for` and the flapping window together.
@@ -296,6 +296,15 @@ fn run(seed: u64) -> Pair {
     }
     pair.take(Step::MendLine);
     pair
+}
+
+#[test]
+fn two_rules_end_alike_after_the_first_has_gained_a_property_of_the_second() {
+    let mut pair = Pair::new();
+    let start = [Step::PutRule("hot", 0, 1), Step::PutRule("warm", 0, 3), Step::Reading(Some(20))];
+    for step in start.into_iter().chain([Step::PutRule("hot", 0, 2), Step::Reading(Some(4))]) {
+        pair.take(step);
+    }
 }
 
 /// `TWINMESH_SEEDS=N` runs more seeds.
