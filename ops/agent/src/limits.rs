@@ -156,8 +156,10 @@ pub(crate) const PEM_BYTES_MAX: u64 = 1 << 20;
 pub(crate) const MQTT_BUFFER_BYTES: usize = 16 << 10;
 /// Most commands, and most acknowledgements, that wait to be sent: as many as MQTT has packet ids.
 pub(crate) const MQTT_REQUESTS_MAX: usize = u16::MAX as usize;
-/// Interval of pings to the broker. It must answer within twice that.
-pub(crate) const MQTT_PING: Duration = Duration::from_secs(15);
+/// Time without a packet to the broker after which it is pinged.
+pub(crate) const MQTT_PING: Duration = Duration::from_secs(10);
+/// Time without a byte from the broker after which the connection has failed.
+pub(crate) const MQTT_SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Longest wait to connect or write to the broker.
 pub(crate) const MQTT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that a device has to carry out a command, before a report of another value counts as a failure.

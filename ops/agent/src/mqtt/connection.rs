@@ -1,5 +1,6 @@
 //! An MQTT 3.1.1 connection to the store's broker.
 
+use std::collections::BTreeSet;
 use std::future::{pending, ready};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -7,8 +8,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use rumqttc_v4::{
-    AckMode, AsyncClient, ConnectionError, Event, EventLoop, ManualAck, MqttOptions, Packet, PubAck, PublishOptions,
-    QoS, StateError, SubscribeFilterInput, SubscribeReasonCode,
+    AckMode, AsyncClient, ConnectionError, Event, EventLoop, ManualAck, MqttOptions, Outgoing, Packet, PubAck, Publish,
+    PublishOptions, QoS, SubscribeFilterInput, SubscribeReasonCode,
 };
 use tokio::io::{DuplexStream, duplex};
 use tokio::net::TcpStream;
@@ -20,7 +21,7 @@ use super::Rule;
 use super::filters::Filters;
 use super::relay::relay;
 use super::tls::{BrokerStream, BrokerTls};
-use crate::limits::{MQTT_BUFFER_BYTES, MQTT_PACKET_BYTES_MAX, MQTT_PING, MQTT_REQUESTS_MAX, MQTT_TIMEOUT};
+use crate::limits::{MQTT_BUFFER_BYTES, MQTT_PACKET_BYTES_MAX, MQTT_REQUESTS_MAX, MQTT_SILENCE_MAX, MQTT_TIMEOUT};
 
 /// The address and login of the broker.
 #[derive(Clone)]
@@ -108,7 +109,7 @@ impl Connection {
                 ready(client_end.lock().take().ok_or(std::io::ErrorKind::NotConnected.into()))
             })
             .set_ack_mode(AckMode::Manual)
-            .set_keep_alive(4 * MQTT_PING.as_secs() as u16)
+            .set_keep_alive(2 * MQTT_SILENCE_MAX.as_secs() as u16)
             .set_max_packet_size(2 * MQTT_PACKET_BYTES_MAX, usize::MAX)
             // The size of the buffer bounds a batch.
             .set_read_batch_size(usize::MAX);
@@ -165,7 +166,6 @@ async fn run(mut events: EventLoop, broker: Box<dyn BrokerStream>, client: Duple
     };
     let error = match error.downcast_ref() {
         Some(ConnectionError::ConnectionRefused(code)) => anyhow!("the broker refused the connection: {code:?}"),
-        Some(ConnectionError::MqttState(StateError::AwaitPingResp)) => anyhow!("the MQTT broker is not responding"),
         // The message of a `ConnectionError` includes its sources.
         _ => cause.unwrap_or_else(|| anyhow!("{error}")),
     };
@@ -176,13 +176,24 @@ async fn run(mut events: EventLoop, broker: Box<dyn BrokerStream>, client: Duple
 
 /// Passes on each read's messages, and returns the first error.
 async fn poll(events: &mut EventLoop, out: &mpsc::Sender<Received>) -> anyhow::Error {
+    let mut unacknowledged = BTreeSet::new();
     loop {
         let (first, error) = events.poll().await.map_or_else(|error| (None, Some(error)), |event| (Some(event), None));
-        // The broker was told a longer interval, which leaves room for a busy box.
-        events.mqtt_options.set_keep_alive(MQTT_PING.as_secs() as u16);
-        let incoming = |event| if let Event::Incoming(packet) = event { Some(packet) } else { None };
-        let packets: Vec<Packet> =
-            first.into_iter().chain(events.state.events.drain(..)).filter_map(incoming).collect();
+        // From the CONNACK on, only the relay pings.
+        events.mqtt_options.set_keep_alive(0);
+        let mut packets = Vec::new();
+        for event in first.into_iter().chain(events.state.events.drain(..)) {
+            match event {
+                // A broker may resend a message that waits for the outbox. The client would fail at a second acknowledgement.
+                Event::Incoming(Packet::Publish(Publish { qos: QoS::AtLeastOnce, pkid, .. }))
+                    if !unacknowledged.insert(pkid) => {}
+                Event::Incoming(packet) => packets.push(packet),
+                Event::Outgoing(Outgoing::PubAck(id)) => {
+                    unacknowledged.remove(&id);
+                }
+                Event::Outgoing(_) => {}
+            }
+        }
         if !packets.is_empty() {
             drop(out.send(messages(packets)).await);
         }
@@ -221,6 +232,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+    use crate::limits::MQTT_PING;
 
     const PINGREQ: u8 = 0xc0;
 
@@ -251,6 +263,8 @@ mod tests {
         let (mut connection, mut broker) = subscribed().await;
         for id in 1..=10 {
             broker.write_all(&message(id)).await.unwrap();
+            // Some brokers resend a message that is not acknowledged.
+            broker.write_all(&message(1)).await.unwrap();
             let since = Instant::now();
             assert_eq!(next_packet(&mut broker).await.0, PINGREQ);
             assert!(since.elapsed() < 2 * MQTT_PING);
@@ -270,7 +284,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_broker_is_noticed_also_while_commands_are_sent() {
-        for (has_commands, pings) in [(false, 2), (true, 3)] {
+        for has_commands in [false, true] {
             let (mut connection, _broker) = subscribed().await;
             let since = Instant::now();
             let error = loop {
@@ -281,7 +295,7 @@ mod tests {
                 }
             };
             assert_eq!(error.to_string(), "the MQTT broker is not responding");
-            assert_eq!(since.elapsed().as_secs(), pings * MQTT_PING.as_secs());
+            assert_eq!(since.elapsed().as_secs(), MQTT_SILENCE_MAX.as_secs());
         }
     }
 

@@ -1,7 +1,7 @@
 //! Carries bytes between the broker and the MQTT client, and covers two cases in which the client would lose its connection.
 //!
-//! The client fails at a packet above its limit, which the broker then resends on each connection. And it pings only while it also reads,
-//! which it must not while the outbox is full.
+//! The client fails at a packet above its limit, which the broker then resends on each connection. And it can keep a connection alive
+//! only while it reads, which it must not while the outbox is full.
 
 use std::convert::Infallible;
 
@@ -10,7 +10,7 @@ use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, split};
 use tokio::time::timeout;
 
-use crate::limits::{MQTT_BUFFER_BYTES, MQTT_PACKET_BYTES_MAX, MQTT_PING, MQTT_TIMEOUT};
+use crate::limits::{MQTT_BUFFER_BYTES, MQTT_PACKET_BYTES_MAX, MQTT_PING, MQTT_SILENCE_MAX};
 
 const PINGREQ: [u8; 2] = [0xc0, 0];
 
@@ -29,9 +29,9 @@ async fn send(mut client: impl AsyncRead + Unpin, mut broker: impl AsyncWrite + 
     let mut bytes = Vec::with_capacity(MQTT_BUFFER_BYTES);
     loop {
         bytes.clear();
-        match timeout(MQTT_PING + MQTT_TIMEOUT, client.read_buf(&mut bytes)).await {
+        match timeout(MQTT_PING, client.read_buf(&mut bytes)).await {
             Ok(read) => ensure!(read? > 0, "the MQTT client has ended"),
-            // The client is paused, which it is only between packets.
+            // The client writes whole packets, so it is between two.
             Err(_) => bytes.extend(PINGREQ),
         }
         broker.write_all(&bytes).await?;
@@ -47,8 +47,7 @@ async fn receive(
     let mut cutter = Cutter::default();
     loop {
         input.reserve(MQTT_BUFFER_BYTES);
-        // The client notices sooner, unless its commands keep postponing its pings.
-        let read = timeout(3 * MQTT_PING, broker.read_buf(&mut input)).await;
+        let read = timeout(MQTT_SILENCE_MAX, broker.read_buf(&mut input)).await;
         ensure!(read.context("the MQTT broker is not responding")?? > 0, "the broker closed the connection");
         client.write_all(&cutter.cut(&mut input)?).await?;
     }
