@@ -125,7 +125,7 @@ impl SinkClient {
             match &self.transport {
                 Transport::Http(http) => {
                     let Some(request) = self.request(batch)? else { return Ok(None) };
-                    http.send(request, &self.secrets).await.map(Some)
+                    http.send(request, &self.secrets, &*self.clock).await.map(Some)
                 }
                 Transport::Mqtt(mqtt) => {
                     let message = |delivery| (formats::topic(&self.topic, delivery), formats::json(delivery));

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use http::{Request, Uri, header};
@@ -17,10 +17,13 @@ use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, timeout_at};
+use twin_core::clock::Clock;
+use twin_core::numbers::WallTime;
 
 use crate::connect::{Route, Stream};
 use crate::error::{Rejection, SendError, root_cause};
-use crate::limits::{IDLE_MAX, RESPONSE_BYTES_MAX};
+use crate::limits::{BODY_TIMEOUT, IDLE_MAX, RESPONSE_BYTES_MAX};
 use crate::reason::Secrets;
 
 pub(crate) struct HttpClient {
@@ -41,7 +44,12 @@ impl HttpClient {
     }
 
     /// Sends a request, and returns its successful status.
-    pub(crate) async fn send(&self, mut request: Request<Full<Bytes>>, secrets: &Secrets) -> Result<u16, SendError> {
+    pub(crate) async fn send(
+        &self,
+        mut request: Request<Full<Bytes>>,
+        secrets: &Secrets,
+        clock: &dyn Clock,
+    ) -> Result<u16, SendError> {
         if let Some(login) = self.route.forwarding_proxy().and_then(Intercept::basic_auth) {
             request.headers_mut().insert(header::PROXY_AUTHORIZATION, login.clone());
         }
@@ -60,23 +68,32 @@ impl HttpClient {
         let (head, body) = response.into_parts();
         let body = read_beginning(body).await;
         let reason = || secrets.reason(&String::from_utf8_lossy(&body));
-        let seconds = head.headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+        let retry_after =
+            head.headers.get(header::RETRY_AFTER).and_then(|value| pause(value.to_str().ok()?, clock.wall()));
         match head.status.as_u16() {
             status @ 200..=299 => Ok(status),
             status @ (400 | 413 | 422) => Err(SendError::Rejected(Rejection { status, reason: reason() })),
             410 => Err(SendError::Gone(reason())),
-            status => {
-                Err(SendError::Status { status, retry_after: seconds.map(Duration::from_secs), reason: reason() })
-            }
+            status => Err(SendError::Status { status, retry_after, reason: reason() }),
         }
     }
 }
 
-/// Reads a body up to the limit. The status decides: a body that is too long or breaks off only ends the connection.
+/// Reads `Retry-After`, which holds seconds or a date.
+fn pause(text: &str, now: WallTime) -> Option<Duration> {
+    let until_date = || {
+        let now = UNIX_EPOCH + Duration::from_millis(now.get().try_into().ok()?);
+        httpdate::parse_http_date(text).ok()?.duration_since(now).ok()
+    };
+    text.parse().ok().map(Duration::from_secs).or_else(until_date)
+}
+
+/// Reads a body up to the limit. The status decides: a body that is too long, stalls or breaks off only ends the connection.
 async fn read_beginning(mut body: Incoming) -> Vec<u8> {
+    let deadline = Instant::now() + BODY_TIMEOUT;
     let mut bytes = Vec::new();
     while bytes.len() < RESPONSE_BYTES_MAX
-        && let Some(Ok(frame)) = body.frame().await
+        && let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await
     {
         bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
     }
@@ -135,5 +152,18 @@ impl AsyncWrite for HttpStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_holds_seconds_or_a_date() {
+        let seconds = |text| pause(text, WallTime::new(1_800_000_000_000)).map(|pause| pause.as_secs());
+        assert_eq!(seconds("7"), Some(7));
+        assert_eq!(seconds("Fri, 15 Jan 2027 08:00:30 GMT"), Some(30));
+        assert_eq!(seconds("Fri, 15 Jan 2027 07:00:00 GMT"), None);
     }
 }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// Longest time for one batch, including the connection. The lower end of what Standard Webhooks recommends.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Longest wait for the body of a response, which only explains its status.
+pub const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Idle time after which a connection is not reused. Below the MQTT keep-alive, so that no ping is needed.
 pub const IDLE_MAX: Duration = Duration::from_secs(30);
 /// The keep-alive that an MQTT client announces, in seconds.

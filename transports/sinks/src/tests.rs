@@ -79,10 +79,10 @@ impl Server {
 
     /// A client of a node that has this server for its proxy.
     fn client(&self, url: &str, body: Value, allowed: &str) -> Result<SinkClient, SendError> {
-        let endpoint = Endpoint::parse(url, SinkFormat::Webhook).unwrap().to_string();
+        let body = serde_json::from_value(body).unwrap();
+        let endpoint = Endpoint::parse(url, SinkFormat::of(&body).unwrap()).unwrap().to_string();
         let target: SinkTarget = serde_json::from_value(json!([endpoint, url, "t0ken", null])).unwrap();
         let mut set = DefinitionSet::first();
-        let body = serde_json::from_value(body).unwrap();
         set.put(DefinitionKind::Sink, "ops".parse().unwrap(), body, Some(target)).unwrap();
         let sink = &Definitions::compile(&set).unwrap().sinks[0];
         let environment = |name: &str| name.starts_with("HTTP").then(|| format!("http://me:p%40ss@{}", self.addr));
@@ -153,4 +153,29 @@ async fn a_hanging_cancelled_or_closed_request_does_not_affect_others() {
         result = other => assert_eq!(result, Ok(Some(200))),
     }
     assert_eq!(send(&client, "b").await, Ok(Some(200)));
+}
+
+#[tokio::test]
+async fn a_broker_that_has_accepted_mqtt_5_is_never_asked_for_3_1_1() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    let server = Server::start(200, "").await;
+    let client = server.client(&format!("mqtt://{addr}"), json!({"format": "mqtt"}), &addr.to_string()).unwrap();
+    // It accepts only its first client, and closes each connection at once, as in a restart.
+    let broker = async {
+        let mut connack: &[u8] = &[0x20, 3, 0, 0, 0];
+        loop {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut connect = [0; 9];
+            stream.read_exact(&mut connect).await.unwrap();
+            assert_eq!(connect[8], 5, "the protocol's level");
+            stream.write_all(std::mem::take(&mut connack)).await.unwrap();
+            stream.shutdown().await.unwrap();
+            drop(stream.read_to_end(&mut Vec::new()).await);
+        }
+    };
+    tokio::select! {
+        () = broker => {}
+        results = async { [send(&client, "a").await, send(&client, "a").await] } => assert!(results.iter().all(Result::is_err)),
+    }
 }

@@ -21,8 +21,13 @@ pub(super) enum Session {
 }
 
 impl Session {
-    /// Connects by MQTT 5, and by 3.1.1 unless the broker answers in MQTT 5.
-    pub(super) async fn open(route: &Route, client_id: &str, secrets: &Secrets) -> Result<Self, SendError> {
+    /// Connects by MQTT 5, and otherwise by 3.1.1, unless the broker `has_v5` for certain.
+    pub(super) async fn open(
+        route: &Route,
+        client_id: &str,
+        has_v5: bool,
+        secrets: &Secrets,
+    ) -> Result<Self, SendError> {
         let broker = (route.endpoint.host(), route.endpoint.port());
         let refused = |code: String| SendError::connection("the broker refused the connection", code);
 
@@ -40,6 +45,9 @@ impl Session {
                 if code != v5::ConnectReturnCode::UnsupportedProtocolVersion =>
             {
                 return Err(refused(format!("{code:?}")));
+            }
+            Err(error) if has_v5 || matches!(error, v5::ConnectionError::Timeout(_)) => {
+                return Err(broken(&error, secrets));
             }
             // An older broker answers in its own format, or just closes the connection.
             Err(_) => {}
