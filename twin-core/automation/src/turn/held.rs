@@ -17,6 +17,7 @@ use super::writes::version_at;
 use crate::agenda::Agenda;
 use crate::definitions::{Definitions, RuleProperty};
 use crate::evaluator::RuleWrite;
+use crate::store::lookup;
 
 /// A desired property that still has the value of an active rule. Null stands for an absent property.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -71,12 +72,13 @@ pub(super) fn held_values(twin: &Twin, definitions: &Definitions, agenda: &Agend
 
 /// Replaces held values in the record of a change that has just overwritten them.
 pub(super) fn record_released(changed: &mut [FleetChangedProperty], held: &[HeldValue]) {
-    for HeldValue { path, released, .. } in held {
-        replace_old_value(changed, path, released);
+    for HeldValue { path, value, released } in held {
+        replace_old_value(changed, path, value, released);
     }
 }
 
-/// Makes a revert write the values of active rules, in place of the recorded ones.
+/// Makes a revert write the values of active rules, where the record has what those rules would leave behind. Somebody else has
+/// set any other value.
 pub(super) fn revert_to_rules(
     changed: &mut [FleetChangedProperty],
     twin: &Twin,
@@ -89,8 +91,9 @@ pub(super) fn revert_to_rules(
     };
     let mut reverted: Vec<RevertedProperty> = Vec::new();
     for (rule, property) in active_properties(definitions, is_active) {
+        let released = property.otherwise.as_ref().unwrap_or(&property.value);
         if reverted.iter().all(|other| other.property.path != property.path)
-            && replace_old_value(changed, &property.path, &property.value)
+            && replace_old_value(changed, &property.path, released, &property.value)
         {
             let version_before = version_at(twin, &property.path);
             reverted.push(RevertedProperty { rule: rule.clone(), property: property.clone(), version_before });
@@ -122,15 +125,19 @@ fn active_properties(
     active.flat_map(|rule| rule.properties.iter().map(|property| (&rule.name, property)))
 }
 
-/// Replaces the value at `path` in the recorded old values of `desired`. Returns whether any contains that path.
-fn replace_old_value(changed: &mut [FleetChangedProperty], path: &Path, value: &Value) -> bool {
+/// Replaces `expected` at `path` in the recorded old values of `desired`. Returns whether any has it there.
+fn replace_old_value(changed: &mut [FleetChangedProperty], path: &Path, expected: &Value, value: &Value) -> bool {
     let mut is_replaced = false;
     for property in changed.iter_mut().filter(|property| !matches!(property.left, PropertyAfterChange::Tag(_))) {
         let Some(before) = &mut property.before else { continue };
         let below = property.path.keys().get(..before.keys).and_then(|place| path.keys().strip_prefix(place));
-        match (below, &mut before.value) {
-            (Some([]), old) => *old = (*value != Value::Null).then(|| value.clone()),
-            (Some(below), Some(old @ Value::Object(_))) => write(old, Path::from_keys(below.iter().cloned()), value),
+        let Some(below) = below.map(|below| Path::from_keys(below.iter().cloned())) else { continue };
+        if lookup(before.value.as_ref().unwrap_or(&Value::Null), &below) != Some(expected) {
+            continue;
+        }
+        match &mut before.value {
+            old if below.is_root() => *old = (*value != Value::Null).then(|| value.clone()),
+            Some(old @ Value::Object(_)) => write(old, below, value),
             _ => continue,
         }
         is_replaced = true;

@@ -80,6 +80,18 @@ fn a_revert_gives_the_property_back_to_a_rule_that_is_still_active() {
 }
 
 #[test]
+fn a_revert_brings_back_a_value_that_somebody_set_while_the_rule_was_active() {
+    const LOW: &str = r#"{"fan":{"speed":"low"}}"#;
+    for patch in PATCHES {
+        let mut fridge = warm_fridge();
+        fridge.patch("{}", LOW).unwrap();
+        let revert = change(&mut fridge, "{}", patch);
+        step(&mut fridge, revert);
+        assert_eq!(fridge.desired(), LOW, "{patch}");
+    }
+}
+
+#[test]
 fn a_revert_that_ends_the_rule_by_its_tags_leaves_none_of_its_values() {
     let mut fridge = Fridge::with_rule(WARM);
     fridge.patch(r#"{"kind": "shelf"}"#, COLD).unwrap();
