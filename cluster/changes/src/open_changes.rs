@@ -37,6 +37,8 @@ impl Changes {
         lead: &LeaderHandle,
         changed: &[(&ChangeId, &ChangeRow)],
     ) -> Result<(), Refusal> {
+        // A backup must not have a stage that ended after another cell's point.
+        let _transfer = self.cell.begin_transfer().await;
         let put = |(id, row): &(&ChangeId, &ChangeRow)| {
             RowChange::put(Family::Cluster, cluster_family::change(id), encode(row))
         };

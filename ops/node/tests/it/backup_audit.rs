@@ -23,11 +23,13 @@ const CARTS: usize = 4;
 /// Twins of 28 KB that together are more than the connections buffer.
 const BULKY_TWINS: usize = 300;
 
-/// Numbers its messages to the other sites, and counts those of theirs that are missing, doubled or out of order.
+/// Numbers its messages to the other sites, and counts those of theirs that are missing or doubled.
 const POST_OFFICE: &str = "function turn({ message, state }) {
-    state ??= { sent: 0, wrong: 0, last: {}, closed: 0 };
+    state ??= { sent: 0, missing: 0, doubled: 0, last: {}, closed: 0 };
     if (message.name === 'letter') {
-        if (message.payload.number !== (state.last[message.from] ?? 0) + 1) state.wrong += 1;
+        const last = state.last[message.from] ?? 0;
+        if (message.payload.number <= last) return { state: { ...state, doubled: state.doubled + 1 } };
+        state.missing += message.payload.number - last - 1;
         state.last[message.from] = message.payload.number;
         state.closed += message.payload.isLast ? 1 : 0;
         return { state };
@@ -79,7 +81,7 @@ fn tell_post_office(client: &Client, site: &str, name: &str) {
     answered(|| client.post(&format!("twins/post-{site}/messages/{name}"), json!({ "payload": others })), &[202]);
 }
 
-/// Waits until all letters have arrived. Returns how many were sent, and how many were wrong.
+/// Waits for the last letters, and checks that none is missing. Returns how many were sent, and how many were doubled.
 fn close_post_offices(client: &Client) -> [u64; 2] {
     for (site, _) in SITES {
         tell_post_office(client, site, "close");
@@ -88,7 +90,8 @@ fn close_post_offices(client: &Client) -> [u64; 2] {
         let state = || answered(|| client.get(&format!("twins/post-{site}/behaviour")), &[200])["state"].clone();
         until(state, |state| state["closed"].as_u64() >= Some(2))
     });
-    ["sent", "wrong"].map(|name| states.iter().map(|state| state[name].as_u64().unwrap()).sum())
+    assert!(states.iter().all(|state| state["missing"] == 0), "{states:?}");
+    ["sent", "doubled"].map(|name| states.iter().map(|state| state[name].as_u64().unwrap()).sum())
 }
 
 /// Takes a backup, and calls `meanwhile` before reading it.
@@ -109,7 +112,7 @@ fn back_up(client: &Client, path: &Path, meanwhile: impl Fn()) {
     }
 }
 
-/// Restores a backup, and checks its devices. Returns the number of wrong letters, and of unfinished moves.
+/// Restores a backup, and checks its devices. Returns the number of doubled letters, and of unfinished moves.
 async fn check_restored(from: PathBuf) -> (u64, u64) {
     let folder = tempfile::tempdir().unwrap();
     let data_dir = folder.path().join("restored");
@@ -132,9 +135,9 @@ async fn check_restored(from: PathBuf) -> (u64, u64) {
     assert_eq!(found, (0..CARTS).map(|cart| json!([format!("cart-{cart}"), cart])).collect::<Vec<_>>());
     let nomad = answered(|| client.get("twins/nomad"), &[200, 404]);
     assert_eq!(nomad["site"], nomad["properties"]["desired"]["site"], "{nomad}");
-    let [_, wrong] = close_post_offices(&client);
+    let [_, doubled] = close_post_offices(&client);
     node.shutdown().await;
-    (wrong, warnings.len() as u64)
+    (doubled, warnings.len() as u64)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -199,7 +202,7 @@ async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_messag
         back_up(client, &backups[0], || await_moves(4 * CARTS));
     });
     // A delivery that times out is repeated, in the running cluster as well.
-    let [letters, wrong_without_restore] = close_post_offices(client);
+    let [letters, doubled_without_restore] = close_post_offices(client);
 
     // The id of a replaced twin stays in the first cell when its site leaves.
     put(client, "twins/old", &json!({"site": "store"}));
@@ -214,14 +217,14 @@ async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_messag
     let interruptions = traffic.interruptions.load(Relaxed);
     let mut unfinished_in_all = 0;
     for backup in backups {
-        let (wrong, unfinished) = check_restored(backup.clone()).await;
-        assert!(wrong <= wrong_without_restore, "{wrong} wrong letters in {}", backup.display());
+        let (doubled, unfinished) = check_restored(backup.clone()).await;
+        assert!(doubled <= doubled_without_restore, "{doubled} doubled letters in {}", backup.display());
         assert!(unfinished <= interruptions, "{unfinished} unfinished moves in {}", backup.display());
         unfinished_in_all += unfinished;
     }
     println!(
         "{count} backups; {} moves, {interruptions} interrupted, {unfinished_in_all} restored unfinished; {} letters, \
-         {wrong_without_restore} wrong without a restore",
+         {doubled_without_restore} doubled without a restore",
         traffic.moves.load(Relaxed),
         2 * letters,
     );

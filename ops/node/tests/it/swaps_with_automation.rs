@@ -37,6 +37,8 @@ async fn a_replaced_or_moved_device_gets_no_value_that_a_rule_holds() {
         answered(|| client.post(&format!("twins/{twin}/{route}"), body.clone()), &[200]);
         assert_eq!(desired(client, after), json!([fan, 2]), "{twin}");
     }
+    answered(|| client.delete("rules/fan"), &[204, 404]);
+    until(|| desired(client, "spare"), |desired| *desired == json!(["off", 2]));
     for node in nodes {
         node.shutdown().await;
     }

@@ -109,6 +109,19 @@ struct Part {
 
 impl Coordinator {
     async fn run(&self, first_answer: CellAnswer) -> Result<(), BackupAbort> {
+        let merged = self.merge_parts(first_answer).await;
+        // First, as a move also causes other errors.
+        if self.rest.cluster.placement().map_err(failed)? != Some(self.placement) {
+            return Err(failed(
+                "a site moved to another cell (Raft group) during the backup and could be missing: take the backup again",
+            ));
+        }
+        merged?;
+        let assembler = self.assembler.clone();
+        self.rest.runtime.spawn_blocking(move || assembler.lock().complete()).await.map_err(failed)?
+    }
+
+    async fn merge_parts(&self, first_answer: CellAnswer) -> Result<(), BackupAbort> {
         let mut first_answer = Some(first_answer);
         for part in &self.parts {
             self.copy(part, first_answer.take()).await?;
@@ -121,13 +134,7 @@ impl Coordinator {
         for keys in contested.chunks(BACKUP_REREAD_KEYS_MAX) {
             self.fetch_all(PartStep::Reread, &write_rows(keys)).await?;
         }
-        if self.rest.cluster.placement().map_err(failed)? != Some(self.placement) {
-            return Err(failed(
-                "a site moved to another cell (Raft group) during the backup and could be missing: take the backup again",
-            ));
-        }
-        let assembler = self.assembler.clone();
-        self.rest.runtime.spawn_blocking(move || assembler.lock().complete()).await.map_err(failed)?
+        Ok(())
     }
 
     /// Copies a cell, and polls the cells before it meanwhile.
