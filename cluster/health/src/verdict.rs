@@ -218,8 +218,7 @@ fn damaged_twins(counts: &SiteCounts) -> Option<Problem> {
     let twin = counts.damaged.first()?;
     let count = counts.damaged.len() as u64;
     let message = format!("{} a damaged twin, which queries skip, such as {twin}.", devices_with(count, "has", "have"));
-    let remedy =
-        "Register the device again with a PUT. If that is refused, restore a backup, which removes incomplete twins.";
+    let remedy = "Register the device again with a PUT. If that is refused, take a backup and restore it: that removes incomplete twins.";
     Some(Problem { twin: Some(twin.clone()), ..Problem::new(ProblemKind::DamagedTwins, count, message, remedy) })
 }
 

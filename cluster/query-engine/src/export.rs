@@ -44,7 +44,7 @@ pub struct ExportPage {
     pub histories: Vec<History>,
     /// Start of the next page; `None` on the last page.
     pub next: Option<ExportCursor>,
-    /// Why the twin behind these cannot be shown, today or tomorrow. Then there is no next page.
+    /// Why a twin of this page cannot be shown, today or tomorrow. The export continues, and must end with this error.
     pub unreadable: Option<Refusal>,
 }
 
@@ -97,7 +97,8 @@ fn page(beside: TwinRecordContext<'_>, query: &ExportQuery) -> Result<ExportPage
     let mut twins = Vec::with_capacity(ids.len());
     let keys: Vec<Bytes> = ids.iter().map(twin_head::key).collect();
     let rows = cell.reader().join_keys(&FAMILIES, &keys).map_err(|error| unreadable("twins", error))?;
-    let (mut next, mut unreadable) = (next.map(ExportCursor), None);
+    let next = next.map(ExportCursor);
+    let mut unreadable = None;
     for (id, rows) in ids.iter().zip(&rows) {
         let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
         // Without it the twin was deleted since it was listed.
@@ -108,10 +109,7 @@ fn page(beside: TwinRecordContext<'_>, query: &ExportQuery) -> Result<ExportPage
         let holds = query.condition.as_ref().map_or(Ok(true), |condition| condition.holds(&record));
         match holds.and_then(|holds| if holds { record.readable(stored.view()).map(Some) } else { Ok(None) }) {
             Ok(view) => twins.extend(view.map(|view| (id.clone(), view))),
-            Err(refusal) => {
-                (next, unreadable) = (None, Some(refusal));
-                break;
-            }
+            Err(refusal) => unreadable = unreadable.or(Some(refusal)),
         }
     }
     let with_history: Vec<TwinId> = twins.iter().filter(|_| query.with_history).map(|(id, _)| id.clone()).collect();

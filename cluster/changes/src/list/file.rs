@@ -260,7 +260,8 @@ impl Changes {
             let (mut locations, mut held) = (Vec::new(), vec![HeldValues::default(); fields.len()]);
             for (twin, rows) in twins.iter().zip(&rows.map_err(|error| unreadable("twins", error))?) {
                 let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
-                let location = this.locate(twin, stored.head)?;
+                // A twin that lacks a row counts as absent, so that it does not fail the list.
+                let location = this.locate(twin, stored.hot.and(stored.desired).and(stored.head))?;
                 for kind in [SectionKind::Tags, SectionKind::Desired]
                     .into_iter()
                     .filter(|_| matches!(location, TwinLocation::Site(_)))

@@ -237,7 +237,7 @@ impl Changes {
                 }
                 FleetChangeAction::Merge { tags, desired } if is_unchecked => {
                     let stored = StoredTwin { head: stored.value(0), hot: stored.value(1), desired: stored.value(2) };
-                    fault_of(&stored, tags.as_ref(), desired.as_ref()).map_err(|error| unreadable(&twin, error))?
+                    fault_of(&stored, tags.as_ref(), desired.as_ref()).unwrap_or(Some(ListFault::NoTwin))
                 }
                 _ => None,
             };

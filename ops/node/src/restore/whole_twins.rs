@@ -103,7 +103,7 @@ impl TwinCheck<'_> {
             match home {
                 None => self.remove(twin, Some(site))?,
                 Some(home) if home.site != *site => {
-                    self.restorer.put(FIRST_CELL, vec![deleted(Family::SiteTwin, site_twin::key(site, twin))])?;
+                    self.remove_from_site(twin, site)?;
                     self.warnings
                         .push(format!("twin {twin} was in sites {site} and {}: it stays in the latter", home.site));
                 }
@@ -111,6 +111,18 @@ impl TwinCheck<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Removes a twin from a site's index, with its open alarms there, which nothing could clear.
+    fn remove_from_site(&mut self, twin: &TwinId, site: &SiteId) -> Result<(), RestoreError> {
+        let mut rows = vec![deleted(Family::SiteTwin, site_twin::key(site, twin))];
+        let family = RowType::OPEN_ALARM.family;
+        if self.families.contains(&family) {
+            let prefix = [&RowType::OPEN_ALARM.site_prefix(None, site)[..], twin.as_str().as_bytes(), &[0]].concat();
+            let keys = self.restorer.keys(FIRST_CELL, family, &prefix)?.into_iter();
+            rows.extend(keys.take_while(|key| key.starts_with(&prefix)).map(|key| deleted(family, key)));
+        }
+        Ok(self.restorer.put(FIRST_CELL, rows)?)
     }
 
     fn homes(&mut self, keys: &[Bytes]) -> Result<Vec<Option<HomeRow>>, RestoreError> {
@@ -124,8 +136,8 @@ impl TwinCheck<'_> {
         let owned =
             RowType::ALL.iter().filter(|row| row.owner == RowOwner::Twin && self.families.contains(&row.family));
         let rows = owned.map(|row| deleted(row.family, row.twin_key(twin)));
-        let index = site.map(|site| deleted(Family::SiteTwin, site_twin::key(site, twin)));
-        self.restorer.put(FIRST_CELL, rows.chain(index).collect())?;
+        self.restorer.put(FIRST_CELL, rows.collect())?;
+        site.map_or(Ok(()), |site| self.remove_from_site(twin, site))?;
         let of_site = site.map(|site| format!(" of site {site}")).unwrap_or_default();
         self.warnings.push(format!("twin {twin}{of_site} is incomplete and was left out: register the device again"));
         Ok(())

@@ -26,6 +26,7 @@ async fn half_a_twin_fails_no_query_shows_as_a_problem_and_is_restored_as_a_warn
         ("only-head", &[Family::Home, Family::TwinHot, Family::TwinDesired]),
     ];
     client.put("sites/store", json!({})).expect(201);
+    client.put("rules/dear", json!({"when": "properties.desired.price > 1", "alarm": {}})).expect(201);
     for id in damages.map(|(id, _)| id).into_iter().chain(["unlisted", "whole"]) {
         client.put(&format!("twins/{id}"), json!({"site": "store", "desired": {"price": 2}})).expect(201);
     }
@@ -42,10 +43,12 @@ async fn half_a_twin_fails_no_query_shows_as_a_problem_and_is_restored_as_a_warn
     assert!(ids(&client, "SELECT deviceId FROM devices WHERE properties.desired.price > 1").contains(&json!("whole")));
     client.post("query", json!({"query": "SELECT * FROM devices WHERE deviceId = 'no-desired'"})).problem(503);
     assert_eq!(client.get("twins?site=store").expect(200).json()["twins"].as_array().unwrap().len(), 1);
+    let export = String::from_utf8(client.get("exports?site=store").expect(200).body).unwrap();
+    assert!(export.contains("\"whole\"") && export.lines().last().unwrap().contains("cannot be read"), "{export}");
     let problem = || {
         let sites = client.get("sites:summary").expect(200).json();
         let store = sites["sites"].as_array().unwrap().iter().find(|site| site["id"] == "store").unwrap().clone();
-        store["problems"][0].clone()
+        store["problems"].as_array().unwrap().last().cloned().unwrap_or_default()
     };
     let problem = until(problem, |problem| problem["kind"] == "damaged-twins");
     assert_eq!(problem["count"], damages.len());
@@ -69,6 +72,7 @@ async fn half_a_twin_fails_no_query_shows_as_a_problem_and_is_restored_as_a_warn
     for query in ["SELECT deviceId FROM devices", "SELECT * FROM devices WHERE site = 'store'"] {
         assert_eq!(ids(&client, query), ["unlisted", "whole"]);
     }
+    assert_eq!(client.get("alarms?state=open").expect(200).json()["items"].as_array().unwrap().len(), 2);
     client.put("twins/no-hot", json!({"site": "store"})).expect(201);
     node.shutdown().await;
 }

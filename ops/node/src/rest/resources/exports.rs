@@ -257,6 +257,7 @@ impl RunningExport {
 
     async fn send_all(&mut self, mut page: ExportPage) -> Result<(), ClientGone> {
         let mut twins = 0;
+        let mut skipped = None;
         loop {
             for (at, (twin, view)) in page.twins.iter().enumerate() {
                 let from = self.out.len();
@@ -271,16 +272,16 @@ impl RunningExport {
                     self.send().await?;
                 }
             }
-            if let Some(refusal) = page.unreadable {
-                let problem = unreadable(&refusal);
-                return self.end(&ExportBroken::new(&problem)).await;
-            }
+            skipped = skipped.or(page.unreadable);
             let Some(next) = page.next else { break };
             self.query.after = Some(next);
             page = match self.read().await {
                 Ok(page) => page,
                 Err(problem) => return self.end(&ExportBroken::new(&problem)).await,
             };
+        }
+        if let Some(refusal) = skipped {
+            return self.end(&ExportBroken::new(&unreadable(&refusal))).await;
         }
         let cursor_site_missing = self.cursor_site_missing;
         self.end(&ExportEnd { end: true, twins, cursor_site_missing }).await
