@@ -51,6 +51,8 @@ pub const PROBES_AT_ONCE: u32 = 2;
 pub const WITNESSES_IN_ORDER: u32 = 8;
 /// Time for which an item may keep failing while others are accepted. It allows for a repair on the next working day.
 pub const GIVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// Further failures after which a deleted site's message is given up instead, while others are accepted. It holds up the default site.
+pub const ADOPTED_STRIKES_MAX: u32 = 2;
 /// Time for which throttled requests pause all sites. After that, the cause may be one site's item.
 pub const THROTTLE_WINDOW: Duration = Duration::from_secs(1);
 /// First pause after a throttled request without `Retry-After`.

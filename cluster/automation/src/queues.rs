@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use foldhash::HashSet;
 use tokio::sync::Notify;
-use twin_automation::{Item, ItemContent};
+use twin_automation::{AlarmChange, Item, ItemContent};
 use twin_cluster::rows::encode;
 use twin_core::alarm::Severity;
 use twin_core::ids::SiteId;
@@ -39,7 +39,7 @@ record! {
         pub(crate) dropped: u64,
         /// The part of `dropped` that the receiver has been told of.
         pub(crate) reported: u64,
-        /// The sequence number of the latest message about an open critical alarm.
+        /// The sequence number of the latest opening of a critical alarm.
         pub(crate) last_critical: Option<u64> = None,
         /// When an item was last dropped.
         pub(crate) dropped_at: Option<WallTime> = None,
@@ -58,14 +58,14 @@ pub(crate) enum ItemClass {
     Other,
     /// A full queue drops other items first.
     Alarm,
-    /// An alarm that also puts its site ahead of others.
+    /// The opening of a critical alarm, which also puts its site ahead. A repetition does not: it could starve other sites.
     Critical,
 }
 
 impl ItemClass {
     pub(crate) fn of(item: &Item) -> Self {
         match &item.content {
-            ItemContent::Alarm(_, alarm) if alarm.is_open() && alarm.severity == Severity::Critical => Self::Critical,
+            ItemContent::Alarm(AlarmChange::Opened, alarm) if alarm.severity == Severity::Critical => Self::Critical,
             ItemContent::Alarm(..) => Self::Alarm,
             _ => Self::Other,
         }

@@ -102,7 +102,7 @@ impl Sender<'_> {
             outlet.set_failure(sink, |failures| &mut failures.of_queues, self.schedule.failure());
             let wake_at = loop {
                 match self.schedule.next(begun.elapsed(), |site| outlet.is_available(site)) {
-                    Ok(turn) => turns.push(take_turn(leader, sink.number, client, repeating, turn)),
+                    Ok(turn) => turns.push(take_turn(leader, sink, client, repeating, turn)),
                     Err(wake_at) => break wake_at,
                 }
             };

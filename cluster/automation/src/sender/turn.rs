@@ -2,7 +2,7 @@
 
 use tokio::sync::RwLock;
 use tokio::time::{Instant, timeout};
-use twin_automation::{Item, ItemContent, ItemOrigin};
+use twin_automation::{Item, ItemContent, ItemOrigin, Sink, SinkFormat};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_sinks::{Delivery, SendError, SinkClient};
@@ -51,15 +51,16 @@ impl Entries {
 /// `repeating` is locked while a request repeats open alarms.
 pub(super) async fn take_turn(
     leader: &Leader,
-    sink: u64,
+    sink: &Sink,
     client: &SinkClient,
     repeating: &RwLock<()>,
     turn: Turn,
 ) -> (Turn, Outcome, Entries) {
     let (queues, work) = (turn.queues.clone(), turn.work);
+    let number = sink.number;
     let read = async {
         leader.runtime.lead.confirmed().await?;
-        leader.blocking(move |leader| read_deliveries(leader, sink, &queues, work)).await
+        leader.blocking(move |leader| read_deliveries(leader, number, &queues, work)).await
     };
     let (mut entries, deliveries) = read.await.unwrap_or_default();
     drop(repeating.read().await);
@@ -70,11 +71,17 @@ pub(super) async fn take_turn(
     for request in deliveries.chunks(batch) {
         let first = entries.sequence(entries.delivered);
         if accepted != Some(first) {
-            if let Err(error) = send(client, request, turn.queues.len() > 1).await {
-                outcome.failed = Some(FailedRequest { first, deliveries: request.len(), failure: error.into() });
-                break;
+            match send(client, request, turn.queues.len() > 1).await {
+                // The format had nothing to send, such as Alertmanager's for a notice. That proves nothing about the receiver.
+                Ok(None) if sink.format != SinkFormat::Mqtt => {}
+                Ok(_) => outcome.accepted += 1,
+                Err(error) => {
+                    let is_adopted = request[0].site != turn.queues[0].0;
+                    let failure = error.into();
+                    outcome.failed = Some(FailedRequest { first, deliveries: request.len(), is_adopted, failure });
+                    break;
+                }
             }
-            outcome.accepted += 1;
         }
         entries.delivered += request.len();
         outcome.last = Some(entries.sequence(entries.delivered - 1));
@@ -126,7 +133,9 @@ fn read_deliveries(
             let mut item: Item = keys::parse(&stored.value)?;
             let own = || ItemOrigin { site: site.clone(), stream: row.stream, sequence: stored.sequence };
             let ItemOrigin { site, stream, sequence } = item.origin.take().map_or_else(own, |origin| *origin);
-            deliveries.push(Delivery { site, stream, sequence, item });
+            // A receiver must not discard the repetition that restores the order of an alarm's changes.
+            let is_early_alarm = stored.is_alarm && matches!(work, Work::Witness(_));
+            deliveries.push(Delivery { site, stream: if is_early_alarm { !stream } else { stream }, sequence, item });
             entries.all.push((queue, Some(stored)));
         }
     }

@@ -112,7 +112,7 @@ fn twinctl_shows_dropped_items_and_says_when_a_sink_omits_alarms() {
     fridge.says("sink put ops", Some(&sink.to_string()), 0, "it sends no alarms");
     sink["send"] = json!(["alarm"]);
     fridge.says("sink put ops", Some(&sink.to_string()), 0, "sink ops: replaced\n");
-    fridge.receiver.reject_bodies_with("opened");
+    fridge.receiver.reject_bodies_with(r#""change":"opened""#);
     fridge.says("rule put warm", Some(WARM), 0, "created");
     wait_for("the sink fails", || fridge.twinctl("sink list", None).1, |list| list.contains("failing: "));
     fridge.says("rule delete warm", None, 0, "deleted");

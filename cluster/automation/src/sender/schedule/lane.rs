@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::probes::{ProbeKind, backoff};
 use super::turn::{FailedRequest, Failure, FailureKind, GAP, Work};
-use crate::limits::{GIVE_UP_AFTER, WITNESSES_IN_ORDER};
+use crate::limits::{ADOPTED_STRIKES_MAX, GIVE_UP_AFTER, WITNESSES_IN_ORDER};
 use crate::queues::QueueRow;
 
 #[derive(Debug, Default)]
@@ -111,7 +111,7 @@ impl Lane {
     /// Notes that a request with the oldest items has failed, and returns whether to drop its only delivery. `accepted_from` is the start of
     /// the latest request that the receiver has accepted from any site.
     pub(super) fn fail(&mut self, request: FailedRequest, accepted_from: Option<Duration>, now: Duration) -> bool {
-        let FailedRequest { first: sequence, deliveries, failure } = request;
+        let FailedRequest { first: sequence, deliveries, is_adopted, failure } = request;
         let is_rejected = failure.kind == FailureKind::Rejected;
         let earlier = self.fault.take().filter(|fault| fault.sequence == sequence);
         let is_confirmation = self.follow_up.take() == Some(FollowUp::Confirmation) && earlier.is_some();
@@ -129,7 +129,7 @@ impl Lane {
             let (strikes, since) = fault.strikes.unwrap_or((0, now));
             fault.strikes = Some((strikes.saturating_add(1), since));
             self.not_before = self.not_before.max(now + backoff(strikes));
-            is_overdue = now >= since + GIVE_UP_AFTER;
+            is_overdue = now >= since + GIVE_UP_AFTER || is_adopted && strikes >= ADOPTED_STRIKES_MAX;
         }
         if deliveries > 1 {
             if is_rejected || is_strike {
@@ -147,9 +147,11 @@ impl Lane {
         false
     }
 
-    /// Forgets the evidence, and ends the site's own pause: the failures were the receiver's.
-    pub(super) fn acquit(&mut self) {
-        if self.fault.as_mut().and_then(|fault| fault.strikes.take()).is_some() {
+    /// Ends the site's own pause after an outage of the receiver, which does not count towards giving up.
+    pub(super) fn excuse(&mut self, outage: Duration) {
+        if let Some((strikes, since)) = self.fault.as_mut().and_then(|fault| fault.strikes.as_mut()) {
+            *strikes = 0;
+            *since += outage;
             self.not_before = Duration::ZERO;
         }
     }

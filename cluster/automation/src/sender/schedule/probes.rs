@@ -15,14 +15,20 @@ pub(super) enum ProbeKind {
     Retry,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Probes {
+    /// The time of the first failure.
+    pub(super) since: Duration,
     /// By kind, the number of probes and the earliest start of the next one.
     counts: [u32; 3],
     open_at: [Duration; 3],
 }
 
 impl Probes {
+    pub(super) const fn new(since: Duration) -> Self {
+        Self { since, counts: [0; 3], open_at: [Duration::ZERO; 3] }
+    }
+
     pub(super) const fn open_at(&self, kind: ProbeKind) -> Duration {
         self.open_at[kind as usize]
     }
@@ -41,6 +47,11 @@ impl Probes {
         self.counts[kind as usize..].fill(count);
         self.open_at[kind as usize..].fill(now + count.checked_sub(PROBES_AT_ONCE).map_or(Duration::ZERO, backoff));
         self.fail(now);
+    }
+
+    /// Allows the next probe at this time at the latest.
+    pub(super) fn open_by(&mut self, latest: Duration) {
+        self.open_at = self.open_at.map(|at| at.min(latest));
     }
 
     /// Begins the pause before the next retry.

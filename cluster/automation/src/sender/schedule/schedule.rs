@@ -10,8 +10,8 @@ use super::pace::Pace;
 use super::probes::{ProbeKind, Probes};
 use super::turn::{FailedRequest, FailureKind, Outcome, Turn, Work};
 use crate::limits::{
-    PAGE, PROBES_AT_ONCE, RETRIES_IN_FLIGHT, RETRY_PAUSE, SHARING_PAUSE, TURN_BYTES_MAX, TURN_REQUESTS_MAX,
-    TURNS_IN_FLIGHT,
+    BACKOFF_MIN, PAGE, PROBES_AT_ONCE, RETRIES_IN_FLIGHT, RETRY_PAUSE, SHARING_PAUSE, TURN_BYTES_MAX,
+    TURN_REQUESTS_MAX, TURNS_IN_FLIGHT,
 };
 use crate::queues::QueueRow;
 
@@ -121,7 +121,7 @@ impl Schedule {
             let Some(lane) = self.lanes.get_mut(site) else { continue };
             lane.place = self.last_place;
             match turn.work {
-                Work::Witness(_) => lane.end_witness(last),
+                Work::Witness(_) => lane.end_witness(last.filter(|_| accepted > 0)),
                 Work::Oldest { .. } if last.is_some() => lane.advance(self.batch_max),
                 Work::Oldest { .. } => {}
             }
@@ -167,19 +167,28 @@ impl Schedule {
     fn accept(&mut self, started_at: Duration, requests: u32, now: Duration) {
         self.accepted_from = self.accepted_from.max(Some(started_at));
         self.pace.accept(started_at, requests, now);
-        if self.probes.take().is_some_and(|probes| probes.sites_tried() > PROBES_AT_ONCE) {
-            self.lanes.values_mut().for_each(Lane::acquit);
+        if let Some(probes) = self.probes.take().filter(|probes| probes.sites_tried() > PROBES_AT_ONCE) {
+            for lane in self.lanes.values_mut() {
+                lane.excuse(now.saturating_sub(probes.since));
+            }
         }
     }
 
     fn fail(&mut self, turn: &Turn, request: FailedRequest, now: Duration) -> bool {
         let asked_until = now + request.failure.retry_after.unwrap_or_default();
+        let is_too_many = request.failure.kind == FailureKind::TooManyRequests;
         // A pause that only one site was asked for is that site's.
-        let is_second_site = self.probes.as_ref().is_some_and(|probes| probes.sites_tried() > 0);
-        if !turn.is_retry && (is_second_site || request.failure.kind == FailureKind::TooManyRequests) {
+        let is_second_site =
+            self.probes.is_some() && self.lanes.values().any(|lane| lane.fault.is_some() && !lane.is_singled_out());
+        if !turn.is_retry && (is_second_site || is_too_many) {
             self.pace.hold(asked_until);
         }
-        self.probes.get_or_insert_default().fail(now);
+        let probes = self.probes.get_or_insert_with(|| Probes::new(now));
+        probes.fail(now);
+        // The receiver is alive. Other senders, such as other cells, use up its rate.
+        if is_too_many && request.failure.retry_after.is_some() {
+            probes.open_by(asked_until.max(now + BACKOFF_MIN));
+        }
         let [(site, _)] = &turn.queues[..] else {
             self.share_at = now + SHARING_PAUSE;
             return false;

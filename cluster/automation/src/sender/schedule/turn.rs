@@ -57,6 +57,8 @@ pub(crate) struct FailedRequest {
     pub(crate) first: u64,
     /// Number of deliveries.
     pub(crate) deliveries: usize,
+    /// The first delivery is a deleted site's.
+    pub(crate) is_adopted: bool,
     pub(crate) failure: Failure,
 }
 

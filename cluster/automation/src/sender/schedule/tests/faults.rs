@@ -93,6 +93,27 @@ fn a_dead_or_misconfigured_receiver_gets_few_probes_and_nothing_is_lost() {
 }
 
 #[test]
+fn an_item_that_needs_no_request_is_no_evidence() {
+    let mut world = World::new(1, |_, _| (400, None));
+    world.add("a", 3, "");
+    for site in ["a", "b"] {
+        world.add(site, 1, "notice");
+        world.run(HOUR_S);
+    }
+    assert!(world.dropped.is_empty());
+}
+
+#[test]
+fn a_deleted_sites_failing_item_is_given_up_soon() {
+    let mut world = World::new(1, failing_bad((500, None)));
+    world.add("default", 1, "adopted bad");
+    for _ in 0..5 {
+        world.delay_of("b", "");
+    }
+    assert_eq!(world.dropped.len(), 1);
+}
+
+#[test]
 fn an_operator_ends_the_pause() {
     for response in [(500, None), (429, Some(300))] {
         let mut world = World::new(1, move |_, _| response);

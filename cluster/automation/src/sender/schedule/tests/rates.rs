@@ -60,6 +60,20 @@ fn sites_take_turns_and_a_critical_alarm_goes_first() {
 }
 
 #[test]
+fn a_rate_that_others_use_up_is_retried_as_the_receiver_asks() {
+    for sites in [1, 50] {
+        let mut world = World::new(1, |now_s, _| if now_s < 600.0 { (429, Some(1)) } else { OK });
+        for site in 0..sites {
+            world.add(&format!("s{site}"), 1, "");
+        }
+        world.run(600);
+        assert!(world.requests < 700, "{}", world.requests);
+        world.run(2);
+        assert_eq!(world.accepted.len(), sites);
+    }
+}
+
+#[test]
 fn the_pace_recovers_when_a_limit_is_lifted() {
     let mut world = World::new(1, limited(2.0, 1.0, (429, Some(1))));
     world.add("a", 5000, "");

@@ -114,9 +114,11 @@ impl World {
         let mut outcome = Outcome { last: deliveries.last().map(|(_, sequence)| *sequence), ..Outcome::default() };
         // The time varies, as that of a real request does.
         let mut end = self.now + Duration::from_micros(2000 + (self.requests as u64 * 7919) % 2000);
-        if accepted != Some(first) {
+        // A format may have nothing to send for a notice.
+        if accepted != Some(first) && !texts.iter().all(|text| text.contains("notice")) {
             self.requests += 1;
             let (status, retry_after) = (self.receiver)(end.as_secs_f64(), &texts.join(","));
+            let is_adopted = texts[0].contains("adopted");
             if status == HANG.0 {
                 end += if turn.queues.len() > 1 { OTHER_SITES_WAIT_MAX } else { Duration::from_secs(15) };
             }
@@ -133,7 +135,7 @@ impl World {
                 let failure =
                     Failure { kind, retry_after: retry_after.map(Duration::from_secs), message: status.to_string() };
                 outcome.last = None;
-                outcome.failed = Some(FailedRequest { first, deliveries: deliveries.len(), failure });
+                outcome.failed = Some(FailedRequest { first, deliveries: deliveries.len(), is_adopted, failure });
             }
         }
         self.flights.push(Flight { end, turn, outcome, deliveries });
