@@ -6,7 +6,7 @@ use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, InconsistentKeys, RootCertStore};
 
 use crate::verifier::Verifier;
 
@@ -37,11 +37,13 @@ impl Identity {
         let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or(NO_CERTIFICATE)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|_| "needs a private key in PEM format, without a passphrase")?;
-        match CertifiedKey::from_der(chain, key, &default_provider()) {
-            Ok(certified) => Ok(Self(Arc::new(certified.into()))),
-            Err(rustls::Error::InconsistentKeys(_)) => Err("does not match the private key".to_owned()),
-            Err(error) => Err(format!("is unusable ({error}); it must be X.509 v3, with an RSA, ECDSA or Ed25519 key")),
+        let key = default_provider().key_provider.load_private_key(key);
+        let certified = CertifiedKey::new(chain, key.map_err(|_| "needs an RSA, ECDSA or Ed25519 key")?);
+        // Other errors are left to the server: rustls cannot parse X.509 v1, which `openssl x509 -req` writes.
+        if certified.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+            return Err("does not match the private key".to_owned());
         }
+        Ok(Self(Arc::new(certified.into())))
     }
 }
 
@@ -54,4 +56,16 @@ pub fn client_config(trusted: Trusted, identity: Option<Identity>) -> Arc<Client
         Some(identity) => builder.with_client_cert_resolver(identity.0),
         None => builder.with_no_client_auth(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_certificate_that_rustls_cannot_parse_is_left_to_the_server() {
+        let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
+        assert!(Identity::from_pem("-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n", &key).is_ok());
+        assert_eq!(Identity::from_pem("node.pem", &key).err().as_deref(), Some(NO_CERTIFICATE));
+    }
 }

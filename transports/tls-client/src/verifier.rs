@@ -83,6 +83,11 @@ pub fn explain(error: &io::Error, setting: &str) -> String {
         Some(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {
             format!("{error}; the host must be in the certificate's subjectAltName")
         }
+        Some(Error::InvalidCertificate(CertificateError::Other(other)))
+            if matches!(other.0.downcast_ref(), Some(webpki::Error::UnsupportedCertVersion)) =>
+        {
+            "invalid peer certificate: it must be X.509 v3, with the host in its subjectAltName".to_owned()
+        }
         _ => error.to_string(),
     }
 }
