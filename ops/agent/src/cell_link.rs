@@ -161,11 +161,16 @@ fn take_verdicts(agent: &Agent, edits: Vec<(TwinId, Edit)>, verdicts: Vec<Option
     }
 }
 
-/// Has the twins after the cursor synced again, and those with a behaviour's alarm. Nothing else tells a box that tags have changed, or that an
-/// operator has cleared an alarm.
+/// Does the box count on an alarm or a held value in the cell?
+fn is_alarming(twin: &LocalTwin) -> bool {
+    twin.store.rules().any(|(_, is_active)| is_active) || twin.store.behaviour().is_some_and(BehaviourRun::has_alarm)
+}
+
+/// Has the twins after the cursor synced again, and all alarming ones. Nothing else tells a box that tags have changed, or that an operator has
+/// cleared an alarm.
 fn expire_next_page(agent: &Agent, cursor: &mut Option<TwinId>) {
     let mut twins = agent.twins.lock();
-    for twin in twins.by_id.values_mut().filter(|twin| twin.store.behaviour().is_some_and(BehaviourRun::has_alarm)) {
+    for twin in twins.by_id.values_mut().filter(|twin| is_alarming(twin)) {
         twin.is_assigned = false;
     }
     let mut rest: Vec<_> =
@@ -191,8 +196,10 @@ impl SyncSchedule {
         };
         if self.unassigned.is_empty() && (is_poll_due || Instant::now() >= self.search_at) {
             self.search_at = Instant::now() + RULES_TICK;
-            let found = twins.by_id.iter().filter(|(id, twin)| needs_sync(id, twin));
-            self.unassigned = found.map(|(id, _)| id.clone()).collect();
+            let mut found: Vec<_> = twins.by_id.iter().filter(|(id, twin)| needs_sync(id, twin)).collect();
+            // Pages are taken from the end, so fridges come before shelf labels.
+            found.sort_by_key(|(_, twin)| twin.is_monitored || is_alarming(twin));
+            self.unassigned = found.into_iter().map(|(id, _)| id.clone()).collect();
         }
         let found = std::iter::from_fn(|| self.unassigned.pop());
         found.filter(|id| twins.by_id.get(id).is_some_and(|twin| needs_sync(id, twin))).take(SYNC_TWINS_MAX).collect()

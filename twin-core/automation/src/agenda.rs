@@ -113,7 +113,7 @@ pub(crate) struct RuleState {
     pub(crate) rearm: Option<RulePhase>,
     /// The properties that the rule holds; `None`: it has not written since it last ended.
     pub(crate) held: Option<Vec<HeldProperty>>,
-    /// The write of the active rule was refused.
+    /// The write of the active rule was refused; of a store rule: it was not editable.
     pub(crate) has_failed: bool,
     /// The twin's box moves the phase.
     pub(crate) runs_in_store: bool,

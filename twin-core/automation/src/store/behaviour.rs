@@ -10,7 +10,7 @@ use twin_core::json::{self, to_compact};
 use twin_core::value::Value;
 
 use super::twin::changes_of;
-use super::{BehaviourTurn, Edit, EditAuthor, PropertyEdit, StoreSite, StoreTwin, lookup};
+use super::{Assignment, BehaviourTurn, Edit, EditAuthor, PropertyEdit, StoreSite, StoreTwin, lookup};
 use crate::behaviour::{BehaviourCause, BehaviourOutput, CauseKind, TwinSnapshot};
 use crate::definitions::Behaviour;
 use crate::limits::{
@@ -84,14 +84,16 @@ impl BehaviourRun {
     }
 
     /// Compares the alarms with the cell's. Turns may have overtaken the sync, which at worst repeats what the cell already has.
-    fn reconcile(&mut self, is_failing: bool, of_cell: Option<&[(String, Option<Severity>)]>) {
+    fn reconcile(&mut self, is_failing: bool, assignment: &Assignment) {
         if is_failing != self.failed_in.is_some() {
             self.failed_in = Some(0);
         }
-        let Some(of_cell) = of_cell else { return };
+        let Some(of_cell) = &assignment.alarms else { return };
         let find = |name: &DefinitionName| of_cell.iter().find(|(own, _)| own == name.as_str()).map(|(_, open)| *open);
         // An alarm that an operator has cleared opens again only if the code raises it.
         self.alarms.retain(|(name, _)| find(name) != Some(None));
+        // An earlier clear is no evidence against an alarm that another box has opened.
+        self.alarms.retain(|(name, told)| told.is_some() || find(name).is_none() || !assignment.has_other_editor);
         let disputed = self.alarms.iter().filter(|(name, told)| find(name).flatten() != *told);
         self.disputed = disputed.map(|(name, _)| name.clone()).collect();
     }
@@ -242,7 +244,7 @@ impl StoreTwin {
         });
         run.revision = behaviour.revision;
         if let Some(assignment) = self.assignment.as_ref().filter(|assignment| assignment.is_served) {
-            run.reconcile(is_failing, assignment.alarms.as_deref());
+            run.reconcile(is_failing, assignment);
         }
         self.behaviour = Some(run);
     }

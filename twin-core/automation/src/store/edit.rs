@@ -319,8 +319,10 @@ impl Edit {
 
     /// The conflict rule: finds a property that has neither the value that the edit replaces nor the new one.
     pub(crate) fn conflict(&self, desired: &Value) -> Option<&PropertyEdit> {
-        self.changes
-            .iter()
-            .find(|change| lookup(desired, &change.path).is_none_or(|now| *now != change.from && *now != change.to))
+        self.changes.iter().find(|change| match lookup(desired, &change.path) {
+            Some(now) => *now != change.from && *now != change.to,
+            // A rule replaces a parent that is not an object, as it does in the cluster.
+            None => self.firing().is_none(),
+        })
     }
 }

@@ -127,6 +127,10 @@ record! {
         pub flapping: Vec<u64> = Vec::new(),
         /// The behaviour's open alarms and, without a severity, those that an operator has cleared. `None`: the node's release does not tell.
         pub alarms: Option<Vec<(String, Option<Severity>)>> = None,
+        /// Another box has made the twin's latest edit, so it may know more of the device.
+        pub has_other_editor: bool = false,
+        /// The revisions of the active rules whose values were overruled as not editable.
+        pub unwritten: Vec<u64> = Vec::new(),
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) struct Evaluation {
     /// The rules have not seen the latest values.
     #[serde(skip)]
     has_news: bool,
-    /// The cell has a start that this box has not made, so the device may have said something else since it was last heard.
+    /// Another box has started a rule, so the device may have said something else since it was last heard.
     #[serde(skip)]
     is_overtaken: bool,
     #[serde(skip)]
@@ -165,7 +165,7 @@ impl StoreTwin {
                     Some(own) if !(is_current && assignment.is_served) => RuleRun { revision, ..own.clone() },
                     Some(own) if own.is_active != is_active => {
                         self.evaluation.states.retain(|state| state.name != rule.name);
-                        self.evaluation.is_overtaken |= is_active;
+                        self.evaluation.is_overtaken |= is_active && assignment.has_other_editor;
                         of_cell
                     }
                     // An earlier node does not know of flapping, and would be told again after each sync.
@@ -178,9 +178,24 @@ impl StoreTwin {
             self.evaluation.sync = SyncState::Due;
         }
         self.align_states();
+        if is_current {
+            self.repeat_unwritten_starts(site);
+        }
         // A value that no rule reads is no longer kept current.
         let rules = self.assigned_rules(site);
         self.evaluation.heard.retain(|(path, _)| rules.iter().any(|rule| reads(rule, path)));
+    }
+
+    /// Has the active rules fire again whose properties have become editable since their start.
+    fn repeat_unwritten_starts(&mut self, site: &StoreSite) {
+        let Some(assignment) = self.assignment.as_ref().filter(|assignment| assignment.is_served) else { return };
+        for (run, state) in self.rules.iter().zip(&mut self.evaluation.states) {
+            let is_editable = |rule: &Rule| rule.writes().all(|path| site.policy().is_editable(path));
+            let is_unwritten = state.phase.is_active && assignment.unwritten.contains(&run.revision);
+            if is_unwritten && site.catalog.rule(run.revision).is_some_and(is_editable) {
+                state.held = None;
+            }
+        }
     }
 
     fn align_states(&mut self) {
@@ -229,7 +244,8 @@ impl StoreTwin {
         let write = (phase.is_active != states[at].held.is_some())
             .then(|| RuleWrite::begin(states, at, &rules, |held| lookup(&desired, &held.path) == Some(&held.value)));
         let change = |(path, to): &(Path, Value)| {
-            Some(PropertyEdit { path: path.clone(), from: lookup(&desired, path)?.clone(), to: to.clone() })
+            let from = lookup(&desired, path).cloned().unwrap_or_default();
+            PropertyEdit { path: path.clone(), from, to: to.clone() }
         };
         let details = Some(rule.details(fields(ids, &desired, heard)));
         let firing = Firing {
@@ -243,7 +259,7 @@ impl StoreTwin {
         let mut edit = Edit {
             id: site.next_id(),
             author: EditAuthor::Rule(firing),
-            changes: write.iter().flat_map(|write| &write.values).filter_map(change).collect(),
+            changes: write.iter().flat_map(|write| &write.values).map(change).collect(),
             guards: Vec::new(),
             tags_version: <_>::default(),
             is_live: site.is_connected,

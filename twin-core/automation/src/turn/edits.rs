@@ -37,13 +37,15 @@ impl Turn<'_, '_> {
             let is_failing = self.open_alarm_at(AlarmSource::System, FAILED_ALARM).is_some();
             self.behaviour().filter(|own| own.revision == revision).map(|_| (revision, is_failing))
         });
-        let flapping = self.agenda.rules.iter().filter(|state| state.runs_in_store && state.phase.is_flapping());
+        let store_rules = || self.agenda.rules.iter().filter(|state| state.runs_in_store);
         let assignment = Assignment {
             tags_version: twin.tags().map(Section::version).unwrap_or_default(),
             definitions: definitions.collect(),
             is_served: self.is_served_by(gateway),
-            flapping: flapping.map(|state| state.revision).collect(),
+            flapping: store_rules().filter(|state| state.phase.is_flapping()).map(|state| state.revision).collect(),
             alarms: Some(self.store_behaviour_alarms()),
+            has_other_editor: self.agenda.edit_marks.last().is_some_and(|mark| mark.gateway != *gateway),
+            unwritten: store_rules().filter(|state| state.has_failed).map(|state| state.revision).collect(),
         };
         TwinResponse::Assignment(self.definitions.revision, assignment)
     }

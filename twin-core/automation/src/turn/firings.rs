@@ -46,6 +46,7 @@ impl<'t> Turn<'t, '_> {
         let write = self.begin_write(at);
         let change = |(path, to): &(Path, Value)| self.change_of(&submitted.edit, path, to, desired);
         submitted.edit.changes = write.values.iter().map(change).collect();
+        self.agenda.rules[at].has_failed = submitted.edit.check_policy(&submitted.policy).is_err();
         self.apply_edit(submitted, desired)?;
         self.complete_write(write);
         Ok(())
@@ -69,7 +70,7 @@ impl<'t> Turn<'t, '_> {
         self.selected_rules().find(|rule| rule.name == *name && rule.runs_in_store)
     }
 
-    /// Stores the box's phase. Returns the index of the rule's state, if the rule has started or ended.
+    /// Stores the box's phase. Returns the index of the rule's state, if the rule has started or ended, or repeats a start that was not editable.
     fn follow_phase(&mut self, rule: &Rule, firing: &Firing) -> Option<usize> {
         self.adopt_store_rules();
         let at = self.rule_state_at(&rule.name);
@@ -83,7 +84,7 @@ impl<'t> Turn<'t, '_> {
             self.open_flapping_alarm(rule);
         }
         if before.is_active == phase.is_active {
-            return None;
+            return (phase.is_active && self.agenda.rules[at].has_failed).then_some(at);
         }
         self.agenda.rules[at].rearm = None;
         self.agenda.rules[at].follow_edit(rule);

@@ -86,7 +86,7 @@ pub(super) fn revert_to_rules(
     agenda: &Agenda,
 ) -> Vec<RevertedProperty> {
     let is_active = |name: &DefinitionName| {
-        agenda.store_rules.contains(name)
+        agenda.store_rules_without_state().any(|own| own == name)
             || agenda.rules.iter().any(|state| state.name == *name && state.held.is_some() && !state.has_failed)
     };
     let mut reverted: Vec<RevertedProperty> = Vec::new();

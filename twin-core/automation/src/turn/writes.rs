@@ -32,7 +32,7 @@ impl<'t> Turn<'t, '_> {
             state.has_failed = state.phase.is_active && !is_written;
             has_failed |= !is_written;
         }
-        if !has_failed && !self.agenda.rules.iter().any(|state| state.has_failed) {
+        if !has_failed && !self.agenda.rules.iter().any(|state| state.has_failed && !state.runs_in_store) {
             self.clear_alarm(AlarmSource::System, FAILED_ALARM, self.hooked.now());
         }
     }

@@ -2,7 +2,7 @@
 
 use twin_automation::DefinitionKind;
 use twin_automation::limits::TIMER_SAVE_MS;
-use twin_automation::store::StoreTwin;
+use twin_automation::store::{Assignment, StoreTwin};
 use twin_core::value::Value;
 
 use crate::differential::clear;
@@ -20,6 +20,75 @@ fn cooling() -> StoreBox {
     assert_eq!(store.reconnect(), ["accepted"]);
     store.sync();
     store
+}
+
+/// Syncs as if another box had made the cell's latest edit.
+fn sync_after_other_box(store: &mut StoreBox) {
+    store.twin.begin_sync();
+    let assignment = Assignment { has_other_editor: true, ..store.assignment() };
+    store.twin.assign(&store.site, Some(assignment));
+}
+
+#[test]
+fn a_rule_that_a_restore_has_made_active_ends_without_a_new_reading() {
+    let mut store = cooling();
+    let backup = store.cell.clone();
+    store.hear(4);
+    store.reconnect();
+    store.wait(200);
+    store.cell = backup;
+    store.pull();
+    store.sync();
+    store.wait(0);
+    assert_eq!(store.reconnect(), ["accepted"]);
+    assert!(!is_fan_on(&mut store) && store.cell.open_alarms().is_empty());
+}
+
+#[test]
+fn a_start_that_was_not_editable_is_written_once_it_is() {
+    let mut store = StoreBox::new(Fridge::with_rule(&warm("PT0S")));
+    let editable = std::mem::take(&mut store.policy.editable);
+    store.sync();
+    store.hear(9);
+    let round = |store: &mut StoreBox| {
+        store.sync();
+        store.wait(0);
+        store.reconnect()
+    };
+    assert_eq!(round(&mut store), ["not-editable"]);
+    assert!(round(&mut store).is_empty());
+    store.policy.editable = editable;
+    assert_eq!(round(&mut store), ["accepted"]);
+    assert!(is_fan_on(&mut store) && round(&mut store).is_empty());
+    store.hear(4);
+    store.reconnect();
+    assert!(!is_fan_on(&mut store));
+}
+
+#[test]
+fn a_start_replaces_a_parent_that_is_not_an_object() {
+    let rule = r#"{"run": "store", "when": "properties.reported.temperature > 8", "desired": {"fan": {"speed": 2}}}"#;
+    let mut store = StoreBox::new(Fridge::with_rule(rule));
+    store.hear(9);
+    store.save();
+    assert!(store.shown().contains(r#""fan":{"speed":2}"#));
+    assert_eq!(store.reconnect(), ["accepted"]);
+}
+
+#[test]
+fn a_returning_box_does_not_repeat_its_clear_against_another_boxs_alarm() {
+    let mut other = store();
+    run(&mut other, ALARM);
+    other.reconnect();
+    let mut store = store();
+    run(&mut store, r#"{"clear": "warm"}"#);
+    store.reconnect();
+    store.cell = other.cell;
+    sync_after_other_box(&mut store);
+    run(&mut store, "null");
+    assert!(store.reconnect().is_empty());
+    run(&mut store, r#"{"clear": "warm"}"#);
+    assert_eq!((store.reconnect().len(), store.cell.open_alarms()), (1, vec![]));
 }
 
 #[test]
@@ -62,7 +131,7 @@ fn an_old_reading_does_not_end_the_rule_that_another_box_has_started() {
         store.wait(age_s);
         store.cell = cooling().cell;
         store.pull();
-        store.sync();
+        sync_after_other_box(&mut store);
         store.twin.hear_earlier(&store.site, &json(r#"{"temperature": 4}"#));
         store.wait(0);
         assert_eq!(is_fan_on(&mut store), is_kept, "{age_s} s");
