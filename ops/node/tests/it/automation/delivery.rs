@@ -43,6 +43,8 @@ async fn a_rate_limiting_nginx_gets_every_item_in_order_and_refuses_few() {
         "daemon off; master_process off; pid pid; events {{}}
         http {{
             access_log off; {}
+            # The receiver reads header names in lower case.
+            proxy_set_header content-length $content_length;
             limit_req_zone $server_port zone=all:1m rate=20r/s;
             server {{ listen {addr}; location / {{ limit_req zone=all; limit_req_status 429; proxy_pass http://{}; }} }}
         }}",
