@@ -56,6 +56,10 @@ impl Automation {
         let rule = Box::new(set.get(DefinitionKind::Rule, name).cloned().ok_or_else(owner_changed)?);
         let ask = |cell| self.cell.ask::<Self>(cell, Request::Preview(rule.clone()));
         let mut all = RulePreview { warnings: rule.text_order_warnings(), ..RulePreview::default() };
+        if rule.runs_in_store() && rule.compares_versions() {
+            let warning = "a box of an earlier release skips a store rule with VERSION() in `when` or `until`: upgrade the boxes first";
+            all.warnings.push(warning.to_owned());
+        }
         for response in try_join_all(self.cell.cell_ids()?.into_iter().map(ask)).await? {
             let Response::Preview(part) = response else { return Err(owner_changed()) };
             (all.matches, all.holds_now, all.unknown) =

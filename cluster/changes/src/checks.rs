@@ -2,7 +2,7 @@
 
 use twin_content::Contents;
 use twin_core::command::{ChangeKind, SectionChange};
-use twin_core::content::{ContentId, names_in_value};
+use twin_core::content::{ContentId, NAME_PREFIX, names_in_value};
 use twin_core::limits::CALL_BYTES_MAX;
 use twin_core::numbers::{Version, WallTime};
 use twin_core::path::Path;
@@ -45,11 +45,30 @@ pub(crate) fn required_features(plan: &ChangePlan) -> Vec<ClusterFeature> {
     features.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature)).collect()
 }
 
-/// Refuses patches that no twin could take, and those that are wrapped in their section's name.
+/// Refuses patches that no twin could take, that are wrapped in their section's name, or that have a truncated content name.
 pub(crate) fn check_patches(tags: Option<&Value>, desired: Option<&Value>) -> Result<(), Refusal> {
     check_unwrapped("tags", tags, &["tags"])?;
     check_unwrapped("desired", desired, &DESIRED_WRAPPERS)?;
+    if let Some(name) = desired.and_then(truncated_content_name) {
+        let message = format!(
+            "{name:?} names no content, because its hash has fewer than 64 digits: copy it from `twinctl content ls`"
+        );
+        return Err(Refusal::Invalid { message });
+    }
     check_document_rules(tags, desired)
+}
+
+/// Finds a content name that has lost some digits. Up to 40 digits may be another system's MD5 or SHA-1.
+fn truncated_content_name(value: &Value) -> Option<&str> {
+    match value {
+        Value::Object(members) => members.values().find_map(truncated_content_name),
+        Value::Array(items) => items.iter().find_map(truncated_content_name),
+        value => {
+            let text = value.as_str()?;
+            let digits = text.strip_prefix(NAME_PREFIX)?.bytes().take_while(u8::is_ascii_hexdigit).count();
+            (41..64).contains(&digits).then_some(text)
+        }
+    }
 }
 
 /// Only an object counts as a wrapper, so `null` can remove one that an earlier change has written.
@@ -93,10 +112,11 @@ impl Changes {
             );
             return Err(Refusal::Invalid { message });
         }
-        if count > 0 {
+        let sent = plan.desired.as_ref().or_else(|| plan.method.as_ref()?.payload.as_ref());
+        if sent.is_some_and(|sent| !names_in_value(sent).is_empty()) {
             self.cell.feature::<Contents>().catch_up().await?;
         }
-        self.missing_content(plan.desired.as_ref())?.map_or(Ok(()), |content| Err(not_uploaded(content)))
+        self.missing_content(sent)?.map_or(Ok(()), |content| Err(not_uploaded(content)))
     }
 
     /// The first content that a patch names and that this node's copy of the registry lacks. Call it on the first cell's leader.

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use twin_cluster::feature::FeatureContext;
 use twin_cluster::rows::unreadable;
 use twin_content::Contents;
+use twin_core::availability::AvailabilityState;
 use twin_core::content::names_in_value;
 use twin_core::convergence::Convergence;
 use twin_core::fleet_change::{FleetChangedProperty, PropertyAfterChange};
@@ -22,6 +23,8 @@ use crate::model::{RolloutOptions, TwinEvidence};
 pub(crate) struct ConfirmationRules {
     applied_if: Option<ParsedQuery>,
     failed_if: Option<ParsedQuery>,
+    /// The wave waits at a gate, where a device that is declared offline does not confirm content: the image may have hung it.
+    pub(crate) is_at_gate: bool,
     /// Has a twin named a content that this node's copy of the registry lacks?
     pub(crate) has_unknown_content: Cell<bool>,
 }
@@ -36,6 +39,7 @@ impl ConfirmationRules {
         Ok(Self {
             applied_if: parse(options.applied_if.as_deref())?,
             failed_if: parse(options.failed_if.as_deref())?,
+            is_at_gate: false,
             has_unknown_content: Cell::new(false),
         })
     }
@@ -52,6 +56,7 @@ impl ConfirmationRules {
     ) -> Result<(TwinEvidence, bool), Refusal> {
         let readable = |error: ViewError| unreadable(twin, error);
         let (mut evidence, mut lacks_previous) = (TwinEvidence::default(), false);
+        let mut has_content = false;
         for property in touched {
             let state = stored.follows(property).map_err(readable)?;
             if state != Convergence::Superseded
@@ -59,6 +64,7 @@ impl ConfirmationRules {
                 && let Some(desired) = stored.value(SectionKind::Desired, &property.path).map_err(readable)?
                 && self.names_uploaded_content(cell, &desired)?
             {
+                has_content = true;
                 let reported = stored.value(SectionKind::Reported, &property.path).map_err(readable)?;
                 evidence.has_unreported_content |= reported != Some(desired);
                 lacks_previous |= property.before.as_ref().is_some_and(|before| before.value.is_none());
@@ -67,6 +73,13 @@ impl ConfirmationRules {
         }
         let holds = |condition: &ParsedQuery| QueryEngine::new(cell.clone()).holds(condition, twin, stored);
         evidence.applied_if = self.applied_if.as_ref().map(holds).transpose()?;
+        if self.is_at_gate && has_content {
+            let declared =
+                stored.availability().map_err(readable)?.and_then(|availability| availability.declared.state);
+            if declared == Some(AvailabilityState::Offline) {
+                evidence.applied_if = Some(false);
+            }
+        }
         evidence.is_failed = self.failed_if.as_ref().map(holds).transpose()? == Some(true);
         Ok((evidence, lacks_previous))
     }

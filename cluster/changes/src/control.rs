@@ -145,7 +145,9 @@ impl Changes {
     /// [`ChangeError::NotFound`], [`ChangeError::Over`]
     pub async fn pause(&self, id: &ChangeId) -> Result<ChangeView, ChangeError> {
         self.update_unless_over(id, |row| {
-            row.hold.get_or_insert(PauseReason::Asked);
+            if matches!(row.hold, None | Some(PauseReason::Approval)) {
+                row.hold = Some(PauseReason::Asked);
+            }
         })
         .await
     }
@@ -171,7 +173,14 @@ impl Changes {
     /// As [`Self::pause`].
     pub async fn resume(&self, id: &ChangeId) -> Result<ChangeView, ChangeError> {
         let resumed = self.update_unless_over(id, |row| {
-            row.is_overruled |= matches!(row.hold.take(), Some(PauseReason::Rule(_)));
+            match row.hold.take() {
+                Some(PauseReason::Rule(_)) => row.is_overruled = true,
+                // A script that pauses and resumes all changes must not approve a wave.
+                Some(PauseReason::Asked) if row.stage == ChangeStage::Approving => {
+                    row.hold = Some(PauseReason::Approval)
+                }
+                _ => {}
+            }
             if row.stage == ChangeStage::Listing && row.twins > 0 {
                 row.stage = ChangeStage::Gathering(None);
             }

@@ -99,22 +99,29 @@ impl Changes {
         wave: Option<u32>,
     ) -> Result<ChangeCounts, Refusal> {
         let number = row.number;
+        let wave_at_gate = row.is_at_gate().then_some(row.wave);
         let read = move |this: &Self| {
-            let (mut counted, mut by_cell) = (Vec::new(), BTreeMap::<CellId, Vec<(SiteId, SiteChangeShare)>>::new());
+            let (mut counted, mut by_cell) =
+                (Vec::new(), BTreeMap::<(CellId, bool), Vec<(SiteId, SiteChangeShare)>>::new());
             for (site, share) in this.change_shares(number)? {
                 match share.last {
                     _ if wave.is_some_and(|wave| wave != share.wave) => {}
                     Some(last) => counted.push((site, share, last)),
-                    None => by_cell.entry(this.cell_with_rows_of(&site)?).or_default().push((site, share)),
+                    None => {
+                        let is_at_gate = wave_at_gate == Some(share.wave);
+                        by_cell.entry((this.cell_with_rows_of(&site)?, is_at_gate)).or_default().push((site, share));
+                    }
                 }
             }
             Ok((counted, by_cell))
         };
         let (sites, by_cell) = self.read_blocking(read).await?;
         let mut counts = ChangeCounts { sites, ..ChangeCounts::default() };
-        let asked = by_cell.iter().map(|(cell, shares)| {
+        let asked = by_cell.iter().map(|((cell, is_at_gate), shares)| {
             let sites = shares.iter().map(|(site, _)| site.clone()).collect();
-            let task = if row.plan.options.has_prefetch_or_conditions() {
+            let task = if *is_at_gate {
+                ChangeTask::CountAtGate { number, sites, options: row.plan.options.clone() }
+            } else if row.plan.options.has_prefetch_or_conditions() {
                 ChangeTask::CountBy { number, sites, options: row.plan.options.clone() }
             } else {
                 ChangeTask::Count { number, sites }
@@ -130,7 +137,7 @@ impl Changes {
             for ((site, share), mut tally) in shares.into_iter().zip(tallies) {
                 // A site that was deleted and made anew in another cell has no rows there.
                 tally.gone += share.twins.saturating_sub(tally.twins());
-                let overdue = self.overdue_twins(row, &site, &tally);
+                let overdue = self.overdue_twins(row, &site, share.wave, &tally);
                 if row.is_overdue(share.wave) {
                     tally.reject_unconfirmed(overdue);
                 }
@@ -156,7 +163,7 @@ impl Changes {
     }
 
     /// Records a site's count, and returns how many of its unconfirmed twins have had the settle time since their delivery.
-    fn overdue_twins(&self, row: &ChangeRow, site: &SiteId, tally: &ChangeTwinCounts) -> u64 {
+    fn overdue_twins(&self, row: &ChangeRow, site: &SiteId, wave: u32, tally: &ChangeTwinCounts) -> u64 {
         if row.is_over() {
             return tally.unconfirmed;
         }
@@ -167,7 +174,9 @@ impl Changes {
             return 0;
         }
         let (now, settle) = (self.cell.clock().monotonic(), Duration::from_millis(row.plan.rule.settle_ms));
-        sites.entry(site.clone()).or_default().record(tally.unconfirmed, now, settle)
+        let history = sites.entry(site.clone()).or_default();
+        let fallen_back = history.record_fallbacks(tally.pending, tally.unconfirmed, row.holds_at_gate(wave));
+        history.record(tally.unconfirmed, now, settle).max(fallen_back)
     }
 
     /// Earlier counts of a change, oldest first, as far as this node made them since it started.

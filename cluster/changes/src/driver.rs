@@ -190,7 +190,7 @@ impl ChangeDriver {
         row: &ChangeRow,
         has_waited: bool,
     ) -> Result<RolloutDecision, Refusal> {
-        if row.stage == ChangeStage::Soaking && !has_waited && !row.is_overruled {
+        if row.stage == ChangeStage::Soaking && !has_waited {
             let next_wave = row.wave + 1;
             let why = self.halt_reason_of(id, row, row.first_watched_wave..next_wave).await?;
             return Ok(why.map_or(RolloutDecision::Wait, RolloutDecision::Pause));

@@ -128,7 +128,7 @@ impl Changes {
     /// The plan is invalid or has a list; or a site moved meanwhile, so that a retry is needed.
     pub async fn preview(&self, plan: &ChangePlan) -> Result<ChangePreview, Refusal> {
         check_plan(plan)?;
-        if plan.desired.is_some() {
+        if plan.desired.is_some() || plan.method.is_some() {
             self.check_contents(plan).await?;
         }
         let mut preview = self.preview_in_all_cells(plan).await?;

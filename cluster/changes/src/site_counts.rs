@@ -37,15 +37,16 @@ impl Changes {
         number: u64,
         sites: Vec<SiteId>,
         options: &RolloutOptions,
+        is_at_gate: bool,
     ) -> Result<ChangeTaskDone, Refusal> {
-        let (counted, has_unknown_content) = self.scan_sites(lead, number, sites.clone(), options).await?;
+        let (counted, has_unknown_content) = self.scan_sites(lead, number, sites.clone(), options, is_at_gate).await?;
         if !has_unknown_content {
             return Ok(counted);
         }
         // This node's copy of the registry may lag, and an acknowledgement of uploaded content must not count as applied.
         let contents = self.cell.feature::<Contents>();
         contents.catch_up().await?;
-        Ok(self.scan_sites(lead, number, sites, options).await?.0)
+        Ok(self.scan_sites(lead, number, sites, options, is_at_gate).await?.0)
     }
 
     /// Counts once. Also returns whether a twin names a content that this node does not know.
@@ -55,8 +56,10 @@ impl Changes {
         number: u64,
         sites: Vec<SiteId>,
         options: &RolloutOptions,
+        is_at_gate: bool,
     ) -> Result<(ChangeTaskDone, bool), Refusal> {
-        let rules = ConfirmationRules::parse(options)?;
+        let mut rules = ConfirmationRules::parse(options)?;
+        rules.is_at_gate = is_at_gate;
         let permit = self.cell.scan_permit().await?;
         lead.confirmed_committed().await?;
         let count = move |this: &Self| {

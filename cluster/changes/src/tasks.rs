@@ -67,6 +67,8 @@ pub enum ChangeTask {
     EndPrefetch(ChangeId),
     /// Patch some twins of each of several sites. A node of an earlier release refuses it.
     PatchSites(Box<PatchOrder>),
+    /// Count like [`Self::CountBy`], for a wave that waits at a gate: an offline device does not confirm content.
+    CountAtGate { number: u64, sites: Vec<SiteId>, options: RolloutOptions },
 }
 
 /// Outcome of a [`ChangeTask`].
@@ -131,9 +133,14 @@ impl Changes {
             ChangeTask::Step(step) => self.step_site(lead, *step).await.map(ChangeTaskDone::Stepped),
             ChangeTask::PatchSites(order) => self.patch_sites(lead, *order).await.map(ChangeTaskDone::PatchedSites),
             ChangeTask::Count { number, sites } => {
-                self.count_sites(lead, number, sites, &RolloutOptions::default()).await
+                self.count_sites(lead, number, sites, &RolloutOptions::default(), false).await
             }
-            ChangeTask::CountBy { number, sites, options } => self.count_sites(lead, number, sites, &options).await,
+            ChangeTask::CountBy { number, sites, options } => {
+                self.count_sites(lead, number, sites, &options, false).await
+            }
+            ChangeTask::CountAtGate { number, sites, options } => {
+                self.count_sites(lead, number, sites, &options, true).await
+            }
             ChangeTask::Prefetch(order) => self.read_blocking(move |this| this.prefetch_in_sites(order)).await,
             ChangeTask::EndPrefetch(id) => {
                 self.cell.feature::<ContentDelivery>().end_prefetch(&id);

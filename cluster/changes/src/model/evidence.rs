@@ -13,7 +13,7 @@ pub(crate) const UNCONFIRMED: &str = "waiting for the device's report";
 /// The reason shown for such a twin once its time is over.
 pub(crate) fn overdue_reason(row: &ChangeRow) -> String {
     if row.is_at_gate() {
-        return "not confirmed, or no longer confirmed by the device's report".to_owned();
+        return "not confirmed, or the device has fallen back or gone offline since".to_owned();
     }
     format!("not confirmed within {} s", row.plan.rule.settle_ms / 1000)
 }

@@ -12,6 +12,11 @@ impl ChangeRow {
         matches!(self.stage, ChangeStage::Soaking | ChangeStage::Approving)
     }
 
+    /// Is this the wave that waits at a gate?
+    pub(crate) fn holds_at_gate(&self, wave: u32) -> bool {
+        wave == self.wave && self.is_at_gate()
+    }
+
     /// The time that the present stage waits for devices, in milliseconds. A wave of calls ends with its last call instead of settling.
     pub(crate) fn stage_wait_ms(&self) -> u64 {
         match self.stage {
@@ -30,7 +35,7 @@ impl ChangeRow {
         }
         self.settled_ms = 0;
         let options = &self.plan.options;
-        if is_gated && options.soak_ms > 0 && self.stage == ChangeStage::Settling && !self.is_overruled {
+        if is_gated && options.soak_ms > 0 && self.stage == ChangeStage::Settling {
             self.stage = ChangeStage::Soaking;
         } else if is_gated && options.needs_approval && self.stage != ChangeStage::Approving {
             self.stage = ChangeStage::Approving;
@@ -81,10 +86,10 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_or_last_wave_has_no_gates_and_an_overruled_one_still_needs_approval() {
+    fn an_empty_or_last_wave_has_no_gates_and_an_overruled_one_keeps_them() {
         assert_eq!(stages(row(1, true), false), [Changing]);
         assert_eq!(stages(ChangeRow { wave: 1, ..row(1, true) }, true), [Completed]);
-        assert_eq!(stages(ChangeRow { is_overruled: true, ..row(1, true) }, true), [Approving, Changing]);
+        assert_eq!(stages(ChangeRow { is_overruled: true, ..row(1, true) }, true), [Soaking, Approving, Changing]);
     }
 
     #[test]

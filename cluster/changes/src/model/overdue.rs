@@ -11,12 +11,16 @@ pub(crate) struct UnconfirmedHistory {
     /// Monotonic times, each with the number of twins that are overdue from then on. The numbers rise strictly, so there are no more steps
     /// than twins, plus one.
     steps: Vec<(Duration, u64)>,
+    /// The pending and the unconfirmed twins of the previous count.
+    previous: (u64, u64),
+    /// The unconfirmed twins that had confirmed the change before.
+    fallen_back: u64,
 }
 
 impl Default for UnconfirmedHistory {
     /// Nothing is known about the time before the first count, so its twins get no extra time.
     fn default() -> Self {
-        Self { steps: vec![(Duration::ZERO, u64::MAX)] }
+        Self { steps: vec![(Duration::ZERO, u64::MAX)], previous: (0, 0), fallen_back: 0 }
     }
 }
 
@@ -28,6 +32,16 @@ impl UnconfirmedHistory {
         self.steps.truncate(lower);
         self.steps.push((due, unconfirmed));
         self.steps.iter().rfind(|(due, _)| *due <= now).map_or(0, |(_, twins)| *twins)
+    }
+
+    /// Records a count, and returns how many of its unconfirmed twins fell back while their wave was at a gate. No twin is patched then, so
+    /// a rise that deliveries do not explain consists of such twins, which get no further time.
+    pub(crate) fn record_fallbacks(&mut self, pending: u64, unconfirmed: u64, is_at_gate: bool) -> u64 {
+        let (was_pending, was_unconfirmed) = std::mem::replace(&mut self.previous, (pending, unconfirmed));
+        let delivered = was_pending.saturating_sub(pending);
+        let rise = unconfirmed.saturating_sub(was_unconfirmed + delivered);
+        self.fallen_back = if is_at_gate { unconfirmed.min(self.fallen_back + rise) } else { 0 };
+        self.fallen_back
     }
 }
 
@@ -49,6 +63,15 @@ mod tests {
     #[test]
     fn a_late_gateway_does_not_excuse_the_silent_devices_of_another() {
         assert_eq!(overdue([(0, 0), (1, 8), (31, 8), (40, 58), (50, 10), (70, 10)]), [0, 0, 8, 8, 8, 10]);
+    }
+
+    #[test]
+    fn at_a_gate_only_late_deliveries_get_time() {
+        let mut history = UnconfirmedHistory::default();
+        let counts = [(5, 9, false), (5, 0, false), (5, 2, true), (1, 6, true), (1, 7, true), (1, 0, true)];
+        let fallen_back =
+            counts.map(|(pending, unconfirmed, is_at_gate)| history.record_fallbacks(pending, unconfirmed, is_at_gate));
+        assert_eq!(fallen_back, [0, 0, 2, 2, 3, 0]);
     }
 
     #[test]

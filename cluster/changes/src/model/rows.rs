@@ -206,7 +206,7 @@ impl ChangeRow {
         let is_sent = matches!(self.stage, ChangeStage::Settling | ChangeStage::Cancelled);
         wave < self.wave
             || self.stage == ChangeStage::Completed
-            || wave == self.wave && self.is_at_gate()
+            || self.holds_at_gate(wave)
             || wave == self.wave && is_sent && self.settled_ms >= self.plan.rule.settle_ms
     }
 

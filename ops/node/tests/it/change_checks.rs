@@ -24,6 +24,12 @@ async fn missing_content_and_wrapped_patches_are_refused_in_plans_and_lists() {
         }
     }
 
+    let truncated = json!({"id": "fw", "where": "true", "desired": {"firmware": uploaded[..uploaded.len() - 1]}});
+    let call = json!({"id": "fw", "where": "true", "method": {"name": "flash", "payload": missing}});
+    for plan in [truncated, call] {
+        assert_eq!(client.post("changes", plan).problem(400), "invalid");
+    }
+
     client.post("changes", json!({"id": "fw", "list": true})).expect(201);
     let put = |route: &str, media_type: &str, list: String| {
         let path = format!("changes/fw/{route}");

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
+use twin_gateway::Availability;
 
 use crate::firmware::upload;
 use crate::gateway::Store;
@@ -78,6 +79,18 @@ async fn a_pilot_that_falls_back_during_the_soak_time_halts_the_rollout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pilot_that_dies_during_the_soak_time_halts_the_rollout_and_a_resumed_wave_soaks_on() {
+    let fleet = Fleet::open().await;
+    fleet.start("fw", json!({"soak": "PT1H", "halt": {"rejectedPercent": 2}})).await;
+    fleet.0.until("changes/fw", |change| change["soaking"] == true);
+    fleet.0.gateway.declare(&TwinId::new("pilot").unwrap(), Availability::offline("no response")).unwrap();
+    let halted = fleet.paused("fw");
+    assert_eq!(json!([halted["counts"]["rejected"], halted["late"][0]["deviceId"]]), json!([1, "pilot"]));
+    assert_eq!(fleet.steer("fw/resume").expect(200).json()["soaking"], true);
+    fleet.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn approval_follows_the_soak_time_and_never_overrides_the_rule() {
     let fleet = Fleet::open().await;
     let plan = json!({"soak": "PT1S", "approve": true, "next": {"appliedPercent": 98}});
@@ -109,6 +122,8 @@ async fn each_wave_with_twins_needs_its_own_approval() {
     for (wave, next, verb) in [(1, "near", "approve"), (3, "far", "resume")] {
         let held = fleet.paused("fw");
         assert_eq!(json!([held["awaitingApproval"], held["wave"], fleet.desired(next)]), json!([true, wave, null]));
+        fleet.steer("fw/pause").expect(200);
+        assert_eq!(fleet.steer("fw/resume").expect(200).json()["awaitingApproval"], true);
         fleet.steer(&format!("fw/{verb}")).expect(200);
     }
     fleet.0.until("changes/fw", |change| change["state"] == "completed");

@@ -40,6 +40,7 @@ fn only_content_in_several_waves_soaks_by_default() {
         server.asked();
         let body = next_body(&server);
         assert_eq!(value!([body["soak"], body["approve"]]), expected, "{options}");
+        assert_eq!(ran.stderr.contains("without --next"), expected[0].is_string() && expected[1].is_null(), "{ran:?}");
     }
 }
 

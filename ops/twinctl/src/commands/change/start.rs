@@ -124,6 +124,9 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
             "note: the change names content, so each wave soaks for {seconds} s before the next one; set this with --soak"
         );
     }
+    if (default_soak_s.is_some() || request.soak.is_some()) && start.next.or(start.halt).is_none() && !start.approve {
+        eprintln!("warning: without --next or --halt, the next wave starts after the soak time even if devices fail");
+    }
     if start.dry_run {
         return Ok(());
     } else if start.confirm {
