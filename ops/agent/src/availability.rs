@@ -64,8 +64,9 @@ pub(crate) fn follow_maps(agent: &Agent, left: Vec<TwinId>, polled: &BTreeSet<Tw
 pub(crate) fn serve_again(agent: &Agent, twins: &mut LocalTwins, id: &TwinId) {
     let Some(twin) = twins.by_id.get_mut(id).filter(|twin| twin.is_unmapped) else { return };
     twin.is_unmapped = false;
+    // In a conflict, attaching would take the device from the other gateway.
     if !twin.is_deleted()
-        && agent.gateway.link(id) == TwinLink::NotServed
+        && !matches!(agent.gateway.link(id), TwinLink::Conflict { .. })
         && let Err(error) = agent.gateway.attach(id)
     {
         agent.health.unreadable(id.as_str(), &error.to_string());

@@ -75,7 +75,7 @@ async fn a_store_with_expensive_turns_delays_another_store_by_only_a_few() {
     for site in ["busy", "quiet"] {
         client.put(&format!("sites/{site}"), json!({})).expect(201);
     }
-    batch("twins:import", |id| json!({"id": id, "site": "busy"}), json!({"id": "fridge", "site": "quiet"}));
+    batch("imports", |id| json!({"id": id, "site": "busy"}), json!({"id": "fridge", "site": "quiet"}));
     for (site, code) in [("busy", "for (;;);"), ("quiet", "console.log('cooling')")] {
         let code = format!("function turn() {{ {code} }}");
         let definition = json!({"where": format!("site = '{site}'"), "on": ["desired"], "code": code});

@@ -60,7 +60,7 @@ fn the_first_page_of_alarms_has_a_critical_one_that_follows_many_warnings() {
     let client = fridge.node.client();
     // The site `default` is listed before the fridge's.
     let labels = (0..501).map(|number| json!({"id": format!("label-{number}")}).to_string());
-    let import = Request::new(Method::POST, ApiPath::new("twins:import"));
+    let import = Request::new(Method::POST, ApiPath::new("imports"));
     client.send(&import.body("application/x-ndjson", labels.collect::<Vec<_>>().join("\n"))).unwrap();
     for (name, site, severity) in [("battery-low", "default", "warning"), ("thawing", "kassel", "critical")] {
         let rule = json!({"when": format!("site = '{site}'"), "alarm": {"severity": severity}});
