@@ -15,7 +15,7 @@ use crate::progress::{BoxedReport, ProgressCallback};
 /// A request to any route, for [`Client::send`](crate::Client::send).
 ///
 /// After a lost response only a GET is retried, unless [`Self::key`] or [`Self::repeatable`] marks the request as
-/// safe to retry. A request with [`Self::only_reads`] or a [`Self::file`] is retried only after a node's refusal: if the node was lost, the
+/// safe to retry. A request with [`Self::only_reads`] is retried only after a node's refusal: if the node was lost, the
 /// request may be the cause, and would stop the next node too.
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -27,7 +27,7 @@ pub struct Request {
     pub(crate) file: Option<PathBuf>,
     pub(crate) progress: Option<ProgressCallback>,
     pub(crate) safety: RetrySafety,
-    /// The body decides how much work the node has, as that of a query or a file does.
+    /// The body decides how much work the node has, as that of a query does.
     pub(crate) is_costly: bool,
     /// Replaces the client's timeout for answers.
     pub(crate) timeout: Option<Duration>,
@@ -72,7 +72,6 @@ impl Request {
     /// Sends a regular file as the body of a POST or PUT, without holding it in memory.
     pub fn file(mut self, media_type: &str, path: impl Into<PathBuf>) -> Self {
         self.file = Some(path.into());
-        self.is_costly = true;
         self.header("content-type", media_type)
     }
 

@@ -55,7 +55,7 @@ const interruption = () => new Refusal(500, 'query-interrupted', 'The node did n
 /** @type {import('./types.d.ts').Screen<Answer>} */
 export const answer = {
   every: () => EVERY_MS,
-  async load({ query }) {
+  async load({ query, data }) {
     const question = query.get('q') ?? searchCondition(query.get('search') ?? ''), nothing = { question, columns: [], rows: [], more: false, next: null, sites: null, wrong: '' };
     if (!question.trim()) return nothing;
     if (interrupted.has(question)) throw interruption();
@@ -67,7 +67,8 @@ export const answer = {
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 400) return { ...nothing, wrong: refusal.message };
       const isLost = refusal instanceof Refusal && ([0, 502, 504].includes(refusal.status) || refusal.code === 'query-interrupted');
-      if (!isLost || !query.has('q')) throw refusal;
+      // A query that has had an answer is harmless.
+      if (!isLost || data || !query.has('q')) throw refusal;
       interrupted.add(question);
       throw interruption();
     }

@@ -2,7 +2,7 @@
 
 /// ISO codes and local abbreviations. Minor units such as `ct` are missing on purpose: `99 ct` is not the price 99.
 const CURRENCIES: &str = "EUR USD GBP CHF CAD AUD NZD JPY CNY HKD SGD INR KRW SEK NOK DKK ISK PLN CZK HUF RON BGN RSD TRY UAH RUB ILS AED SAR \
-    ZAR BRL MXN Euro Fr SFr kr Kr zł Kč Ft lei лв грн руб TL Rs Rp RM 円 元";
+    ZAR BRL MXN Euro Fr SFr kr Kr zł Kč Ft lei лв грн руб TL Rs RM 円 元";
 
 /// Is this the sign or the name of a currency?
 pub(crate) fn is_currency(text: &str) -> bool {

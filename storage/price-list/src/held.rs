@@ -6,8 +6,9 @@ use twin_core::view::Scalar;
 
 use crate::columns::ListField;
 use crate::dates::{is_date_or_time, is_short_date};
+use crate::limits::DATE_BYTES_MAX;
 use crate::magnitude::{Magnitude, numeric_value};
-use crate::respelled::{NumericDate, is_iso_date, without_time};
+use crate::respelled::{NumericDate, is_iso_date, is_time, without_time};
 
 /// Shorter names differ by one letter too often to call that a typo.
 const TYPO_NAME_BYTES_MIN: usize = 5;
@@ -53,7 +54,7 @@ pub struct HeldValues {
     pub(crate) other_case: Option<Vec<Box<str>>>,
     /// The keys of a property whose name differs by a typo.
     pub(crate) similar: Option<Vec<Box<str>>>,
-    /// A twin that holds or reports a date or a time, as text. A date follows in parentheses: `label-1 (2027-01-05)`. It has no field
+    /// A twin that holds or reports a date or a time, as text. The value follows in parentheses: `label-1 (2027-01-05)`. It has no field
     /// of its own, because earlier releases refuse a summary with more fields.
     pub(crate) dated_twin: Option<String>,
     /// The size of the numbers, including those held as text.
@@ -118,7 +119,7 @@ impl HeldValues {
         if self.stored.is_empty() { &self.reported } else { &self.stored }
     }
 
-    /// A date that a twin holds, in ISO 8601 if any is.
+    /// A date or time that a twin holds, in ISO 8601 if any is.
     pub(crate) fn date(&self) -> Option<&str> {
         date_of(self.dated_twin.as_deref()?)
     }
@@ -135,9 +136,8 @@ impl HeldValues {
             self.magnitude = self.magnitude.with(number);
         }
         let Scalar::Text(text) = value else { return };
-        let date = without_time(text);
-        if NumericDate::parse(date).is_some() {
-            self.note_dated(format!("{twin} ({date})"));
+        if text.len() <= DATE_BYTES_MAX && (is_time(text) || NumericDate::parse(without_time(text)).is_some()) {
+            self.note_dated(format!("{twin} ({text})"));
         } else if self.dated_twin.is_none() && (is_date_or_time(text) || is_short_date(text)) {
             self.note_dated(twin.to_owned());
         }

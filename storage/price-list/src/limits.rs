@@ -38,5 +38,7 @@ pub(crate) const CHILD_TIMEOUT: Duration = Duration::from_secs(300);
 pub(crate) const CHILD_REPLY_BYTES_MAX: u64 = (FILE_BYTES_MAX + 7 * CELLS_MAX + 12 * ROWS_MAX) as u64;
 /// Rejected lines that are named; all are counted.
 pub const FAULTS_NAMED_MAX: usize = 100;
+/// Longest text that counts as a date: one with nanoseconds and an offset has 35 bytes.
+pub(crate) const DATE_BYTES_MAX: usize = 40;
 /// Characters of a cell that a message quotes.
 pub(crate) const QUOTED_CHARS_MAX: usize = 60;

@@ -1,6 +1,6 @@
 //! Dates that a spreadsheet has saved in its regional form, such as `05.01.2027` for `2027-01-05`.
 
-use crate::dates::is_month;
+use crate::dates::{is_date_or_time, is_month};
 
 /// The order of day and month in dates that end with the year.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,20 +62,41 @@ pub(crate) fn without_time(text: &str) -> &str {
     starts.find(|start| !text[..*start].ends_with('.')).map_or(text, |start| &text[..start])
 }
 
+/// Is this a time of day without a date?
+pub(crate) fn is_time(text: &str) -> bool {
+    is_date_or_time(text) && text.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with(':')
+}
+
+/// Do both lack a time, or write it alike: with the same separator and digits, and both with or without a zone or `AM`?
+pub(crate) fn has_time_form(text: &str, held: &str) -> bool {
+    let shape = |text: &str| {
+        let time = if is_time(text) { text } else { &text[without_time(text).len()..] };
+        let end = time.rfind(':').map_or(0, |_| time.find(['.', 'Z', '+', '-', 'A', 'P']).unwrap_or(time.len()));
+        (time[..end].replace(|c: char| c.is_ascii_digit(), "9"), end < time.len())
+    };
+    let [(own, has_zone), (usual, usually_has_zone)] = [text, held].map(shape);
+    // Where hours have no leading zero, they may still have two digits.
+    has_zone == usually_has_zone && (own == usual || own == usual.replacen("9:", "99:", 1))
+}
+
 /// Is this a date as in ISO 8601, with or without a time?
 pub(crate) fn is_iso_date(text: &str) -> bool {
     let date = without_time(text);
     date.len() == 10 && NumericDate::parse(date).is_some_and(|date| date.form == ('-', true))
 }
 
-/// Could this be a date in any regional form: `5.1.27`, `5-Jan-27`, `January 5, 2027`?
+/// Could this be a time, or a date in any regional form: `5.1.27`, `5-Jan-27`, `January 5, 2027`?
 pub(crate) fn may_be_date(text: &str) -> bool {
     let numbers = || text.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty());
     let has_month = || text.split(|c: char| !c.is_alphabetic()).any(is_month);
     match numbers().count() {
         0 => false,
         1 => has_month(),
-        2 => has_month() || numbers().any(|digits| digits.len() == 4 && digits.starts_with("20")),
+        2 => {
+            has_month()
+                || is_date_or_time(text)
+                || numbers().any(|digits| digits.len() == 4 && digits.starts_with("20"))
+        }
         _ => true,
     }
 }
@@ -92,7 +113,8 @@ pub(crate) fn proven_order<'a>(texts: impl Iterator<Item = &'a str>) -> Option<D
     }
     match (day_first, month_first) {
         (true, _) if is_same || !month_first => Some(DateOrder::DayFirst),
-        (false, true) => Some(DateOrder::MonthFirst),
+        // No region writes the month first with points, so such a date is a typo.
+        (false, true) if form != Some(('.', false)) => Some(DateOrder::MonthFirst),
         _ => None,
     }
 }

@@ -28,6 +28,9 @@ pub(crate) enum CellKind {
     /// A worksheet's text or date that its format hides, wholly or in part.
     #[serde(rename = "m")]
     Masked,
+    /// A worksheet's number with the text that its format adds, such as a unit.
+    #[serde(rename = "u")]
+    Labelled,
     /// A number with the currency that its whole column has.
     #[serde(skip)]
     Amount,
@@ -51,6 +54,8 @@ pub(crate) struct Sheet {
     rows: Vec<(u32, u32)>,
     /// For each column, the line of its first formula without a reliable result.
     pub(crate) uncomputed: BTreeMap<usize, u64>,
+    /// For each column whose formulas all store 0, the line of the first.
+    pub(crate) zeros: BTreeMap<usize, u64>,
 }
 
 impl Sheet {

@@ -96,7 +96,13 @@ fn exact_number(number: f64, section: &Section, adds_sign: bool) -> Option<(Stri
         return None;
     }
     let is_padded = digits.starts_with('0') && digits.len() > 1 && !digits.contains('.');
-    let kind = if prefix.is_empty() && suffix.is_empty() && !is_padded { CellKind::Number } else { CellKind::Plain };
+    let kind = if prefix.is_empty() && suffix.is_empty() && !is_padded {
+        CellKind::Number
+    } else if section.percents == 0 && [&prefix, &suffix].iter().any(|literal| literal.contains(char::is_alphabetic)) {
+        CellKind::Labelled
+    } else {
+        CellKind::Plain
+    };
     let sign = if number < 0.0 { "-" } else { "" };
     // `0.-` shows a whole amount as `2.-`.
     let point = if section.pattern.ends_with('.') && !suffix.is_empty() { "." } else { "" };
@@ -132,7 +138,7 @@ fn exact_digits(number: f64, pattern: &str) -> Option<String> {
     match places.max(places_min) {
         _ if places > fraction.len() => None,
         // Leading zeros belong to article numbers.
-        0 if !whole.contains(',') => Some(format!("{text:0>width$}", width = whole.matches('0').count().min(64))),
+        0 => Some(format!("{text:0>width$}", width = whole.matches('0').count().min(64))),
         shown => {
             Some(format!("{text}{}{}", if places == 0 && shown > 0 { "." } else { "" }, "0".repeat(shown - places)))
         }

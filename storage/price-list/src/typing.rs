@@ -10,7 +10,7 @@ use crate::held::{HeldType, HeldValues};
 use crate::magnitude::{Magnitude, numeric_value};
 use crate::options::ColumnType;
 use crate::problem::{ListProblem, quoted};
-use crate::respelled::{NumericDate, is_iso_date, may_be_date, proven_order, without_time};
+use crate::respelled::{NumericDate, has_time_form, is_iso_date, may_be_date, proven_order, without_time};
 use crate::sheet::{Cell, CellKind};
 
 /// Whole numbers with this many digits are more often barcodes than amounts.
@@ -184,19 +184,21 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
     fn type_of_dates(&self) -> Result<ColumnType, ListProblem> {
         let Some(held) = self.held.date() else { return Ok(ColumnType::Text) };
         let is_iso = is_iso_date(held);
+        let is_plain_iso = is_iso && without_time(held) == held;
         let form = |text| NumericDate::parse(without_time(text)).map(|date| date.form);
-        let has_held_form = |text| if is_iso { is_iso_date(text) } else { form(text) == form(held) };
+        let has_date_form = |text| if is_iso { is_iso_date(text) } else { form(text) == form(held) };
+        let has_held_form = |text| has_date_form(text) && has_time_form(text, held);
         let respelled = self.all_cells.clone().filter(|(_, cell)| may_be_date(cell.text) && !has_held_form(cell.text));
         let Some((line, cell)) = respelled.clone().next() else { return Ok(ColumnType::Text) };
-        if let Some(order) = proven_order(respelled.map(|(_, cell)| cell.text)).filter(|_| is_iso) {
+        if let Some(order) = proven_order(respelled.map(|(_, cell)| cell.text)).filter(|_| is_plain_iso) {
             return Ok(ColumnType::Date(order));
         }
         let detail = format!(
-            "{} is not written like the twins' dates in {}, such as {held}: write the column in their form, or set its type",
+            "{} is not written like the twins' dates or times in {}, such as {held}: write the column in their form, or set its type",
             quoted(cell.text),
             self.field
         );
-        let is_convertible = is_iso && NumericDate::parse(cell.text).is_some();
+        let is_convertible = is_plain_iso && NumericDate::parse(cell.text).is_some();
         let choices: &[&str] = if is_convertible { &["day-first", "month-first", "text"] } else { &["ignore", "text"] };
         Err(self.problem("date-format", line, detail, choices))
     }
@@ -318,6 +320,12 @@ pub(crate) fn convert(cell: Cell<'_>, column: &Column, column_type: ColumnType) 
     };
     if cell.is_error() {
         return Err(error_value(cell, column));
+    }
+    if cell.kind == CellKind::Labelled && matches!(column_type, ColumnType::Number(_)) {
+        // The text may be a unit, but also `ct` or `k`.
+        let sign = if cell.text.starts_with('-') { "-" } else { "" };
+        let stored = format!("{sign}{}", cell.text.trim_matches(|c: char| !c.is_ascii_digit()));
+        return convert(Cell { text: &stored, kind: CellKind::Rounded }, column, column_type);
     }
     check_shown(cell, column, column_type)?;
     match column_type {

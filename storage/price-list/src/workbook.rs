@@ -1,6 +1,6 @@
 //! Reads a worksheet of an xlsx file.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read};
 
 use calamine::{DataRef, Reader, SheetType, SheetVisible, Xlsx};
@@ -25,7 +25,7 @@ pub(crate) fn is_workbook(bytes: &[u8]) -> bool {
 
 /// Reads the sheet of this name, or else the only visible one that has a header.
 pub(crate) fn read(bytes: &[u8], name: Option<&str>, header: &HeaderTest<'_>) -> Result<Sheet, ListProblem> {
-    let results = check_parts(bytes)?;
+    let are_stale = check_parts(bytes)?;
     let mut workbook: Workbook<'_> = Xlsx::new(Cursor::new(bytes)).map_err(unreadable)?;
     let sheets = workbook.sheets_metadata().iter().filter(|sheet| sheet.typ == SheetType::WorkSheet);
     let is_offered = |sheet: &&calamine::Sheet| sheet.visible == SheetVisible::Visible || Some(&*sheet.name) == name;
@@ -53,15 +53,15 @@ pub(crate) fn read(bytes: &[u8], name: Option<&str>, header: &HeaderTest<'_>) ->
         [name] => {
             let mut sheet = read_sheet(&mut workbook, name, header, usize::MAX)?;
             check_merged_rows(&mut workbook, name, sheet.line(0))?;
-            sheet.uncomputed = uncomputed_formulas(&mut workbook, name, sheet.line(0), results)?;
+            note_formulas(&mut workbook, name, &mut sheet, are_stale)?;
             Ok(sheet)
         }
         _ => Err(choose(format!("{} sheets look like price lists", lists.len()), &lists)),
     }
 }
 
-/// Unpacks every part, since the sizes that an archive declares may be false, and reads the calculation settings on the way.
-fn check_parts(bytes: &[u8]) -> Result<StoredResults, ListProblem> {
+/// Unpacks every part, since the sizes that an archive declares may be false. Returns [`has_stale_results`].
+fn check_parts(bytes: &[u8]) -> Result<bool, ListProblem> {
     let mut archive = zip::ZipArchive::new(Cursor::new(bytes)).map_err(unreadable)?;
     if archive.len() > PARTS_MAX {
         return Err(ListProblem::too_large("parts of a workbook", PARTS_MAX));
@@ -94,7 +94,7 @@ fn check_parts(bytes: &[u8]) -> Result<StoredResults, ListProblem> {
         }
         room = room.checked_sub(size).ok_or_else(|| ListProblem::too_large("unpacked bytes", UNPACKED_BYTES_MAX))?;
     }
-    StoredResults::of(&settings).map_err(unreadable)
+    has_stale_results(&settings).map_err(unreadable)
 }
 
 /// Reads up to `rows_max` rows from the header on. The result is empty if the sheet has no header.
@@ -145,64 +145,54 @@ fn check_merged_rows(workbook: &mut Workbook<'_>, name: &str, header_line: u64) 
     })
 }
 
-/// Finds the formulas whose results no spreadsheet has calculated, from the header on.
-fn uncomputed_formulas(
+/// Notes the formulas whose results may be placeholders, from the header on.
+fn note_formulas(
     workbook: &mut Workbook<'_>,
     name: &str,
-    header_line: u64,
-    results: StoredResults,
-) -> Result<BTreeMap<usize, u64>, ListProblem> {
+    sheet: &mut Sheet,
+    are_stale: bool,
+) -> Result<(), ListProblem> {
     let mut reader = workbook.worksheet_cells_reader(name).map_err(unreadable)?;
-    let (mut all, mut missing, mut are_zero) = (BTreeMap::new(), BTreeMap::new(), true);
+    let mut not_zero = BTreeSet::new();
     while let Some(cell) = reader.next_cell_with_formula_metadata().map_err(unreadable)? {
-        let (line, column) = (u64::from(cell.pos.0) + 1, cell.pos.1 as usize);
-        if cell.formula.is_none() || line < header_line || column >= COLUMNS_MAX {
+        let line = u64::from(cell.pos.0) + 1;
+        let column = cell.pos.1 as usize;
+        if cell.formula.is_none() || line < sheet.line(0) || column >= COLUMNS_MAX {
             continue;
         }
-        all.entry(column).or_insert(line);
-        match cell.value {
-            DataRef::Empty => _ = missing.entry(column).or_insert(line),
-            DataRef::Float(result) => are_zero &= result == 0.0,
-            DataRef::DateTime(result) => are_zero &= result.as_f64() == 0.0,
-            _ => are_zero = false,
+        let is_zero =
+            cell.value == DataRef::Float(0.0) || matches!(&cell.value, DataRef::DateTime(time) if time.as_f64() == 0.0);
+        if are_stale || cell.value == DataRef::Empty {
+            sheet.uncomputed.entry(column).or_insert(line);
+        } else if is_zero {
+            sheet.zeros.entry(column).or_insert(line);
+        } else {
+            not_zero.insert(column);
         }
     }
-    let are_placeholders = results == StoredResults::Stale || results == StoredResults::Undeclared && are_zero;
-    Ok(if are_placeholders { all } else { missing })
+    sheet.zeros.retain(|column, _| !not_zero.contains(column));
+    Ok(())
 }
 
-/// What a workbook declares about the stored results of its formulas.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum StoredResults {
-    /// A spreadsheet has calculated them.
-    Calculated,
-    /// A spreadsheet has yet to calculate them. Libraries such as XlsxWriter store 0, and others keep the results of earlier inputs.
-    Stale,
-    /// The workbook has no calculation settings, so a library wrote it.
-    Undeclared,
-}
-
-impl StoredResults {
-    /// Reads the element `calcPr` of `workbook.xml`, which calamine skips.
-    fn of(xml: &[u8]) -> Result<Self, quick_xml::Error> {
-        let mut reader = quick_xml::Reader::from_reader(xml);
-        let settings = loop {
-            match reader.read_event()? {
-                Event::Start(element) | Event::Empty(element) if element.local_name().as_ref() == "calcPr" => {
-                    break element;
-                }
-                Event::Eof => return Ok(Self::Undeclared),
-                _ => {}
+/// Does `workbook.xml` say that a spreadsheet has yet to calculate the formulas? Libraries such as XlsxWriter then store 0, and others keep
+/// the results of earlier inputs. calamine skips the element `calcPr`.
+fn has_stale_results(xml: &[u8]) -> Result<bool, quick_xml::Error> {
+    let mut reader = quick_xml::Reader::from_reader(xml);
+    let settings = loop {
+        match reader.read_event()? {
+            Event::Start(element) | Event::Empty(element) if element.local_name().as_ref() == "calcPr" => {
+                break element;
             }
-        };
-        let is = |name: &str, values: &[&str]| {
-            settings.try_get_attribute(name).map(|found| found.is_some_and(|found| values.contains(&&*found.value)))
-        };
-        let is_stale = is("fullCalcOnLoad", &["1", "true"])?
-            || is("calcCompleted", &["0", "false"])?
-            || is("calcMode", &["manual"])? && is("calcOnSave", &["0", "false"])?;
-        Ok(if is_stale { Self::Stale } else { Self::Calculated })
-    }
+            Event::Eof => return Ok(false),
+            _ => {}
+        }
+    };
+    let is = |name: &str, values: &[&str]| {
+        settings.try_get_attribute(name).map(|found| found.is_some_and(|found| values.contains(&&*found.value)))
+    };
+    Ok(is("fullCalcOnLoad", &["1", "true"])?
+        || is("calcCompleted", &["0", "false"])?
+        || is("calcMode", &["manual"])? && is("calcOnSave", &["0", "false"])?)
 }
 
 pub(crate) fn unreadable(error: impl std::fmt::Display) -> ListProblem {

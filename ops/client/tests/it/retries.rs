@@ -90,7 +90,7 @@ fn a_query_or_a_file_that_may_have_stopped_its_node_is_not_retried() {
     std::fs::write(&file, "id,price\n").unwrap();
     let query =
         Request::new(Method::POST, ApiPath::new("query")).json(json!({"query": "SELECT * FROM devices"})).only_reads();
-    let list = Request::new(Method::POST, ApiPath::new("lists:preview")).file("text/csv", file).repeatable();
+    let list = Request::new(Method::POST, ApiPath::new("lists:preview")).file("text/csv", file).only_reads();
     for request in [query, list] {
         let losses = [
             Fault::LoseAnswer,

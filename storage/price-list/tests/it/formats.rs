@@ -102,6 +102,7 @@ fn a_format_that_shows_another_value_is_refused_until_the_type_is_given() {
 fn literal_text_is_read_with_the_value() {
     for (cell, format, shown) in [
         ("42", r#""L-"0000"#, "L-0042"),
+        ("1234", r"000\ 000", "001234"),
         ("1.5", r#"0.00" kg""#, "1.50 kg"),
         ("20", r#"0"%""#, "20%"),
         ("0.2", r"\-0%", "-20%"),
@@ -114,7 +115,8 @@ fn literal_text_is_read_with_the_value() {
     ] {
         assert_eq!(as_text(cell, format), shown, "{format}");
     }
-    assert_eq!(read_cell("99", r#"0" ct""#, r#"{"x": 1}"#, ""), "text-for-number 2 x");
+    assert_eq!(read_cell("99", r#"0" ct""#, r#"{"x": 1}"#, ""), REFUSED);
+    assert_eq!(read_cell("-2.49", r#"0.00 "€/kg""#, r#"{"x": 1}"#, "column x=number"), "-2.49");
 }
 
 #[test]

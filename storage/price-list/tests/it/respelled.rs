@@ -42,6 +42,8 @@ fn other_respelled_dates_hold_the_list() {
         &["1/5/2027", "2/2/2027"],
         &["24/12/2026", "12/24/2026"],
         &["1/5/2027", "24.12.2026"],
+        &["05.01.2027", "05.13.2027"],
+        &["2027-01-05 06:00"],
         &["29.02.2027"],
         &["31.04.2027"],
         &["24.12.26"],
@@ -56,6 +58,25 @@ fn other_respelled_dates_hold_the_list() {
     assert_eq!(column(&["5.1.2027"], german, ""), r#""5.1.2027""#);
     assert_eq!(column(&["12/24/2026"], german, ""), "held: date-format 2 x");
     assert_eq!(column(&["2026-12-24"], german, ""), "held: date-format 2 x");
+}
+
+#[test]
+fn times_keep_their_form() {
+    for (held, same, respelled) in [
+        ("06:00", "18:30", &["6:00", "06:00 AM", "06:00:00"][..]),
+        ("6:00", "18:30", &["6:00:00"]),
+        (
+            "2026-12-01T06:00:00Z",
+            "2027-01-05T06:00:00+01:00",
+            &["2027-01-05 06:00", "2027-01-05T06:00:00", "24.12.2026"],
+        ),
+    ] {
+        let held = format!(r#"{{"x": "{held}"}}"#);
+        assert_eq!(column(&[same], &held, ""), format!("{same:?}"));
+        for cell in respelled {
+            assert_eq!(column(&[cell], &held, ""), "held: date-format 2 x", "{cell}");
+        }
+    }
 }
 
 #[test]

@@ -102,10 +102,12 @@ fn formulas_that_no_spreadsheet_has_calculated_hold_the_list() {
         assert_eq!([read(zero, stale, ""), read(price, stale, "")], ["held: spreadsheet-error 2"; 2], "{stale}");
     }
     for calculated in [r#"<calcPr calcId="191029"/>"#, r#"<calcPr calcMode="manual" fullCalcOnLoad="0"/>"#] {
-        assert_eq!(read(zero, calculated, ""), r#"a {"price":0}"#);
+        assert_eq!(read("'id;'price;'net\n'a;=0;=1", calculated, ""), "held: spreadsheet-error 2 price");
+        assert_eq!(read(zero, calculated, "column price=number"), r#"a {"price":0}"#);
+        assert_eq!(read("'id;'price\n'a;=0\n'b;=1", calculated, ""), r#"a {"price":0}; b {"price":1}"#);
         assert_eq!(read("'id;'price\n'a;=", calculated, ""), "held: spreadsheet-error 2");
     }
-    assert_eq!([read(zero, "", ""), read(price, "", "")], ["held: spreadsheet-error 2", r#"a {"price":2.49}"#]);
+    assert_eq!([read(zero, "", ""), read(price, "", "")], ["held: spreadsheet-error 2 price", r#"a {"price":2.49}"#]);
     assert_eq!(read("'id;'price\n=0;1", xlsx_writer, ""), "held: spreadsheet-error 2");
     assert_eq!(read("'id;'price;=\n'a;1;2", xlsx_writer, ""), "held: spreadsheet-error 1");
     let unread = ";=0\n'id;'price;'margin\n'a;1;=0;=0";
