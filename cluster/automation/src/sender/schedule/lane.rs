@@ -66,9 +66,9 @@ impl Lane {
         })
     }
 
-    /// Has the site failed again after the receiver accepted something else?
+    /// Has the site failed again after the receiver accepted something else, since its last outage?
     pub(super) fn is_singled_out(&self) -> bool {
-        self.fault.as_ref().is_some_and(|fault| fault.strikes.is_some())
+        self.fault.as_ref().is_some_and(|fault| matches!(fault.strikes, Some((1.., _))))
     }
 
     /// Is no failure being looked into?
