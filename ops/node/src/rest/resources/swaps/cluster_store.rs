@@ -15,7 +15,7 @@ use twin_core::record;
 use twin_core::refusal::Refusal;
 
 use super::store::{Snapshot, TwinStore, conflict};
-use crate::limits::SWAP_WRITE_BYTES;
+use crate::limits::{SWAP_ATTEMPTS_MAX, SWAP_WRITE_BYTES};
 use crate::rest::RestState;
 use crate::rest::request::conditional::precondition;
 use crate::rest::request::problem::HttpProblem;
@@ -88,9 +88,17 @@ impl ClusterStore<'_> {
 
     /// Carries out a command in this cell. This node's copy of the registry may still lack the claim of a twin that was just created here.
     async fn call(&self, twin: &TwinId, command: TwinCommand, bytes: usize) -> Result<CommandAnswer, Refusal> {
-        let seems_elsewhere = matches!(self.other_cell_of(twin), Ok(Some(_)));
-        // A command that names a site claims the id by itself.
-        if seems_elsewhere && command.names_site().is_none() {
+        // A read may be of a twin that is elsewhere indeed, and a command that names a site claims the id by itself. Other commands follow
+        // the claim so closely that one confirmation can miss it.
+        let waits = match &command {
+            TwinCommand::Read => 1,
+            command if command.names_site().is_some() => 0,
+            _ => SWAP_ATTEMPTS_MAX,
+        };
+        for _ in 0..waits {
+            if !matches!(self.other_cell_of(twin), Ok(Some(_))) {
+                break;
+            }
             self.rest.cluster.confirm_registry().await?;
         }
         self.rest.cluster.call(twin, command, bytes).await
