@@ -228,7 +228,9 @@ fn take_target(runtime: &Runtime, body: &mut Value, old: Option<&SinkTarget>) ->
     let client_key = client_key.or_else(|| kept?.client_key.clone().filter(|_| tls.client_certificate.is_some()));
     let secret = secret.transpose()?;
     let former_secrets = former_secrets(old, secret.as_deref(), runtime.context.clock.wall());
-    let target = SinkTarget { endpoint: endpoint.to_string(), url, token, secret, client_key, former_secrets };
+    let has_typed_fields = old.is_none_or(|old| old.has_typed_fields);
+    let endpoint = endpoint.to_string();
+    let target = SinkTarget { endpoint, url, token, secret, client_key, former_secrets, has_typed_fields };
     TlsSettings::parse(&tls, &target).map_err(|(member, why)| invalid(format!("/{member}"), why))?;
     Ok(target)
 }

@@ -145,7 +145,10 @@ impl SinkClient {
             SinkFormat::Webhook | SinkFormat::Mqtt => (JSON, batch.first().map(formats::json)),
             SinkFormat::Chat => (JSON, batch.first().map(formats::chat)),
             SinkFormat::Alertmanager => (JSON, formats::alerts(batch, self.clock.wall())),
-            SinkFormat::Influx => ("text/plain; charset=utf-8", formats::lines(batch, &self.readings)),
+            SinkFormat::Influx => (
+                "text/plain; charset=utf-8",
+                formats::lines(batch, self.target.has_typed_fields.then_some(&self.readings[..])),
+            ),
         };
         let Some(body) = body else { return Ok(None) };
         let mut request = Request::post(format!("{}{}", self.endpoint, self.endpoint.request_target(self.format)))

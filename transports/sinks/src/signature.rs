@@ -57,6 +57,7 @@ mod tests {
             secret,
             client_key: None,
             former_secrets,
+            has_typed_fields: true,
         }
     }
 

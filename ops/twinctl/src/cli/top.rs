@@ -46,7 +46,7 @@ pub(crate) struct ConnectionArgs {
     /// File containing the admin token, such as `admin.token` in the node's data directory.
     #[arg(long, env = "TWINMESH_TOKEN_FILE", value_name = "FILE", global = true)]
     pub(crate) token_file: Option<PathBuf>,
-    /// CA certificate (PEM) to trust for https, such as `ca.pem` in the node's data directory [default: the system's CAs]
+    /// CA certificate (PEM) to trust for https, such as `ca.pem` in the node's data directory. Without it, the system's CAs are trusted.
     #[arg(long, env = "TWINMESH_CA", value_name = "FILE", global = true)]
     pub(crate) ca: Option<PathBuf>,
     /// Print raw JSON, one document or item per line.

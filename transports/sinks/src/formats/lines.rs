@@ -12,8 +12,8 @@ use crate::client::Delivery;
 
 const NANOSECONDS_PER_MS: u64 = 1_000_000;
 
-/// `readings` are the names of all readings of the sink.
-pub(crate) fn lines(batch: &[Delivery], readings: &[String]) -> Option<String> {
+/// `readings` are the names of all readings of the sink; `None`: it is from an earlier release, and each field has its reading's name.
+pub(crate) fn lines(batch: &[Delivery], readings: Option<&[String]>) -> Option<String> {
     let mut out = String::new();
     for Delivery { site, sequence, item, .. } in batch {
         // Writing to a string cannot fail.
@@ -27,7 +27,9 @@ pub(crate) fn lines(batch: &[Delivery], readings: &[String]) -> Option<String> {
                 }
                 for (at, (name, value)) in values.iter().enumerate() {
                     out.push(if at == 0 { ' ' } else { ',' });
-                    write_field(&mut out, &field_name(name, value, readings), value);
+                    let field =
+                        readings.map_or(Cow::Borrowed(name.as_str()), |readings| field_name(name, value, readings));
+                    write_field(&mut out, &field, value);
                 }
                 Ok(())
             }

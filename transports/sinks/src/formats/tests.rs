@@ -52,7 +52,10 @@ fn lines_are_escaped_and_all_numbers_are_floats() {
     let reading = ItemContent::Reading(values.map(|(name, value)| (name.to_owned(), value)).into());
     let expected =
         r#"readings,device=a\,b\=c,site=store-1 t=9,a\,b\=_=1e21,on_bool=true,say_text="\"x\\ y" 1800000000123000007"#;
-    assert_eq!(lines(&[delivery("a,b=c", reading)], &[]), Some(format!("{expected}\n")));
+    let batch = [delivery("a,b=c", reading)];
+    assert_eq!(lines(&batch, Some(&[])), Some(format!("{expected}\n")));
+    let of_earlier_release = expected.replace("_bool", "").replace("_text", "");
+    assert_eq!(lines(&batch, None), Some(format!("{of_earlier_release}\n")));
 }
 
 #[test]
@@ -68,7 +71,8 @@ fn an_alert_never_ends_before_it_starts() {
 fn a_field_has_one_type_whatever_devices_report() {
     let readings = ["state".to_owned(), "state_text".to_owned()];
     let field = |name: &str, value: twin_core::value::Value| {
-        let line = lines(&[delivery("a", ItemContent::Reading(vec![(name.to_owned(), value)]))], &readings).unwrap();
+        let line =
+            lines(&[delivery("a", ItemContent::Reading(vec![(name.to_owned(), value)]))], Some(&readings)).unwrap();
         line.split(' ').nth(1).unwrap().to_owned()
     };
     assert_eq!(field("state", 1_i64.into()), "state=1");

@@ -64,6 +64,8 @@ record! {
         pub client_key: Option<String> = None,
         /// Replaced secrets, oldest first, each with the time until which it also signs.
         pub former_secrets: Vec<(String, WallTime)> = Vec::new(),
+        /// InfluxDB's fields are named by their type. Sinks of earlier releases keep their names, which dashboards query.
+        pub has_typed_fields: bool = false,
     }
 }
 
