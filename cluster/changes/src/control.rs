@@ -177,7 +177,7 @@ impl Changes {
                 Some(PauseReason::Rule(_)) => row.is_overruled = true,
                 // A script that pauses and resumes all changes must not approve a wave.
                 Some(PauseReason::Asked) if row.stage == ChangeStage::Approving => {
-                    row.hold = Some(PauseReason::Approval)
+                    row.hold = Some(PauseReason::Approval);
                 }
                 _ => {}
             }
