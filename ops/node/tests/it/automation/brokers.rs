@@ -1,7 +1,6 @@
 //! MQTT sinks against Mosquitto: forbidden topics, concurrent batches, and certificates.
 
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -20,9 +19,8 @@ use super::store_sending_to;
 /// Starts Mosquitto with settings that each name a file with the given text.
 fn mosquitto(addr: SocketAddr, settings: &str, files: &[(&str, &str)]) -> Option<(Server, TempDir)> {
     let folder = tempfile::tempdir().unwrap();
-    // Started by root, Mosquitto changes to another user.
-    std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
-    let mut lines = vec![format!("listener {} 127.0.0.1\nallow_anonymous true\n{settings}", addr.port())];
+    // Started by root, Mosquitto would change to a user who cannot read the files. Otherwise it ignores `user`.
+    let mut lines = vec![format!("user root\nlistener {} 127.0.0.1\nallow_anonymous true\n{settings}", addr.port())];
     for (setting, text) in files {
         let file = folder.path().join(setting);
         std::fs::write(&file, text).unwrap();
