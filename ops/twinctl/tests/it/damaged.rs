@@ -101,7 +101,7 @@ fn spoil(state_file: &Path, id: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_row_that_no_restore_would_take_ends_backup_and_export_and_is_named() {
+async fn a_row_that_no_restore_would_take_fails_backup_and_export_and_is_named() {
     let operator = Operator::new();
     let data = with_twins(&operator).await;
     spoil(&data.path().join("state.redb"), "label-017");
@@ -114,8 +114,8 @@ async fn a_row_that_no_restore_would_take_ends_backup_and_export_and_is_named() 
     no_backup_is_left(&operator);
     let ran = run(&operator, &node, &["export", "--out", "exported.ndjson"]);
     assert!(ran.code != 0 && ran.stderr.contains("label-017"), "{ran:?}");
-    // What stands before it is there.
-    assert_eq!(fs::read_to_string(operator.path("exported.ndjson")).unwrap().lines().count(), 17);
+    // All other twins are there.
+    assert_eq!(fs::read_to_string(operator.path("exported.ndjson")).unwrap().lines().count(), TWINS as usize - 1);
     assert!(node.failure().borrow().is_none(), "its page is whole");
     node.shutdown().await;
 }

@@ -288,7 +288,14 @@ fn what_is_typed_wrong_exits_with_2_and_asks_nothing() {
         assert_eq!((ran.code, ran.stdout.as_str()), (2, ""), "{arguments:?}: {ran:?}");
     }
     assert_eq!(operator.run("http://192.0.2.1:80", &["site", "ls"]).code, 2, "a token in the clear");
-    assert_eq!(operator.run("https://127.0.0.1:9", &["site", "ls"]).code, 2, "https without a CA");
+    let mut without_ca = command(&operator.path(""));
+    without_ca.env("SSL_CERT_FILE", "missing.pem").args([
+        "--url",
+        "https://127.0.0.1:9",
+        "--token-file",
+        "admin.token",
+    ]);
+    assert_eq!(without_ca.args(["site", "ls"]).output().unwrap().status.code(), Some(2), "https without any CA");
 }
 
 #[test]

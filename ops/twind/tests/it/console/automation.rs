@@ -66,7 +66,7 @@ fn the_first_page_of_alarms_has_a_critical_one_that_follows_many_warnings() {
         let rule = json!({"when": format!("site = '{site}'"), "alarm": {"severity": severity}});
         client.put_definition(DefinitionKind::Rule, name, &rule).unwrap();
     }
-    let count = || fridge.node.request("GET", "alarms", None).1["items"].as_array().map(Vec::len);
+    let count = || fridge.node.request("GET", "alarms?limit=1000", None).1["items"].as_array().map(Vec::len);
     wait_for("all alarms are open", count, |count| *count == Some(502));
     browser.open(&format!("{}/#/alarms", fridge.node.ready["http"].as_str().unwrap()));
     browser.sign_in(&fridge.node.token);
