@@ -184,10 +184,10 @@ fn the_fan_rule_runs_offline_after_a_restart_and_fires_once() {
 
 #[test]
 fn an_online_box_follows_new_rules_at_once_and_their_deletion_stops_the_fan() {
+    let begun = tokio::time::Instant::now();
     let store = Store::start(&[]);
     assert_eq!(store.ask("PATCH /v1/twins/fridge/reported", r#"{"temperature": 9}"#).0, 202);
     rest(&store, Method::PATCH, "sites/s1/edit-policy", json!({"editable": ["/fan"]}));
-    let begun = tokio::time::Instant::now();
     for (limit, is_on) in [(8, true), (10, false), (7, true)] {
         let when = format!("properties.reported.temperature > {limit}");
         let rule =
@@ -199,7 +199,7 @@ fn an_online_box_follows_new_rules_at_once_and_their_deletion_stops_the_fan() {
     store.client().send(&Request::new(Method::DELETE, ApiPath::new("rules").segment("warm").unwrap())).unwrap();
     until_local(&store, "fridge", |twin| twin["desired"]["fan"] == false && twin["rules"] == json!([]));
     assert!(alarms(&store).is_empty());
-    assert!(begun.elapsed().as_secs() < 120, "the box's sync every minute would take three minutes");
+    assert!(begun.elapsed().as_secs() < 60, "the box has waited for its sync every minute");
 }
 
 #[test]
