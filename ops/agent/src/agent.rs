@@ -278,11 +278,14 @@ impl Agent {
             }
             let site =
                 std::mem::take(&mut twins.is_site_unsaved).then(|| serde_json::to_vec(&twins.site)).transpose()?;
-            let mut rows = Vec::new();
+            let mut rows = Vec::with_capacity(ids.len());
+            // A save may hold all twins at once, so each row is a copy without spare capacity.
+            let mut buffer = Vec::new();
             for id in ids {
                 let json = twins.by_id.get_mut(&id).and_then(|twin| {
                     twin.store.queue.begin_save();
-                    serde_json::to_vec(&*twin).ok()
+                    buffer.clear();
+                    serde_json::to_writer(&mut buffer, &*twin).ok().map(|()| buffer.clone())
                 });
                 rows.push((id, json));
             }

@@ -87,7 +87,7 @@ impl TwinFile {
         let has_drivers = !file.maps()?.is_empty();
         for row in file.0.begin_read()?.open_table(TWINS)?.iter()? {
             let (id, twin) = row?;
-            let mut twin: LocalTwin = serde_json::from_slice(twin.value())?;
+            let mut twin: Box<LocalTwin> = serde_json::from_slice(twin.value())?;
             twin.resume(has_drivers);
             twins.by_id.insert(TwinId::new(id.value())?, twin);
         }

@@ -192,7 +192,8 @@ impl LocalTwin {
 /// All served twins, and which of them differ from the file.
 #[derive(Debug, Default)]
 pub(crate) struct LocalTwins {
-    pub(crate) by_id: HashMap<TwinId, LocalTwin>,
+    /// Boxed, because up to half of a hash table's slots are empty.
+    pub(crate) by_id: HashMap<TwinId, Box<LocalTwin>>,
     /// Twins that must be saved or deleted at once.
     pub(crate) unsaved: HashSet<TwinId>,
     /// Twins whose `reported` is saved at the next interval.
@@ -211,7 +212,7 @@ impl LocalTwins {
     pub(crate) fn served(&mut self, id: &TwinId) -> &mut LocalTwin {
         self.by_id.entry(id.clone()).or_insert_with(|| {
             self.unsaved.insert(id.clone());
-            LocalTwin::default()
+            Box::default()
         })
     }
 
@@ -274,6 +275,10 @@ impl LocalTwins {
         {
             twin.reported.clear();
             twin.stale_members.clear();
+        }
+        if twin.stale_members.is_empty() {
+            // A B-tree keeps its root node when its last member is removed.
+            twin.stale_members = BTreeSet::new();
         }
         if !self.unsaved_reports.contains(id) {
             self.unsaved_reports.insert(id.clone());

@@ -116,7 +116,7 @@ pub(super) async fn set(agent: &Arc<Agent>, id: &TwinId, body: Option<Incoming>)
 /// `POST /v1/twins/{id}/unknown`.
 pub(super) async fn mark(agent: &Arc<Agent>, id: &TwinId, body: Incoming) -> Result<Response, Problem> {
     let body: UnknownBody = read(body).await?;
-    let patch = body.check(agent.twins.lock().by_id.get(id))?;
+    let patch = body.check(agent.twins.lock().by_id.get(id).map(Box::as_ref))?;
     agent.report_patches(vec![(id.clone(), patch)], None).await?;
     {
         let mut twins = agent.twins.lock();

@@ -19,7 +19,7 @@ use super::writes::{Desired, WriteStep, Writes};
 use crate::agent::Agent;
 use crate::limits::{MODBUS_HEARTBEAT, MODBUS_MISSES_MAX, TICK};
 use crate::subscriptions::{Notice, TwinPatterns};
-use crate::twins::{LocalTwin, Object, ReportPatch};
+use crate::twins::{Object, ReportPatch};
 
 struct DrivenUnit {
     unit: Arc<Unit>,
@@ -99,7 +99,7 @@ impl Driver {
         if let Reach::Dead(reason) | Reach::BehindDeadBus(reason) = &reach {
             values.lost();
             writes.lost();
-            let is_deleted = self.agent.twins.lock().by_id.get(&unit.twin).is_some_and(LocalTwin::is_deleted);
+            let is_deleted = self.agent.twins.lock().by_id.get(&unit.twin).is_some_and(|twin| twin.is_deleted());
             if is_deleted {
                 // No twin can show this fault, so the box does.
                 let error = format!("its twin {} is gone, so edit the map; {reason}", unit.twin);

@@ -73,7 +73,7 @@ impl Batch {
 
     fn draft(&mut self, twins: &LocalTwins, id: &TwinId) -> &mut LocalTwin {
         self.drafts.by_id.entry(id.clone()).or_insert_with(|| {
-            let mut draft = LocalTwin::default();
+            let mut draft = Box::<LocalTwin>::default();
             if let Some(twin) = twins.by_id.get(id) {
                 draft.valid_from = twin.valid_from;
                 draft.reported.clone_from(&twin.reported);
