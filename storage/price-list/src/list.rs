@@ -60,7 +60,7 @@ impl PriceList {
         }
         let columns = columns::read(sheet.texts(0), &header).map_err(|problem| problem.at_line(sheet.line(0)))?;
         check_formulas(&sheet, &columns)?;
-        check_zeros(&sheet, &columns)?;
+        check_doubtful_numbers(&sheet, &columns)?;
         let is_key = |index: &usize| !matches!(columns[*index].role, ColumnRole::Value(_) | ColumnRole::Ignored);
         let mut key_columns: Vec<usize> = (0..columns.len()).filter(is_key).collect();
         key_columns.sort_by_key(|index| columns[*index].role != ColumnRole::Site);
@@ -295,16 +295,21 @@ fn check_formulas(sheet: &Sheet, columns: &[Column]) -> Result<(), ListProblem> 
     Err(ListProblem::new("spreadsheet-error", detail).at_line(*line))
 }
 
-/// Refuses a column whose formulas all store 0, unless an option gives its type. A program that saves a library's file may keep its zeros.
-fn check_zeros(sheet: &Sheet, columns: &[Column]) -> Result<(), ListProblem> {
-    for (index, line) in &sheet.zeros {
-        let Some(column) = columns.get(*index) else { continue };
-        if column.role != ColumnRole::Ignored && column.given_type.is_none() {
-            let detail = "all formulas of the column store 0, so they may never have been calculated: recalculate and save the file, or set the \
-                column's type if 0 is right";
-            return Err(ListProblem::new("spreadsheet-error", detail)
-                .at_line(*line)
-                .decided_by_column(&column.header, &["number", "ignore"]));
+/// Refuses a column whose formulas all store 0, or whose formats name several currencies, unless an option gives its type.
+fn check_doubtful_numbers(sheet: &Sheet, columns: &[Column]) -> Result<(), ListProblem> {
+    // A program that saves a library's file may keep its zeros.
+    let zeros = "all formulas of the column store 0, so they may never have been calculated: recalculate and save the file, or set the \
+        column's type if 0 is right";
+    let currencies = "the column shows amounts in several currencies: use one, or set the column's type to store the numbers without them";
+    for (lines, code, detail) in
+        [(&sheet.zeros, "spreadsheet-error", zeros), (&sheet.other_currencies, "type-conflict", currencies)]
+    {
+        for (index, line) in lines {
+            let Some(column) = columns.get(*index) else { continue };
+            if column.role != ColumnRole::Ignored && column.given_type.is_none() {
+                let problem = ListProblem::new(code, detail).at_line(*line);
+                return Err(problem.decided_by_column(&column.header, &["number", "ignore"]));
+            }
         }
     }
     Ok(())

@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use crate::currency::is_currency;
+
 /// A format: up to three sections for numbers, and one for text.
 #[derive(Debug)]
 pub(crate) struct NumberFormat {
@@ -10,11 +12,13 @@ pub(crate) struct NumberFormat {
     pub(crate) text: Option<Section>,
 }
 
-/// The part of a format between two semicolons, without colours, padding and bracketed currencies.
+/// The part of a format between two semicolons, without colours and padding.
 #[derive(Debug, Default)]
 pub(crate) struct Section {
     /// The comparison of a condition such as `[>=100]`, and its bound.
     condition: Option<(String, f64)>,
+    /// The currency in brackets, as in `[$€-407]`.
+    currency: String,
     /// The literal text before the value.
     pub(crate) prefix: String,
     /// The placeholders and marks, such as `#,##0.00`; `G` for `General`, and `@` for text.
@@ -50,6 +54,13 @@ impl NumberFormat {
             numbers.push(Section::parse(&mut "General"));
         }
         Self { numbers, text }
+    }
+
+    /// The currency that the format shows with a positive number.
+    pub(crate) fn currency(&self) -> Option<&str> {
+        let Section { currency, prefix, suffix, .. } = self.numbers.first()?;
+        let literal = || [prefix.trim(), suffix.trim()].into_iter().find(|literal| is_currency(literal));
+        if currency.is_empty() { literal() } else { Some(currency) }
     }
 
     /// The section that shows a number, and whether the spreadsheet adds the minus sign itself.
@@ -143,6 +154,9 @@ impl Section {
     }
 
     fn push_bracketed(&mut self, text: &str) {
+        if let Some(mut currency_and_locale) = text.strip_prefix('$') {
+            self.currency += take_until(&mut currency_and_locale, '-');
+        }
         let bound = text.trim_start_matches(['<', '=', '>']);
         if bound.len() < text.len() {
             self.condition = Some((text[..text.len() - bound.len()].to_owned(), bound.trim().parse().unwrap_or(0.0)));

@@ -56,6 +56,8 @@ pub(crate) struct Sheet {
     pub(crate) uncomputed: BTreeMap<usize, u64>,
     /// For each column whose formulas all store 0, the line of the first.
     pub(crate) zeros: BTreeMap<usize, u64>,
+    /// For each column whose number formats name several currencies, the first line that differs.
+    pub(crate) other_currencies: BTreeMap<usize, u64>,
 }
 
 impl Sheet {

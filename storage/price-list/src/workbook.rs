@@ -1,6 +1,6 @@
 //! Reads a worksheet of an xlsx file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Cursor, Read};
 
 use calamine::{DataRef, Reader, SheetType, SheetVisible, Xlsx};
@@ -109,18 +109,21 @@ fn read_sheet(
     let general = NumberFormat::of(None);
     let formats: Vec<_> = reader.styles().iter().map(|style| NumberFormat::of(style.number_format.as_ref())).collect();
     let (mut sheet, mut row, mut titles) = (Sheet::default(), 0_u32, 0);
+    let mut currencies = BTreeMap::new();
     loop {
         let next = reader.next_cell_with_style_id().map_err(unreadable)?;
         if next.as_ref().is_none_or(|(cell, _)| cell.get_position().0 != row) {
             sheet.end_row(row.saturating_add(1))?;
             if sheet.len() == 1 && !header.accepts(sheet.texts(0)) {
                 (sheet, titles) = (Sheet::default(), titles + 1);
+                currencies.clear();
             }
         }
         let Some((cell, style)) = next.filter(|_| sheet.len() < rows_max && titles < HEAD_ROWS_MAX) else { break };
         let column = cell.get_position().1 as usize;
         row = cell.get_position().0;
-        let (text, kind) = shown(cell.get_value(), formats.get(style).unwrap_or(&general), is_1904);
+        let format = formats.get(style).unwrap_or(&general);
+        let (text, kind) = shown(cell.get_value(), format, is_1904);
         if text.is_empty() {
             continue;
         }
@@ -131,6 +134,11 @@ fn read_sheet(
             sheet.push("", CellKind::Plain)?;
         }
         sheet.push(&text, kind)?;
+        if let Some(currency) = format.currency().filter(|_| matches!(kind, CellKind::Number | CellKind::Rounded))
+            && *currencies.entry(column).or_insert(currency) != currency
+        {
+            sheet.other_currencies.entry(column).or_insert(u64::from(row) + 1);
+        }
     }
     Ok(sheet)
 }
@@ -145,7 +153,7 @@ fn check_merged_rows(workbook: &mut Workbook<'_>, name: &str, header_line: u64) 
     })
 }
 
-/// Notes the formulas whose results may be placeholders, from the header on.
+/// Notes the formulas whose results may be placeholders, from the header on. An array formula counts in each cell of its range.
 fn note_formulas(
     workbook: &mut Workbook<'_>,
     name: &str,
@@ -154,7 +162,7 @@ fn note_formulas(
 ) -> Result<(), ListProblem> {
     let mut reader = workbook.worksheet_cells_reader(name).map_err(unreadable)?;
     let mut not_zero = BTreeSet::new();
-    while let Some(cell) = reader.next_cell_with_formula_metadata().map_err(unreadable)? {
+    while let Some(cell) = reader.next_cell_with_formula().map_err(unreadable)? {
         let line = u64::from(cell.pos.0) + 1;
         let column = cell.pos.1 as usize;
         if cell.formula.is_none() || line < sheet.line(0) || column >= COLUMNS_MAX {

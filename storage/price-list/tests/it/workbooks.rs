@@ -13,7 +13,8 @@ use crate::reading::read;
 const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="0000"/></numFmts><cellXfs><xf numFmtId="0"/>
     <xf numFmtId="164"/><xf numFmtId="2"/><xf numFmtId="14"/><xf numFmtId="9"/></cellXfs></styleSheet>"#;
 
-/// A cell is `'text`, a number with an optional `@style`, an error such as `#N/A`, or a formula as `=` and its stored result.
+/// A cell is `'text`, a number with an optional `@style`, an error such as `#N/A`, a formula as `=` and its stored result, or
+/// an array formula as `{` and its range.
 fn sheet(rows: &str) -> String {
     let mut xml = String::from("<worksheet><sheetData>");
     for (row, cells) in (1..).zip(rows.lines()) {
@@ -23,6 +24,7 @@ fn sheet(rows: &str) -> String {
             let content = match value.split_at(1) {
                 ("'", text) => format!(r#"t="inlineStr"><is><t>{text}</t></is>"#),
                 ("#", _) => format!(r#"t="e"><v>{value}</v>"#),
+                ("{", range) => format!(r#"><f t="array" ref="{range}">E1:F2*2</f><v>0</v>"#),
                 ("=", result) => format!("><f>1+1</f><v>{result}</v>"),
                 _ => format!("><v>{value}</v>"),
             };
@@ -112,6 +114,30 @@ fn formulas_that_no_spreadsheet_has_calculated_hold_the_list() {
     assert_eq!(read("'id;'price;=\n'a;1;2", xlsx_writer, ""), "held: spreadsheet-error 1");
     let unread = ";=0\n'id;'price;'margin\n'a;1;=0;=0";
     assert_eq!(read(unread, xlsx_writer, "column margin=ignore"), r#"a {"price":1}"#);
+}
+
+#[test]
+fn the_placeholders_in_the_range_of_an_array_formula_hold_the_list() {
+    let read =
+        |rows: &str, settings: &str| read(workbook_with(&[("One", rows)], STYLES, settings), "{}", "column net=ignore");
+    let spilled = "'id;'net;'price\n'a;{B2:C3;0\n'b;0;0";
+    assert_eq!(read(spilled, r#"<calcPr fullCalcOnLoad="1"/>"#), "held: spreadsheet-error 2");
+    assert_eq!(read(spilled, ""), "held: spreadsheet-error 2 price");
+    assert_eq!(read("'id;'net;'price\n'a;{B2:B3;0\n'b;0;0", ""), r#"a {"price":0}; b {"price":0}"#);
+}
+
+#[test]
+fn a_column_whose_formats_name_several_currencies_holds_the_list() {
+    let styles = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="0.00 €"/><numFmt numFmtId="165" formatCode="0.00 [$€-407]"/>
+        <numFmt numFmtId="166" formatCode="[$CHF-807] 0.00"/></numFmts><cellXfs><xf/><xf numFmtId="164"/><xf numFmtId="165"/>
+        <xf numFmtId="166"/></cellXfs></styleSheet>"#;
+    let read = |rows: &str, options| read(workbook(&[("One", rows)], styles), r#"{"price": 1}"#, options);
+    let both = r#"a {"price":1.5}; b {"price":2.5}"#;
+    assert_eq!(read("'id;'price@3\n'a;1.5@1\n'b;2.5@2", ""), both);
+    assert_eq!(read("'Rate;1@3\n'id;'price\n'a;1.5@1\n'b;2.5", ""), both);
+    let mixed = "'id;'price\n'a;1.5@1\n'b;2.5@3";
+    assert_eq!(read(mixed, ""), "held: type-conflict 3 price");
+    assert_eq!(read(mixed, "column price=number"), both);
 }
 
 #[test]
