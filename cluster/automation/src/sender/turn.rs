@@ -7,7 +7,7 @@ use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_sinks::{Delivery, SendError, SinkClient};
 
-use super::schedule::{FailedRequest, GAP, Outcome, Turn, Work};
+use super::schedule::{FailedRequest, Failure, FailureKind, GAP, Outcome, Turn, Work};
 use crate::jobs::Leader;
 use crate::keys;
 use crate::limits::{OTHER_SITES_WAIT_MAX, TURN_BYTES_MAX, TURN_ITEMS_MAX, TURN_TIME_MAX};
@@ -62,7 +62,7 @@ pub(super) async fn take_turn(
         leader.runtime.lead.confirmed().await?;
         leader.blocking(move |leader| read_deliveries(leader, number, &queues, work)).await
     };
-    let (mut entries, deliveries) = read.await.unwrap_or_default();
+    let (mut entries, deliveries, unreadable) = read.await.unwrap_or_default();
     drop(repeating.read().await);
 
     let mut outcome = Outcome::default();
@@ -89,6 +89,12 @@ pub(super) async fn take_turn(
             break;
         }
     }
+    if let Some(refusal) = unreadable.filter(|_| entries.delivered == deliveries.len()) {
+        let message = format!("cannot read a queued item: {refusal}");
+        let failure = Failure { kind: FailureKind::Other, retry_after: None, message };
+        let first = entries.sequence(entries.delivered);
+        outcome.failed = Some(FailedRequest { first, deliveries: 1, is_adopted: false, failure });
+    }
     (turn, outcome, entries)
 }
 
@@ -102,13 +108,13 @@ async fn send(client: &SinkClient, request: &[Delivery], is_shared: bool) -> Res
     timeout(OTHER_SITES_WAIT_MAX, sent).await.unwrap_or_else(timed_out)
 }
 
-/// Blocks.
+/// Stops at an unreadable item, which is then the last entry, and returns its error. Blocks.
 fn read_deliveries(
     Leader { cell, .. }: &Leader,
     sink: u64,
     queues: &[(SiteId, QueueRow)],
     work: Work,
-) -> Result<(Entries, Vec<Delivery>), Refusal> {
+) -> Result<(Entries, Vec<Delivery>, Option<Refusal>), Refusal> {
     let mut entries = Entries::default();
     let mut deliveries = Vec::new();
     for (queue, (site, row)) in queues.iter().enumerate() {
@@ -130,7 +136,13 @@ fn read_deliveries(
             continue;
         }
         for stored in read_items(cell.reader(), (site, sink), from, (limit, TURN_BYTES_MAX))? {
-            let mut item: Item = keys::parse(&stored.value)?;
+            let mut item: Item = match keys::parse(&stored.value) {
+                Ok(item) => item,
+                Err(refusal) => {
+                    entries.all.push((queue, Some(stored)));
+                    return Ok((entries, deliveries, Some(refusal)));
+                }
+            };
             let own = || ItemOrigin { site: site.clone(), stream: row.stream, sequence: stored.sequence };
             let ItemOrigin { site, stream, sequence } = item.origin.take().map_or_else(own, |origin| *origin);
             // A receiver must not discard the repetition that restores the order of an alarm's changes.
@@ -139,5 +151,5 @@ fn read_deliveries(
             entries.all.push((queue, Some(stored)));
         }
     }
-    Ok((entries, deliveries))
+    Ok((entries, deliveries, None))
 }

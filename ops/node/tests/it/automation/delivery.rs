@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 use twin_automation_engine::{Automation, GatewayFinding};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
+use twin_storage::RowChange;
+use twin_storage::families::RowType;
 use twin_testkit::ports::free_local;
 use twin_wires::receiver::Receiver;
 
@@ -91,6 +93,22 @@ async fn a_wrong_configuration_drops_nothing_and_a_bad_item_shows_with_its_reaso
     let drops = &queue(&sink)["drops"];
     let reason = drops["reason"].as_str().unwrap();
     assert!(drops["total"] == 1 && reason.starts_with("site store: ") && reason.contains("status 400"), "{drops}");
+    store.world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unreadable_item_shows_as_the_sinks_error() {
+    let receiver = Receiver::start().unwrap();
+    let store = store_sending_to(receiver.addr).await;
+    store.client.put("sinks/ops", webhook(&receiver)).expect(201);
+    receiver.answer_with(500);
+    send_events(&store, ["first".to_owned()]).await;
+    let cell = store.world.node.cluster().feature_context();
+    let RowType { family, prefix, .. } = RowType::QUEUE_ITEM;
+    let items = until(|| cell.reader().scan(family, prefix, None, 1).unwrap().rows, |rows| !rows.is_empty());
+    let damage = RowChange::put(family, items[0].0.clone(), "damaged".into());
+    cell.lead().unwrap().commit_rows(vec![damage]).await.unwrap();
+    store.until("sinks/ops", |sink| queue(sink)["error"].as_str().is_some_and(|error| error.contains("cannot read")));
     store.world.node.shutdown().await;
 }
 
