@@ -136,7 +136,7 @@ impl Feature for Automation {
     }
 
     async fn settle_site(self, site: SiteId) {
-        self.hand_over_alarms(&site).await;
+        self.hand_over_messages(&site).await;
     }
 
     fn restore_row(row_type: &RowType, value: Bytes, raise: CounterRaise) -> Result<Bytes, RowError> {

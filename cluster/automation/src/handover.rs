@@ -1,4 +1,5 @@
-//! Keeps the alarm messages of a site that is being deleted, so that receivers learn that its alarms are cleared.
+//! Keeps the alarm messages of a site that is being deleted, so that receivers learn that its alarms are cleared. The courier hands over
+//! the site's mail.
 //!
 //! A site's queues are erased with it, and its deletion must not wait for a receiver. So the messages move to the queues of the default
 //! site, which is never deleted or moved. They keep their site and their ids, so a repeated handover causes only recognisable duplicates.
@@ -12,6 +13,7 @@ use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 
 use crate::batch::Batch;
+use crate::behaviours::courier::hand_over_mail;
 use crate::feature::{Automation, Request};
 use crate::jobs::{Leader, pause};
 use crate::keys;
@@ -19,14 +21,21 @@ use crate::limits::{HANDOVER_BYTES_MAX, PAGE, RETRY_PAUSE};
 use crate::queues::{ItemClass, QueueRow, read_items};
 
 impl Automation {
-    /// Clears a closed site's own alarms and hands over its alarm messages, if the site is being deleted. Its twins are gone by now.
-    pub(crate) async fn hand_over_alarms(&self, site: &SiteId) {
+    /// Clears a closed site's own alarms and hands over its alarm messages and mail, if the site is being deleted. Its twins are gone by now.
+    pub(crate) async fn hand_over_messages(&self, site: &SiteId) {
         let Ok(leader) = self.leader() else { return };
-        let is_deleting = || matches!(self.cell.check_site_is_open(site), Err(Refusal::SiteDeleting { .. }));
-        // The deletion ends with the leadership, and this loop with it.
-        while leader.runtime.is_active() && is_deleting() && hand_over(&leader, site).await.is_err() {
+        // The deletion ends with the leadership, and these loops with it.
+        let is_due = || leader.runtime.is_active() && self.is_deleting(site);
+        while is_due() && hand_over_alarms(&leader, site).await.is_err() {
             pause(RETRY_PAUSE).await;
         }
+        while is_due() && hand_over_mail(&leader, site).await.is_err() {
+            pause(RETRY_PAUSE).await;
+        }
+    }
+
+    pub(crate) fn is_deleting(&self, site: &SiteId) -> bool {
+        matches!(self.cell.check_site_is_open(site), Err(Refusal::SiteDeleting { .. }))
     }
 
     /// Appends a deleted site's alarm messages to the default site's queue.
@@ -45,7 +54,7 @@ impl Automation {
     }
 }
 
-async fn hand_over(leader: &Leader, site: &SiteId) -> Result<(), Refusal> {
+async fn hand_over_alarms(leader: &Leader, site: &SiteId) -> Result<(), Refusal> {
     leader.runtime.write(|batch| batch.clear_all_site_alarms(site)).await?;
     leader.runtime.lead.confirmed().await?;
     for sink in leader.runtime.definitions().sinks.iter().map(|sink| sink.number) {

@@ -12,7 +12,7 @@ use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_storage::families::RowType;
 
-use super::mailbox::read_mail;
+use super::mailbox::{LeavingMail, read_leaving, read_mail};
 use super::schedule::Next;
 use crate::batch::Batch;
 use crate::feature::{Automation, Request, Response};
@@ -64,15 +64,9 @@ async fn forward(leader: &Leader, site: &SiteId, to_site: &SiteId) -> Result<Nex
         return Ok(Next::Idle);
     }
     let epoch = epoch.ok_or_else(owner_changed)?;
-    // The first cell knows of every site, also of one that is missing from this node's copy of the registry.
-    let cell = leader.cell.cell_of_site(to_site)?.unwrap_or(FIRST_CELL);
-    let request = Request::Deliver(to_site.clone(), stored.iter().map(|mail| mail.content.clone()).collect());
-    let ask = Box::pin(timeout(CELL_TIMEOUT, leader.cell.ask::<Automation>(cell, request)));
-    // Waits for a cell that is down would occupy all of the courier's tasks, and delay the messages to other cells.
-    let response = leader.cell.unless_cell_is_down(cell, ask).await.and_then(Result::ok).ok_or_else(owner_changed)?;
-    let Response::Receipts(receipts) = response? else { return Err(owner_changed()) };
+    let receipts = send(leader, to_site, stored.iter().map(|mail| mail.content.clone()).collect()).await?;
 
-    let is_complete = receipts.len() == stored.len() && !receipts.contains(&Receipt::Retry);
+    let is_complete = !receipts.contains(&Receipt::Retry);
     let remove = |batch: &mut Batch<'_>| {
         if leader.open_epoch(site) != Some(epoch) {
             return false;
@@ -91,11 +85,60 @@ async fn forward(leader: &Leader, site: &SiteId, to_site: &SiteId) -> Result<Nex
     })
 }
 
+/// Asks a site's cell to take messages, and returns a receipt for each.
+async fn send(leader: &Leader, to_site: &SiteId, messages: Vec<Message>) -> Result<Vec<Receipt>, Refusal> {
+    // The first cell knows of every site, also of one that is missing from this node's copy of the registry.
+    let cell = leader.cell.cell_of_site(to_site)?.unwrap_or(FIRST_CELL);
+    let count = messages.len();
+    let request = Request::Deliver(to_site.clone(), messages);
+    let ask = Box::pin(timeout(CELL_TIMEOUT, leader.cell.ask::<Automation>(cell, request)));
+    // Waits for a cell that is down would occupy all of the courier's tasks, and delay the messages to other cells.
+    match leader.cell.unless_cell_is_down(cell, ask).await.and_then(Result::ok).ok_or_else(owner_changed)?? {
+        Response::Receipts(receipts) if receipts.len() == count => Ok(receipts),
+        _ => Err(owner_changed()),
+    }
+}
+
+/// Empties the mail of a site that is being deleted, whose twins are gone: forwards its messages to other sites, and returns those from them.
+pub(crate) async fn hand_over_mail(leader: &Leader, site: &SiteId) -> Result<(), Refusal> {
+    for row_type in [&RowType::REMOTE_MESSAGE, &RowType::MAIL_ITEM] {
+        while hand_over_page(leader, row_type, site).await? {}
+    }
+    Ok(())
+}
+
+/// Returns whether there was any mail. Fails if some of it must be retried.
+async fn hand_over_page(leader: &Leader, row_type: &'static RowType, site: &SiteId) -> Result<bool, Refusal> {
+    let _transfer = leader.cell.begin_transfer().await;
+    leader.runtime.lead.confirmed().await?;
+    let own = site.clone();
+    let mut stored = leader.blocking(move |leader| read_leaving(leader.cell.reader(), row_type, &own)).await?;
+    if stored.is_empty() {
+        return Ok(false);
+    }
+    stored.sort_by(|one, other| one.to_site().cmp(&other.to_site()));
+    let send_all = async |same: &[LeavingMail]| {
+        let Some(to_site) = same[0].to_site() else { return vec![Receipt::Undeliverable; same.len()] };
+        let messages = same.iter().flat_map(|mail| &mail.leaving).map(|(_, message)| message.clone());
+        send(leader, to_site, messages.collect()).await.unwrap_or_else(|_| vec![Receipt::Retry; same.len()])
+    };
+    let by_site: Vec<_> = stored.chunk_by(|one, other| one.to_site() == other.to_site()).map(send_all).collect();
+    let receipts = join_all(by_site).await.concat();
+    let remove = |batch: &mut Batch<'_>| {
+        for (mail, _) in stored.into_iter().zip(&receipts).filter(|(_, receipt)| **receipt != Receipt::Retry) {
+            batch.remove_mail((row_type, site), (mail.key, mail.bytes), None);
+        }
+    };
+    leader.runtime.write(remove).await?;
+    if receipts.contains(&Receipt::Retry) { Err(owner_changed()) } else { Ok(true) }
+}
+
 impl Automation {
     /// Puts messages from another site into the mailbox of a site of this cell.
     pub(crate) async fn deliver(&self, site: SiteId, messages: Vec<Message>) -> Result<Vec<Receipt>, Refusal> {
         self.cell.confirm_committed().await?;
-        if self.cell.site_epoch(&site)?.is_none() {
+        // Two sites that are being deleted must not wait for each other.
+        if self.cell.site_epoch(&site)?.is_none() || self.is_deleting(&site) {
             return Ok(vec![Receipt::Undeliverable; messages.len()]);
         }
         let take = async |message: Message| {

@@ -15,7 +15,7 @@ use twin_storage::{GroupReader, RowChange};
 use crate::batch::Batch;
 use crate::jobs::Leader;
 use crate::keys::{self, FAMILY};
-use crate::limits::MAIL_READ_BYTES_MAX;
+use crate::limits::{MAIL_READ_BYTES_MAX, PAGE};
 use crate::runtime::Runtime;
 use crate::settings::count;
 
@@ -194,6 +194,43 @@ pub(super) fn read_mail<T: DeserializeOwned>(
         Ok(StoredMail { key, sequence, bytes, content: keys::parse(&value)? })
     };
     Ok((page.rows.into_iter().map(parse).collect::<Result<_, _>>()?, page.more))
+}
+
+/// Mail of a site that is being deleted.
+pub(super) struct LeavingMail {
+    pub(super) key: Bytes,
+    pub(super) bytes: u64,
+    /// The message and the site that gets it; `None`: no other site is concerned, or the row is unreadable.
+    pub(super) leaving: Option<(SiteId, Message)>,
+}
+
+impl LeavingMail {
+    pub(super) fn to_site(&self) -> Option<&SiteId> {
+        self.leaving.as_ref().map(|(site, _)| site)
+    }
+}
+
+/// Reads the first page of a site's mailbox items or remote messages. Blocks.
+pub(super) fn read_leaving(
+    reader: &GroupReader,
+    row_type: &RowType,
+    site: &SiteId,
+) -> Result<Vec<LeavingMail>, Refusal> {
+    let leaving = |key: &[u8], value: &[u8]| {
+        if *row_type == RowType::REMOTE_MESSAGE {
+            return Some((SiteId::new(keys::parse_mail(key).ok()?.0).ok()?, keys::parse(value).ok()?));
+        }
+        let BehaviourCause::Message(message) = keys::parse::<MailItem>(value).ok()?.cause else { return None };
+        let sender = message.from.as_ref().filter(|from| from.site != *site)?;
+        Some((sender.site.clone(), *message))
+    };
+    let page = reader.scan_within(FAMILY, &keys::of_site(row_type, site), None, (PAGE, MAIL_READ_BYTES_MAX));
+    let mail = |(key, value): (Bytes, Bytes)| LeavingMail {
+        bytes: (key.len() + value.len()) as u64,
+        leaving: leaving(&key, &value),
+        key,
+    };
+    Ok(page.map_err(keys::broken)?.rows.into_iter().map(mail).collect())
 }
 
 /// Schedules all stored mail. Blocks.

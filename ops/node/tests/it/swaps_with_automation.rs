@@ -45,7 +45,20 @@ async fn a_replaced_or_moved_device_gets_no_value_that_a_rule_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_from_another_site_returns_if_its_receiver_leaves_while_it_waits() {
+async fn a_waiting_message_from_another_site_returns_if_its_receiver_moves() {
+    let to = json!({"site": "default", "keepDesired": true});
+    check_that_waiting_messages_return(|client| drop(client.post("twins/busy/move", to).expect(200))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_message_from_another_site_returns_if_its_receivers_site_is_deleted() {
+    check_that_waiting_messages_return(|client| {
+        answered(|| client.delete("sites/hq?cascade=true"), &[202, 204]);
+    })
+    .await;
+}
+
+async fn check_that_waiting_messages_return(remove_receiver: impl FnOnce(&Client)) {
     let world =
         World::start_with(|options| NodeOptions { runner: RunnerCommand::beside_test_binary(), ..options }).await;
     let client = world.client();
@@ -75,7 +88,7 @@ async fn a_message_from_another_site_returns_if_its_receiver_leaves_while_it_wai
     send("witness", vec![0]);
     until(|| client.get("twins/witness/behaviour").json(), |view| view["turns"] == 1);
 
-    client.post("twins/busy/move", json!({"site": "default", "keepDesired": true})).expect(200);
+    remove_receiver(&client);
     let returned = || {
         serde_json::from_value::<Option<Vec<u32>>>(client.get("twins/sender/behaviour").json()["state"].clone())
             .unwrap()
