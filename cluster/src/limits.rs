@@ -68,6 +68,8 @@ pub const CELLS_LOOK_INTERVAL: Duration = Duration::from_millis(500);
 pub const QUESTION_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long the list of nodes waits for a cell's leader to say how the cell is. It has that in memory, and whoever asks may do so because a node is lost.
 pub const CELL_HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a cell waits until its node's copy of the registry has a claim that was just granted. The cell's other claims wait too.
+pub const GRANTED_CLAIM_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Interval at which a node checks whether its copy of the registry has caught up to the time when a device connected.
 pub const REGISTRY_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval at which a node that forwards a device's connection checks whether the target still leads the device's cell. It only has to

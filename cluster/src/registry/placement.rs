@@ -8,7 +8,7 @@ use twin_core::refusal::Refusal;
 
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
-use crate::directory::{CellRow, FIRST_CELL_NAME};
+use crate::directory::{CellRow, ClaimRow, FIRST_CELL_NAME};
 use crate::limits::{MOVE_CATCH_UP_PATIENCE, PLACING_COUNT_LIFE, QUESTION_TIMEOUT, REGISTRY_LOOK_INTERVAL};
 use crate::node::MemberRequest;
 
@@ -36,6 +36,15 @@ impl RegistryHandle {
             sleep_until(Instant::now() + REGISTRY_LOOK_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Resolves once this node's copy of the registry has no claim of the id that is older than `granted`, or at the deadline.
+    pub(crate) async fn wait_for_granted_claim(&self, twin: &TwinId, granted: &ClaimRow, deadline: Instant) {
+        let is_older = |claim: ClaimRow| claim.number < granted.number;
+        while self.node.registry.claim(twin).is_ok_and(|claim| claim.is_some_and(is_older)) && Instant::now() < deadline
+        {
+            sleep_until(Instant::now() + REGISTRY_LOOK_INTERVAL).await;
+        }
     }
 
     /// Number of moves by which sites have changed their cell, as this node knows it; `None`: one is doing so. Where it is the same before all cells

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use twin_consensus::LeaderEpoch;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::{CommandAnswer, TwinCommand};
@@ -34,7 +35,7 @@ use super::handle::CellHandle;
 use super::id_checks::{release_freed, take_unclaimable};
 use crate::FIRST_CELL;
 use crate::directory::{ClaimRow, claim_rules, in_another_cell};
-use crate::limits::RETRY_BUSY_MS;
+use crate::limits::{GRANTED_CLAIM_WAIT_MAX, RETRY_BUSY_MS};
 use crate::node::{ClaimResults, MemberRequest};
 
 /// Ids that are being granted to further cells, on the leader of the first one.
@@ -238,6 +239,12 @@ impl CellHandle {
                 Some(first) => first.grant_claims(self.id, wanted.clone()).await,
                 None => self.node().ask_leader(FIRST_CELL, &question).await,
             };
+            // A grain makes no twin while this node's copy of the registry gives the id to another cell.
+            let deadline = Instant::now() + GRANTED_CLAIM_WAIT_MAX;
+            for ((twin, _), claim) in wanted.iter().zip(answered.iter().flatten()) {
+                let Ok(claim) = claim else { continue };
+                self.registry().wait_for_granted_claim(twin, claim, deadline).await;
+            }
             let answered = match answered {
                 Ok(_) if !still_leads() => vec![Err(owner_changed()); wanted.len()],
                 Ok(claimed) if claimed.len() == wanted.len() => claimed,

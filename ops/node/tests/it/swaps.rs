@@ -103,3 +103,28 @@ async fn a_device_moves_between_cells_unless_its_credentials_cannot() {
         node.shutdown().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_between_cells_waits_for_the_new_leader_to_learn_its_own_claim() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three(folder.path()).await;
+    let n1 = &clients[0];
+    let first = leader(n1, "first");
+    let others = ["n1", "n2", "n3"].into_iter().filter(|node| *node != first);
+    for (name, near) in ["east", "west"].into_iter().zip(others) {
+        answered(|| n1.post("cells", json!({"name": name, "near": near})), &[201, 400]);
+        put(n1, &format!("sites/{name}"), &json!({"place": {"cell": name}}));
+    }
+    put(n1, "twins/label", &label("east"));
+    let mut interrupted = 0;
+    for site in ["west", "east"].repeat(10) {
+        let attempt = || n1.post("twins/label/move", json!({"site": site, "keepDesired": true}));
+        let answer = attempt();
+        interrupted += usize::from(answer.json()["detail"].as_str().is_some_and(|text| text.contains("routing")));
+        answered(attempt, &[200]);
+    }
+    assert!(interrupted <= 1, "{interrupted} moves were interrupted, but an election explains only one");
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
