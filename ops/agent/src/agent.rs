@@ -19,7 +19,7 @@ use crate::behaviours::Behaviours;
 use crate::contents::Contents;
 use crate::edits::{self, EditSignals};
 use crate::health::{Health, shortened};
-use crate::limits::{SAVE_REPORTED_EVERY, TICK, UNREGISTERED_REPORT_BYTES_MAX};
+use crate::limits::{SAVE_REPORTED_EVERY, SAVE_TWINS_MAX, TICK, UNREGISTERED_REPORT_BYTES_MAX};
 use crate::subscriptions::Subscriptions;
 use crate::twin_file::TwinFile;
 use crate::twin_reader::TwinReader;
@@ -270,16 +270,24 @@ impl Agent {
     /// Writes changed twins to the file; `with_reports`: also those of which only `reported` has changed.
     pub(crate) async fn save(self: &Arc<Self>, with_reports: bool) -> anyhow::Result<()> {
         let _saving = self.saving.lock().await;
+        let mut ids = self.twins.lock().to_save(with_reports);
+        loop {
+            self.save_batch(ids.split_off(ids.len().saturating_sub(SAVE_TWINS_MAX))).await?;
+            if ids.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Writes twins in one commit. The caller holds `saving`.
+    async fn save_batch(self: &Arc<Self>, ids: Vec<TwinId>) -> anyhow::Result<()> {
         let (rows, site, is_revoked) = {
             let mut twins = self.twins.lock();
-            let mut ids = twins.take_unsaved();
-            if with_reports {
-                ids.extend(twins.unsaved_reports.drain());
-            }
+            let ids = twins.begin_save(ids);
             let site =
                 std::mem::take(&mut twins.is_site_unsaved).then(|| serde_json::to_vec(&twins.site)).transpose()?;
             let mut rows = Vec::with_capacity(ids.len());
-            // A save may hold all twins at once, so each row is a copy without spare capacity.
+            // Each row is a copy without spare capacity.
             let mut buffer = Vec::new();
             for id in ids {
                 let json = twins.by_id.get_mut(&id).and_then(|twin| {

@@ -148,7 +148,9 @@ fn runs_on(twins: &LocalTwins, id: &TwinId, kind: CauseKind) -> bool {
 }
 
 fn text_of(payload: &impl Serialize) -> Option<String> {
-    serde_json::to_string(payload).ok().filter(|text| text.len() <= MAIL_PAYLOAD_BYTES_MAX)
+    let text = serde_json::to_string(payload).ok().filter(|text| text.len() <= MAIL_PAYLOAD_BYTES_MAX)?;
+    // A copy has no spare capacity, which the queue's limits would not count.
+    Some(text.as_str().to_owned())
 }
 
 fn report(patch: Option<String>, count: u64) -> BehaviourCause {

@@ -19,6 +19,8 @@ pub(crate) const PATTERNS_MAX: usize = 256;
 
 /// Largest local copy of `reported`, as JSON: twice what a node accepts.
 pub(crate) const REPORTED_BYTES_MAX: usize = 64 << 10;
+/// Twins that one commit saves, unless the site's terms have changed too. Their rows are in memory meanwhile.
+pub(crate) const SAVE_TWINS_MAX: usize = 1024;
 /// Interval at which `reported` is saved. It is only a cache, and flash wears out.
 pub(crate) const SAVE_REPORTED_EVERY: Duration = Duration::from_secs(600);
 /// Devices that the node has refused and the box keeps track of: a radio receiver also hears the neighbours.

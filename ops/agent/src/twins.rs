@@ -218,20 +218,33 @@ impl LocalTwins {
 
     /// The number of edits without a verdict.
     pub(crate) fn pending_edits(&mut self) -> usize {
-        self.count_unsaved_edits();
-        self.pending.total()
-    }
-
-    /// Empties `unsaved`.
-    pub(crate) fn take_unsaved(&mut self) -> HashSet<TwinId> {
-        self.count_unsaved_edits();
-        std::mem::take(&mut self.unsaved)
-    }
-
-    fn count_unsaved_edits(&mut self) {
         for id in &self.unsaved {
             self.pending.count(id, self.by_id.get(id).map_or(0, |twin| twin.store.queue.pending()));
         }
+        self.pending.total()
+    }
+
+    /// The twins that differ from the file; `with_reports`: also those of which only `reported` has changed.
+    pub(crate) fn to_save(&self, with_reports: bool) -> Vec<TwinId> {
+        if with_reports {
+            self.unsaved.union(&self.unsaved_reports).cloned().collect()
+        } else {
+            self.unsaved.iter().cloned().collect()
+        }
+    }
+
+    /// Counts twins as saved, and returns them. Changed terms of the site bring all unsaved twins with them.
+    pub(crate) fn begin_save(&mut self, ids: Vec<TwinId>) -> HashSet<TwinId> {
+        let mut ids = HashSet::from_iter(ids);
+        if self.is_site_unsaved {
+            ids.extend(self.unsaved.iter().cloned());
+        }
+        for id in &ids {
+            self.unsaved.remove(id);
+            self.unsaved_reports.remove(id);
+            self.pending.count(id, self.by_id.get(id).map_or(0, |twin| twin.store.queue.pending()));
+        }
+        ids
     }
 
     /// Notes that a device has taken or rejected a desired value.
@@ -349,6 +362,21 @@ mod tests {
             ReportPatch::live(object(r#"{"new": 2, "repeated": 1, "partly": {"a": 2}, "whole": {"a": 2}}"#)),
         );
         assert_eq!(twins.by_id[&id].live_reported(), object(r#"{"new": 2, "repeated": 1, "whole": {"a": 2}}"#));
+    }
+
+    #[test]
+    fn a_save_takes_only_its_twins_unless_the_sites_terms_have_changed() {
+        let mut twins = LocalTwins::default();
+        let [a, b, c] = ["a", "b", "c"].map(|id| TwinId::new(id).unwrap());
+        for id in [&a, &b, &c] {
+            twins.note_report(id, ReportPatch::default());
+        }
+        assert_eq!(twins.begin_save(vec![a.clone()]), HashSet::from([a.clone()]));
+        assert_eq!(twins.to_save(true).len(), 2);
+        twins.note_report(&a, ReportPatch::default());
+        twins.is_site_unsaved = true;
+        assert_eq!(twins.begin_save(vec![b.clone()]), HashSet::from([b, c]));
+        assert_eq!([twins.to_save(false), twins.to_save(true)], [vec![], vec![a]]);
     }
 
     #[test]

@@ -111,6 +111,10 @@ impl SendQueue {
     /// Appends. Keys and (stay, number) rise.
     pub(crate) fn push(&mut self, pending: PendingMessage) {
         debug_assert!(self.queue.back().is_none_or(|last| (last.stay, last.last) < (pending.stay, pending.first)));
+        // Most devices never have more than one message waiting, and a queue keeps its capacity.
+        if self.queue.capacity() == 0 {
+            self.queue.reserve_exact(1);
+        }
         self.queue.push_back(pending);
     }
 
