@@ -288,7 +288,7 @@ fn check_formulas(sheet: &Sheet, columns: &[Column]) -> Result<(), ListProblem> 
         return Ok(());
     };
     let detail = format!(
-        "the formula in the sheet's column {} has no calculated result: open the file in a spreadsheet program, recalculate it and save it, or \
+        "the formula in the sheet's column {} was not calculated by a spreadsheet program, so its stored result may be a placeholder: open the file in one, recalculate it and save it, or \
          write values instead of formulas",
         index + 1
     );

@@ -346,6 +346,9 @@ pub(crate) fn convert(cell: Cell<'_>, column: &Column, column_type: ColumnType) 
             Some(DecimalSeparator::Comma) => {
                 conflict("decimal-mark", "in this column's number format, which is 1234,50")
             }
+            None if cell.is_amount() => {
+                conflict("text-for-number", "a plain number, and the column's numbers do not all have one currency")
+            }
             None => conflict("text-for-number", "a number"),
         }),
     }

@@ -114,10 +114,16 @@ impl<'a> ListFile<'a> {
         report.print_problems();
         let change = match report.refused {
             _ if !report.problems.is_empty() => {
-                "the change would not start, because the list has problems: correct the list, or pass one of the options above".to_owned()
+                format!(
+                    "the change would not start, because the list has problems: correct the list{}",
+                    report.or_option()
+                )
             }
             0 => return Ok(()),
-            refused => format!("the change would not start: {} of the list cannot be applied to any twin", counted(refused, "line")),
+            refused => format!(
+                "the change would not start: {} of the list cannot be applied to any twin",
+                counted(refused, "line")
+            ),
         };
         Err(CommandError::ChangeStopped { change })
     }
@@ -145,7 +151,7 @@ impl<'a> ListFile<'a> {
         let id = printable(&self.start.id);
         let held = match report.refused {
             _ if !report.problems.is_empty() => {
-                "start it again with a corrected list, or with one of the options above".to_owned()
+                format!("correct the list{}, and start it again", report.or_option())
             }
             0 if output.json => return Ok(()),
             0 if change.twins == 0 => {
@@ -190,6 +196,15 @@ impl<'a> ListFile<'a> {
 }
 
 impl ListReport {
+    /// The end of an advice, if an option resolves a problem.
+    fn or_option(&self) -> &'static str {
+        if self.problems.iter().all(|problem| problem.options.is_empty()) {
+            ""
+        } else {
+            " or pass one of the options above"
+        }
+    }
+
     fn print_problems(&self) {
         for column in self.columns.iter().filter(|column| column.type_from.as_deref() == Some("cells")) {
             let property = printable(column.property.as_deref().unwrap_or_default());
