@@ -42,3 +42,14 @@ fn a_twin_is_monitored_if_a_rule_or_a_series_reads_a_value_that_it_has() {
     fridge.report(4);
     assert!(is_monitored(&fridge));
 }
+
+#[test]
+fn a_report_that_is_over_a_minute_old_writes_desired_only_once_its_backlog_has_ended() {
+    let rule = r#"{"when": "properties.reported.temperature > 8", "desired": {"fan": true}}"#;
+    for (age_s, waited_s, is_written) in [(60, 0, true), (61, 9, false), (61, 15, true)] {
+        let mut fridge = Fridge::with_rule(rule);
+        fridge.report_aged(r#"{"temperature": 10}"#, age_s);
+        fridge.wait(waited_s);
+        assert_eq!(fridge.desired().contains("fan"), is_written, "{age_s} s old, after {waited_s} s");
+    }
+}

@@ -1,10 +1,12 @@
 //! A behaviour's mailbox items, their input and their output. Closures stand in for the code.
 
 use twin_automation::TwinResponse::{Done, Postponed, Stale};
-use twin_automation::limits::{DESIRED_WRITES_MAX, MAILBOX_BYTES_MAX, MAILBOX_MERGE_BYTES, STATE_BYTES_MAX};
+use twin_automation::limits::{
+    DESIRED_WRITES_MAX, MAILBOX_BYTES_MAX, MAILBOX_MERGE_BYTES, OUTPUT_BYTES_MAX, REMINDERS_MAX, STATE_BYTES_MAX,
+};
 use twin_automation::{
-    BehaviourCause, BehaviourOutput, BehaviourView, DefinitionKind, DefinitionSet, Message, MessageOrigin, TwinRequest,
-    TwinResponse,
+    BehaviourCause, BehaviourOutput, BehaviourView, CauseKind, DefinitionKind, DefinitionSet, Message, MessageOrigin,
+    TwinRequest, TwinResponse,
 };
 use twin_core::command::TwinCommand;
 use twin_core::ids::IdempotencyKey;
@@ -127,6 +129,38 @@ fn a_full_mailbox_merges_reports_refuses_events_and_postpones_senders_for_a_minu
 }
 
 #[test]
+fn a_change_joins_the_merged_ones_of_its_own_section_only() {
+    let mut fridge = Fridge::new();
+    fridge.define(DefinitionKind::Behaviour, "f", &ALL.replace("desired", "tags"));
+    fridge.set_mailbox_bytes(MAILBOX_MERGE_BYTES);
+    fridge.report(1);
+    fridge.set_mailbox_bytes(0);
+    fridge.report(2);
+    fridge.patch(r#"{"aisle": 4}"#, "{}").unwrap();
+    fridge.wait(1);
+    let change = |section, patch: Option<&str>, count| BehaviourCause::Change {
+        section,
+        patch: patch.map(str::to_owned),
+        count,
+        age_ms: 0,
+    };
+    let causes: Vec<_> = fridge.mailbox.iter().map(|(_, item)| item.cause.clone()).collect();
+    assert_eq!(causes, [change(CauseKind::Tags, Some(r#"{"aisle":4}"#), 1), change(CauseKind::Reported, None, 2)]);
+}
+
+#[test]
+fn a_twin_with_the_most_reminders_can_still_replace_one() {
+    let mut fridge = fridge();
+    let mut remind = |name: &str, cancel: &str| {
+        fridge.report(1);
+        settle(&mut fridge, |_| format!(r#"{{"remind": {{"name": "{name}", "in": "PT1H"}}, "cancel": {cancel}}}"#));
+        fridge.open_alarms().is_empty()
+    };
+    assert!((0..REMINDERS_MAX).all(|number| remind(&format!("r{number}"), "null")));
+    assert_eq!([remind("r0", "null"), remind("new", r#""r0""#), remind("more", "null")], [true, true, false]);
+}
+
+#[test]
 fn reports_wait_once_they_have_changed_desired_too_often() {
     let mut fridge = fridge();
     for temperature in 0..i64::from(DESIRED_WRITES_MAX) + 2 {
@@ -190,6 +224,9 @@ fn outputs_and_chains_of_messages_are_bounded() {
     {
         assert!(parse(output, 0, 256).is_err(), "{output}");
     }
+    assert!(parse(r#"{"remind": {"name": "r", "in": "PT1S"}}"#, 0, 256).is_ok());
+    let padded = |bytes: usize| parse(&format!("{:bytes$}", "null"), 0, 256).is_ok();
+    assert_eq!([0, 1].map(|more| padded(OUTPUT_BYTES_MAX + more)), [true, false]);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Edits from the store: the conflict table, guards, filters, changes and tokens.
 
 use twin_automation::DefinitionKind;
-use twin_automation::limits::{PEOPLES_EDITS_MAX, TERMS_SAVE_MS};
-use twin_automation::store::{DeviceAnswer, PolicyChange, TokenRefusal};
+use twin_automation::limits::{PEOPLES_EDITS_MAX, SYNC_TWINS_MAX};
+use twin_automation::store::{BoxRequest, DeviceAnswer, PolicyChange, TokenRefusal};
 use twin_core::command::TwinCommand;
 use twin_core::fleet_change::{FleetChangeAction, FleetChangeStep};
 use twin_core::later_writes::OpenChanges;
@@ -155,7 +155,8 @@ fn an_acknowledgement_waits_until_the_device_has_a_version_of_the_cell() {
 fn a_token_ends_with_its_lifetime_a_block_or_the_time_without_contact_across_restarts() {
     let mut store = StoreBox::new(Fridge::new());
     assert_eq!(store.site.admit(&[8; 32]), Err(TokenRefusal::Invalid));
-    store.site.pass_time(store.policy.offline_for_ms - TERMS_SAVE_MS);
+    // Each start counts as ten minutes.
+    store.site.pass_time(store.policy.offline_for_ms - 600_000);
     assert!(store.site.admit(&TOKEN).is_ok());
     store.save();
     store.kill();
@@ -173,4 +174,42 @@ fn a_token_ends_with_its_lifetime_a_block_or_the_time_without_contact_across_res
     assert!(store.site.admit(&TOKEN).is_ok());
     store.site.pass_time(1000);
     assert_eq!(store.site.admit(&TOKEN), Err(TokenRefusal::Invalid));
+}
+
+#[test]
+fn an_edit_has_up_to_4_kib() {
+    let mut store = StoreBox::new(Fridge::new());
+    store.edit(&format!(r#"{{"promotion": "{}"}}"#, "x".repeat(1000)));
+    let mut edit = store.twin.queue.next().unwrap().clone();
+    let room = 4096 - rmp_serde::to_vec(&edit).unwrap().len();
+    for (more, is_accepted) in [(room, true), (room + 1, false)] {
+        edit.changes[0].to = "x".repeat(1000 + more).as_str().into();
+        assert_eq!(edit.check_shape().is_ok(), is_accepted);
+    }
+}
+
+#[test]
+fn a_request_names_a_bounded_number_of_twins() {
+    let is_accepted =
+        |twins| BoxRequest::decode(&BoxRequest::Presence(vec!["a".parse().unwrap(); twins]).encode()).is_ok();
+    assert_eq!([SYNC_TWINS_MAX, SYNC_TWINS_MAX + 1].map(is_accepted), [true, false]);
+}
+
+#[test]
+fn the_list_of_edits_leaves_out_a_long_value_of_the_cluster() {
+    let mut store = StoreBox::new(Fridge::new());
+    store.edit(CHEAP);
+    store.cell.patch("{}", &format!(r#"{{"price": "{}"}}"#, "x".repeat(1000))).unwrap();
+    assert_eq!(store.reconnect(), ["conflict"]);
+    assert_eq!(store.cell.edits[0].changes[0].1, "…".into());
+}
+
+#[test]
+fn a_device_is_told_nothing_while_the_version_stays() {
+    let mut store = StoreBox::new(Fridge::new());
+    let (desired, version) = store.copy.clone();
+    assert_eq!(
+        [version, version + 1].map(|version| store.twin.queue.refresh(|| desired.clone(), version, false)),
+        [false, true]
+    );
 }

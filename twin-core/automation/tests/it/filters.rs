@@ -2,9 +2,11 @@
 
 use twin_automation::DefinitionKind;
 use twin_core::command::{Precondition, TwinCommand};
+use twin_core::ids::IdempotencyKey;
+use twin_core::once::{IdempotentChange, RequestFingerprint};
 use twin_core::refusal::Refusal;
 
-use crate::fridge::Fridge;
+use crate::fridge::{Fridge, json};
 
 const LABEL: &str = r#"{"where": "tags.kind = 'label'", "desired": {"properties": {"price": {"type": "number", "minimum": 0}}, "additionalProperties": false}}"#;
 
@@ -39,6 +41,18 @@ fn a_bad_write_is_refused_with_its_path_and_changes_nothing() {
         "nor is leaving a way around it"
     );
     assert_eq!(twin.desired(), r#"{"price":2}"#);
+}
+
+#[test]
+fn a_write_with_an_idempotency_key_is_filtered_too() {
+    let mut twin = Fridge::new();
+    twin.define(DefinitionKind::Filter, "label", LABEL);
+    let tags = json(r#"{"kind": "label"}"#);
+    let change =
+        TwinCommand::Put { site: None, tags, desired: json(r#"{"price": -1}"#), precondition: Precondition::None };
+    let once =
+        IdempotentChange { key: IdempotencyKey::new("k").unwrap(), fingerprint: RequestFingerprint(1, 0), change };
+    assert_eq!(refused(twin.turn(TwinCommand::Once(Box::new(once))).map(drop)), "/desired/price");
 }
 
 #[test]
@@ -83,4 +97,14 @@ fn a_rule_whose_write_is_refused_raises_an_alarm_and_the_report_still_counts() {
     twin.define(DefinitionKind::Filter, "label", r#"{"desired": {"additionalProperties": false}}"#);
     twin.report(9);
     assert_eq!((twin.desired().as_str(), twin.open_alarms()), ("{}", vec!["rule-failed"]));
+}
+
+#[test]
+fn a_schema_allows_each_listed_type_and_a_text_of_the_greatest_length() {
+    let mut twin = Fridge::new();
+    let filter = r#"{"desired": {"properties": {"name": {"type": ["string", "number"], "maxLength": 3}}}}"#;
+    twin.define(DefinitionKind::Filter, "label", filter);
+    for (value, is_allowed) in [(r#""Thé""#, true), ("7", true), (r#""Thés""#, false), ("true", false)] {
+        assert_eq!(twin.patch("{}", &format!(r#"{{"name": {value}}}"#)).is_ok(), is_allowed, "{value}");
+    }
 }

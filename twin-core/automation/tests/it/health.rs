@@ -1,7 +1,7 @@
 //! Offline devices, unknown values, and information that is no evidence.
 
 use twin_automation::OutageChange::{Escalated, Joined, Left};
-use twin_automation::{AlarmAction, AlarmSelector, DefinitionKind, TwinRequest};
+use twin_automation::{AlarmAction, AlarmSelector, DefinitionKind, Item, ItemContent, TwinRequest};
 use twin_core::alarm::Severity;
 use twin_core::availability::AvailabilityState::{self, Offline, Online, Polled};
 use twin_core::availability::{DeviceAvailability, UnknownValue};
@@ -10,6 +10,7 @@ use twin_core::ids::GatewayId;
 use twin_core::path::Path;
 use twin_core::provenance::{Provenance, ReportOrigin};
 
+use crate::differential::clear;
 use crate::fridge::{Fridge, sender};
 
 const WARM: &str = r#"{"when": "properties.reported.temperature > 8", "for": "PT5M", "alarm": {}}"#;
@@ -198,4 +199,30 @@ fn an_alarm_whose_timer_began_at_an_approximate_time_is_approximate() {
     fridge.report(4);
     fridge.wait(300);
     assert_eq!(fridge.sent(), ["~9300: warm opened late", "10300: warm cleared late"]);
+}
+
+#[test]
+fn an_alarm_that_is_cleared_at_an_approximate_time_is_approximate() {
+    let mut fridge = Fridge::with_rule(WARM);
+    fridge.report(9);
+    fridge.wait(300);
+    fridge.report_with(r#"{"temperature": 4}"#, Provenance { is_approximate: true, ..Provenance::default() });
+    fridge.wait(300);
+    let is_approximate = |item: &Item| matches!(&item.content, ItemContent::Alarm(_, alarm) if alarm.is_approximate);
+    assert_eq!(fridge.items.iter().map(is_approximate).collect::<Vec<_>>(), [false, true]);
+}
+
+#[test]
+fn an_alarm_that_is_cleared_by_hand_while_the_value_is_unknown_opens_again_only_after_for() {
+    let mut fridge = Fridge::with_rule(WARM);
+    fridge.define(DefinitionKind::Rule, "silent", &SILENT.replace("PT100S", "P1D"));
+    fridge.report(9);
+    fridge.wait(300);
+    fridge.report_aged(UNKNOWN, 0);
+    clear(&mut fridge, "warm");
+    fridge.wait(300);
+    fridge.report(9);
+    assert!(fridge.open_alarms().is_empty());
+    fridge.wait(300);
+    assert_eq!(fridge.open_alarms(), ["warm"]);
 }

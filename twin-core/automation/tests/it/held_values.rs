@@ -22,13 +22,13 @@ fn warm_fridge() -> Fridge {
     fridge
 }
 
-fn step(fridge: &mut Fridge, work: FleetChangeAction) -> Vec<FleetChangedProperty> {
+pub(crate) fn step(fridge: &mut Fridge, work: FleetChangeAction) -> Vec<FleetChangedProperty> {
     let step = FleetChangeStep { change: 1, order: None, site: sender().gateway.site, work };
     fridge.turn(TwinCommand::FleetStep(Box::new(step))).unwrap();
     fridge.changed.clone()
 }
 
-fn change(fridge: &mut Fridge, tags: &str, desired: &str) -> FleetChangeAction {
+pub(crate) fn change(fridge: &mut Fridge, tags: &str, desired: &str) -> FleetChangeAction {
     FleetChangeAction::Undo(step(
         fridge,
         FleetChangeAction::Merge { tags: Some(json(tags)), desired: Some(json(desired)) },

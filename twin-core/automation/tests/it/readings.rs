@@ -1,8 +1,11 @@
 //! Series, and the readings of sinks.
 
 use twin_automation::DefinitionKind;
+use twin_core::command::{StateBody, TwinCommand};
+use twin_core::merge::ops_of_patch;
+use twin_core::numbers::Seq;
 
-use crate::fridge::{EPOCH_S, Fridge};
+use crate::fridge::{EPOCH_S, Fridge, json, sender};
 
 const SERIES: &str = r#"{"path": "properties.reported.temperature", "step": "PT5M"}"#;
 
@@ -46,6 +49,17 @@ fn a_sink_gets_each_reported_value_with_its_time() {
     fridge.report_aged(r#"{"temperature": 4}"#, 30);
     fridge.report_aged(r#"{"door": "open"}"#, 0);
     assert_eq!(fridge.sent(), ["7: temperature=4", "70: temperature=4"]);
+}
+
+#[test]
+fn a_sink_gets_unpacked_reports_and_events() {
+    let mut fridge = Fridge::new();
+    fridge.define(DefinitionKind::Sink, "tsdb", r#"{"format": "influx", "readings": ["properties.reported.t"]}"#);
+    let body = StateBody::Report(ops_of_patch(json(r#"{"t": 4}"#)));
+    fridge.turn(TwinCommand::State { sender: sender(), first: Seq::new(1), last: Seq::new(1), body }).unwrap();
+    let event = TwinCommand::UnnumberedEvent { site: sender().gateway.site, name: "e".to_owned(), payload: "x".into() };
+    fridge.turn(event).unwrap();
+    assert_eq!(fridge.sent(), ["0: t=4", "0: event"]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use twin_core::value::Value;
 
 use crate::differential::clear;
 use crate::fridge::{Fridge, json};
+use crate::held_values::{change, step};
 use crate::store_behaviours::{run, store};
 use crate::store_box::StoreBox;
 use crate::store_rules::{is_fan_on, warm};
@@ -110,6 +111,32 @@ fn a_sync_that_a_firing_has_overtaken_changes_no_phase_and_is_repeated() {
     assert!(store.twin.needs_sync());
     store.sync();
     assert!(!store.twin.needs_sync());
+}
+
+#[test]
+fn a_persons_pending_edit_does_not_delay_reconciling() {
+    let mut store = cooling();
+    store.cell = StoreBox::new(Fridge::with_rule(&warm("PT0S"))).cell;
+    store.pull();
+    store.edit(r#"{"price": 1.49}"#);
+    store.sync();
+    store.wait(0);
+    assert_eq!(store.twin.queue.pending(), 2, "the rule starts again");
+}
+
+#[test]
+fn an_earlier_node_is_told_of_flapping_only_once() {
+    let mut store = StoreBox::new(Fridge::with_rule(&warm("PT0S")));
+    for temperature in [9, 4].repeat(8) {
+        store.hear(temperature);
+        store.reconnect();
+    }
+    assert!(store.cell.open_alarms().contains(&"rule-flapping"));
+    store.twin.begin_sync();
+    let of_earlier_node = Assignment { alarms: None, flapping: Vec::new(), ..store.assignment() };
+    store.twin.assign(&store.site, Some(of_earlier_node));
+    store.wait(0);
+    assert_eq!(store.twin.queue.pending(), 0);
 }
 
 #[test]
@@ -224,9 +251,8 @@ fn no_rule_ends_on_a_value_from_before_a_restart() {
     assert!(!is_fan_on(&mut store));
 }
 
-#[test]
-fn an_agenda_that_an_earlier_release_has_rewritten_keeps_the_active_rule() {
-    let mut store = cooling();
+/// Stores the agenda as an earlier release does, which knows no state of a store rule.
+fn rewrite_agenda(store: &mut StoreBox) {
     let mut agenda: Value = rmp_serde::from_slice(&store.cell.agenda).unwrap();
     let Value::Array(fields) = &mut agenda else { panic!("an agenda is a record") };
     let Value::Array(states) = &mut fields[2] else { panic!("the third field has the rules") };
@@ -235,7 +261,21 @@ fn an_agenda_that_an_earlier_release_has_rewritten_keeps_the_active_rule() {
     assert!(matches!(&state[2], Value::Array(phase) if phase[0] == Value::Bool(false)), "that release sees no phase");
     assert_eq!(state[4], Value::Null, "and no held value");
     store.cell.agenda = rmp_serde::to_vec(&agenda).unwrap();
+}
 
+#[test]
+fn a_revert_gives_a_property_back_to_a_rule_whose_state_an_earlier_release_has_dropped() {
+    let mut store = cooling();
+    let revert = change(&mut store.cell, "{}", r#"{"fan": "eco"}"#);
+    rewrite_agenda(&mut store);
+    step(&mut store.cell, revert);
+    assert!(store.cell.desired().contains(r#""fan":true"#));
+}
+
+#[test]
+fn an_agenda_that_an_earlier_release_has_rewritten_keeps_the_active_rule() {
+    let mut store = cooling();
+    rewrite_agenda(&mut store);
     store.cell.report(9);
     assert_eq!(store.cell.open_alarms(), ["warm"]);
     store.cell.undefine(DefinitionKind::Rule, "warm");

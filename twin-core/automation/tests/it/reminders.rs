@@ -19,6 +19,15 @@ fn a_reminder_fires_once_and_never_early() {
 }
 
 #[test]
+fn a_reminder_that_is_due_before_an_older_one_fires_on_time() {
+    let mut fridge = Fridge::new();
+    remind(&mut fridge, "defrost", r#"{"in": "PT15M"}"#).unwrap();
+    remind(&mut fridge, "door", r#"{"in": "PT10S"}"#).unwrap();
+    fridge.wait(5000);
+    assert_eq!(fridge.sent(), ["10: door missed 0", "900: defrost missed 0"]);
+}
+
+#[test]
 fn missed_periods_fire_once_and_keep_the_rhythm() {
     let mut fridge = Fridge::new();
     remind(&mut fridge, "defrost", r#"{"in": "PT10S", "every": "PT100S"}"#).unwrap();

@@ -210,6 +210,28 @@ fn a_device_opens_repeats_and_clears_its_alarm_and_a_duplicate_changes_nothing()
 }
 
 #[test]
+fn a_devices_alarm_from_before_automation_is_listed_once_and_not_sent() {
+    let mut earlier = Fridge::new();
+    let alarm = Alarm {
+        name: "door".to_owned(),
+        severity: Severity::Major,
+        raised_at: WallTime::new(0),
+        payload: json("null"),
+    };
+    let (seq, alarm) = (Seq::new(1), Some(Box::new(alarm)));
+    earlier
+        .turn(TwinCommand::Alarm { sender: sender(), first: seq, last: seq, alarm, provenance: <_>::default() })
+        .unwrap();
+    let mut fridge = Fridge::new();
+    fridge.twin = earlier.twin;
+    for _ in 0..2 {
+        fridge.ask(TwinRequest::Sweep).unwrap();
+    }
+    assert_eq!(fridge.open_alarms(), ["door"]);
+    assert!(fridge.items.is_empty());
+}
+
+#[test]
 fn all_of_the_most_rules_start_although_a_turn_is_bounded() {
     let mut fridge = Fridge::new();
     for number in 0..twin_automation::limits::RULES_MAX {

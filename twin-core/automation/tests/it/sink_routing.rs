@@ -1,6 +1,9 @@
 //! A sink that was told of an alarm is told of its end.
 
-use twin_automation::{Alarm, AlarmAction, AlarmSelector, AlarmSource, DefinitionKind, Item, ItemContent, TwinRequest};
+use twin_automation::{
+    Alarm, AlarmAction, AlarmSelector, AlarmSource, DefinitionKind, Definitions, Item, ItemContent, TwinFields,
+    TwinRequest,
+};
 use twin_core::alarm::Severity;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::numbers::WallTime;
@@ -63,6 +66,18 @@ fn a_sink_that_learns_of_an_alarm_late_is_told_its_end() {
     retag(&mut fridge);
     fridge.report(4);
     assert_eq!(fridge.sent(), ["0: warm acknowledged", "0: warm cleared"]);
+}
+
+#[test]
+fn a_sites_own_alarms_go_to_every_sink_that_its_id_does_not_rule_out() {
+    for (condition, is_selected) in [("site = 'store-17'", true), ("site = 'hq'", false), ("tags.kind = 'oven'", true)]
+    {
+        let mut fridge = Fridge::new();
+        let sink = format!(r#"{{"format": "webhook", "where": "{condition}"}}"#);
+        let number = fridge.define(DefinitionKind::Sink, "all", &sink);
+        let definitions = Definitions::compile(&fridge.set).unwrap();
+        assert_eq!(definitions.sink(number).unwrap().selects(TwinFields::Site("store-17")), is_selected, "{condition}");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use twin_automation::limits::{DESIRED_WRITES_MAX, MAILBOX_BYTES_MAX, PEOPLES_EDITS_MAX, QUEUED_EFFECTS_MAX};
 use twin_automation::store::{StartedTurn, SubmittedEdit, TurnEnd};
 use twin_automation::{BehaviourCause, CauseKind, DefinitionKind, DefinitionSet, SiteTime, TwinRequest, TwinResponse};
+use twin_core::alarm::Severity;
 use twin_core::value::Value;
 
 use crate::fridge::{Fridge, json, name, sender};
@@ -129,4 +130,38 @@ fn a_store_behaviour_takes_no_messages() {
     {
         assert!(DefinitionSet::first().put_behaviour(&name("f"), json(&definition(members))).is_err(), "{members}");
     }
+}
+
+#[test]
+fn a_turn_is_stale_once_the_state_or_the_behaviour_has_changed() {
+    let mut store = store();
+    let stale = begin(&store);
+    assert_eq!(run(&mut store, r#"{"state": 1}"#), TurnEnd::StateChanged);
+    assert_eq!(end(&mut store, &stale, SEND), TurnEnd::Stale);
+    let stale = begin(&store);
+    store.cell.define(DefinitionKind::Behaviour, "f", &definition(r#""run": "store", "on": ["event"]"#));
+    store.sync();
+    assert_eq!(end(&mut store, &stale, SEND), TurnEnd::Stale);
+}
+
+#[test]
+fn a_box_keeps_the_details_of_open_alarms_only() {
+    let mut store = store();
+    for name in ["cleared", "open"] {
+        run(&mut store, &format!(r#"{{"alarm": {{"name": "{name}", "details": "{name} details"}}}}"#));
+    }
+    run(&mut store, r#"{"clear": "cleared", "alarm": {"name": "latest"}}"#);
+    store.reconnect();
+    let disk = String::from_utf8_lossy(&store.disk);
+    assert_eq!([disk.contains("cleared details"), disk.contains("open details")], [false, true]);
+}
+
+#[test]
+fn an_assignment_lists_the_behaviours_alarms_and_no_others() {
+    let mut store = store();
+    store.cell.define(DefinitionKind::Rule, "rule", r#"{"when": "properties.reported.temperature > 8", "alarm": {}}"#);
+    store.cell.report(9);
+    run(&mut store, r#"{"alarm": {"name": "own", "severity": "major"}}"#);
+    store.reconnect();
+    assert_eq!(store.assignment().alarms, Some(vec![("own".to_owned(), Some(Severity::Major))]));
 }

@@ -84,10 +84,13 @@ fn a_start_under_a_former_revision_writes_the_values_of_the_current_one() {
 #[test]
 fn a_rule_keeps_running_through_a_long_outage() {
     let mut store = StoreBox::new(Fridge::with_rule(&warm("PT0S")));
+    let mut maybe_sent = None;
     for cycle in 0..=2 * QUEUED_EDITS_MAX {
         store.wait(600);
         store.hear(if cycle % 2 == 0 { 9 } else { 4 });
         assert_eq!(is_fan_on(&mut store), cycle % 2 == 0);
+        let oldest = store.twin.queue.next().unwrap().id;
+        assert_eq!(*maybe_sent.get_or_insert(oldest), oldest, "the edit that may have been sent stays");
     }
     let outcomes = store.reconnect();
     assert!(outcomes.len() <= QUEUED_EDITS_MAX && outcomes.iter().all(|outcome| outcome == "accepted"), "{outcomes:?}");
@@ -115,4 +118,30 @@ fn a_store_rule_can_use_neither_tags_nor_silence() {
         let refusal = DefinitionSet::first().put(DefinitionKind::Rule, name("r"), json(rule), None).unwrap_err();
         assert!(refusal.to_string().contains("/run"), "{refusal}");
     }
+}
+
+#[test]
+fn a_box_forgets_the_definitions_that_no_twin_has() {
+    let mut store = StoreBox::new(Fridge::with_rule(&warm("PT0S")));
+    assert!(!store.site.retain_definitions(|_| true));
+    assert!(store.site.retain_definitions(|_| false));
+    assert!(store.site.known().is_empty());
+}
+
+#[test]
+fn a_store_rule_that_ends_during_a_backlog_leaves_nothing_to_a_rule_that_has_not_written() {
+    let mut store = StoreBox::new(Fridge::with_rule(&warm("PT0S")));
+    store.cell.define(
+        DefinitionKind::Rule,
+        "door",
+        r#"{"when": "properties.reported.open = true", "desired": {"fan": 1}}"#,
+    );
+    store.hear(9);
+    store.reconnect();
+    store.cell.report_aged(r#"{"open": true}"#, 3600);
+    store.hear(4);
+    store.reconnect();
+    store.cell.report_aged(r#"{"open": false}"#, 3000);
+    store.cell.wait(60);
+    assert!(store.cell.desired().contains(r#""fan":false"#));
 }
