@@ -1,5 +1,8 @@
 //! The role, type and number format of columns.
 
+use twin_core::json::parse;
+use twin_price_list::{ColumnType, HeldValues, ListOptions, PriceList};
+
 use crate::reading::read;
 
 #[test]
@@ -185,4 +188,19 @@ fn the_read_only_fields_of_a_downloaded_device_list_are_ignored() {
     let list =
         "deviceId,site,properties.desired.x,connectionState,lastActivityTime\na,s1,2,Connected,2026-12-24T06:00:00Z";
     assert_eq!(read(list, "{}", ""), r#"a {"x":2}"#);
+}
+
+#[test]
+fn a_new_column_of_nothing_but_numbered_sites_is_held() {
+    assert_eq!(read("id,x\na,7\nb,7", "{}", ""), "held: site-column 2 x");
+    assert_eq!(read("id,x\na,7\nb,8", "{}", ""), r#"a {"x":7}; b {"x":8}"#);
+}
+
+#[test]
+fn a_column_whose_rows_select_no_twin_has_the_twins_type() {
+    let list = PriceList::read(b"id,sale\na,true", &ListOptions::default()).unwrap();
+    let mut held = HeldValues::default();
+    held.add(&list.fields()[0], "twin", &parse(br#"{"sale": false}"#, "held").unwrap(), None);
+    let readings = list.column_readings(&[held], &[false], &|_| false).unwrap();
+    assert_eq!(readings[1].value_type, Some((ColumnType::Boolean, "twins")));
 }

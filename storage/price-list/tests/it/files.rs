@@ -1,6 +1,7 @@
 //! The syntax and encoding of CSV files.
 
 use twin_price_list::limits::COLUMNS_MAX;
+use twin_price_list::{ListOptions, PriceList};
 
 use crate::reading::read;
 
@@ -31,6 +32,13 @@ fn broken_syntax_holds_the_list() {
     ] {
         assert_eq!(read(list, "{}", ""), format!("held: {expected}"), "{list:?}");
     }
+}
+
+#[test]
+fn faults_are_counted_and_a_key_is_described_by_its_columns() {
+    let list = PriceList::read(b"tags.sku,site,price\n4711,lyon,1\n,lyon,2\n,nice,3", &ListOptions::default()).unwrap();
+    assert_eq!(list.faults().count(), 2);
+    assert_eq!(list.describe_key(0), "site lyon, tags.sku 4711");
 }
 
 #[test]

@@ -102,6 +102,7 @@ fn a_format_that_shows_another_value_is_refused_until_the_type_is_given() {
 fn literal_text_is_read_with_the_value() {
     for (cell, format, shown) in [
         ("42", r#""L-"0000"#, "L-0042"),
+        ("0", "0.00", "0.00"),
         ("1234", r"000\ 000", "001234"),
         ("1.5", r#"0.00" kg""#, "1.50 kg"),
         ("20", r#"0"%""#, "20%"),

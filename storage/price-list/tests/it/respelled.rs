@@ -36,6 +36,12 @@ fn dates_whose_column_proves_their_order_become_iso_dates() {
 }
 
 #[test]
+fn a_century_is_a_leap_year_only_every_400_years() {
+    assert_eq!(column(&["29.02.2000"], ISO, ""), r#""2000-02-29""#);
+    assert_eq!(column(&["29.02.2100"], ISO, ""), "held: date-format 2 x");
+}
+
+#[test]
 fn other_respelled_dates_hold_the_list() {
     for cells in [
         &["05.01.2027"][..],

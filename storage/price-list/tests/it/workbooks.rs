@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 use std::io::{Cursor, Write};
 
 use twin_price_list::limits::METADATA_BYTES_MAX;
+use twin_price_list::{ListOptions, UnpackedFile};
+use twin_table_file::limits::HEAD_ROWS_MAX;
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
@@ -148,6 +150,20 @@ fn the_sheet_is_the_only_one_with_a_header_or_the_one_that_is_named() {
     assert_eq!(read(&both, "{}", ""), "held: which-sheet 0");
     assert_eq!(read(&both, "{}", "sheet New"), r#"a {"price":2}"#);
     assert_eq!(read(&both, "{}", "sheet Newer"), "held: which-sheet 0");
+}
+
+#[test]
+fn the_header_is_looked_for_in_the_first_rows_only() {
+    let below =
+        |titles| read(workbook(&[("One", &("'Title\n".repeat(titles) + "'id;'price\n'a;1"))], STYLES), "{}", "");
+    assert_eq!([HEAD_ROWS_MAX - 1, HEAD_ROWS_MAX].map(below), [r#"a {"price":1}"#, "held: no-header 0"]);
+}
+
+#[tokio::test]
+async fn only_a_workbook_needs_a_child_process() {
+    let unpack = async |file| UnpackedFile::unpack(file, &ListOptions::default(), "/no/such/program".as_ref()).await;
+    assert!(unpack(b"id,price\na,1".to_vec()).await.is_ok());
+    assert!(unpack(workbook(&[("One", "'id;'price\n'a;1")], STYLES)).await.is_err());
 }
 
 #[test]
