@@ -5,14 +5,14 @@ use twin_automation::limits::{
     DESIRED_WRITES_MAX, MAILBOX_BYTES_MAX, MAILBOX_MERGE_BYTES, OUTPUT_BYTES_MAX, REMINDERS_MAX, STATE_BYTES_MAX,
 };
 use twin_automation::{
-    BehaviourCause, BehaviourOutput, BehaviourView, CauseKind, DefinitionKind, DefinitionSet, Message, MessageOrigin,
-    TwinRequest, TwinResponse,
+    Activation, Agenda, BehaviourCause, BehaviourOutput, BehaviourView, CauseKind, DefinitionKind, DefinitionSet,
+    Definitions, Message, MessageOrigin, TwinRequest, TwinResponse,
 };
 use twin_core::command::TwinCommand;
 use twin_core::ids::IdempotencyKey;
 use twin_core::json::to_compact;
 use twin_core::limits::IDEMPOTENCY_KEYS_MAX;
-use twin_core::numbers::Incarnation;
+use twin_core::numbers::{Incarnation, WallTime};
 use twin_core::once::RequestFingerprint;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
@@ -187,6 +187,15 @@ fn only_listed_sites_reach_a_behaviour() {
 }
 
 #[test]
+fn a_trials_message_has_the_sender_that_it_names() {
+    let fridge = fridge();
+    let definitions = Definitions::compile(&fridge.set).unwrap();
+    let mut snapshot = Activation::new(&definitions, &fridge.twin, &Agenda::default()).unwrap().snapshot;
+    let cause = snapshot.prepare_trial(&json(r#"{"message": {"name": "m", "from": "door"}}"#)).unwrap();
+    assert!(member(&snapshot.input(&cause, WallTime::new(0)), "message").contains(r#""from":"door""#));
+}
+
+#[test]
 fn a_message_with_a_key_is_taken_once_and_a_refused_one_does_not_use_its_key() {
     let send = |fridge: &mut Fridge, key: usize, content: u64| {
         let key = IdempotencyKey::new(&format!("k{key}")).unwrap();
@@ -216,6 +225,8 @@ fn outputs_and_chains_of_messages_are_bounded() {
     let sent = parse(two, 7, 256).unwrap().send;
     assert_eq!((sent[1].hops, sent[1].descendants), (8, 127));
     assert!(parse(two, 8, 256).is_err() && parse(two, 1, 1).is_err());
+    let returned = Message { descendants: 1, ..message("hq") }.returned().unwrap().1.cause;
+    assert!(matches!(returned, BehaviourCause::Undeliverable(message) if message.descendants == 0));
     assert!(Message { descendants: 0, ..message("hq") }.returned().is_none());
 
     let large = format!(r#"{{"state": "{}"}}"#, "x".repeat(STATE_BYTES_MAX));

@@ -82,6 +82,7 @@ fn a_series_keeps_its_number_unless_its_path_or_step_changes() {
         set.put(Series, name("s"), json(&format!("{{{members}}}")), None).unwrap();
         let definitions = Definitions::compile(&set).unwrap();
         assert!(definitions.has_monitoring());
+        assert_eq!((definitions.revision, definitions.sweep_revision), (set.revision, set.revision));
         definitions.series_numbers().collect::<Vec<_>>()
     };
     let first = put(r#""path": "properties.reported.t""#);

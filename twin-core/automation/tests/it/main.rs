@@ -1,5 +1,6 @@
 //! Stories of one twin with rules, filters, series and reminders, on an injected clock.
 
+mod alarm_contents;
 mod backlog;
 mod behaviours;
 mod definitions;

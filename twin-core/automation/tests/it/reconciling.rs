@@ -114,6 +114,16 @@ fn a_sync_that_a_firing_has_overtaken_changes_no_phase_and_is_repeated() {
 }
 
 #[test]
+fn a_sync_that_a_firing_has_overtaken_still_brings_an_edited_rule() {
+    let mut store = StoreBox::new(Fridge::with_rule(&warm("PT0S")));
+    store.hear(9);
+    store.cell.define(DefinitionKind::Rule, "warm", &warm("PT0S").replace("> 8", "> 10"));
+    store.sync();
+    store.wait(0);
+    assert!(!is_fan_on(&mut store));
+}
+
+#[test]
 fn a_persons_pending_edit_does_not_delay_reconciling() {
     let mut store = cooling();
     store.cell = StoreBox::new(Fridge::with_rule(&warm("PT0S"))).cell;
