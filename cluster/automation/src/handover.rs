@@ -29,7 +29,13 @@ impl Automation {
         while is_due() && hand_over_alarms(&leader, site).await.is_err() {
             pause(RETRY_PAUSE).await;
         }
-        while is_due() && hand_over_mail(&leader, site).await.is_err() {
+        let mut has_warned = false;
+        while is_due()
+            && let Err(refusal) = hand_over_mail(&leader, site).await
+        {
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(%site, %refusal, "the site's deletion waits until its messages to other sites are delivered; retrying");
+            }
             pause(RETRY_PAUSE).await;
         }
     }

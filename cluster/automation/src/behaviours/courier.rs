@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use twin_automation::{Message, TwinResponse};
 use twin_cluster::FIRST_CELL;
+use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
@@ -124,13 +125,18 @@ async fn hand_over_page(leader: &Leader, row_type: &'static RowType, site: &Site
     };
     let by_site: Vec<_> = stored.chunk_by(|one, other| one.to_site() == other.to_site()).map(send_all).collect();
     let receipts = join_all(by_site).await.concat();
+    let waiting = stored.iter().zip(&receipts).find(|(_, receipt)| **receipt == Receipt::Retry);
+    let refusal = waiting.and_then(|(mail, _)| mail.to_site()).map(|to_site| Refusal::Unavailable {
+        message: format!("site {to_site} is unreachable or moving, or its mailbox is full"),
+        retry_after_ms: RETRY_UNAVAILABLE_MS,
+    });
     let remove = |batch: &mut Batch<'_>| {
         for (mail, _) in stored.into_iter().zip(&receipts).filter(|(_, receipt)| **receipt != Receipt::Retry) {
             batch.remove_mail((row_type, site), (mail.key, mail.bytes), None);
         }
     };
     leader.runtime.write(remove).await?;
-    if receipts.contains(&Receipt::Retry) { Err(owner_changed()) } else { Ok(true) }
+    refusal.map_or(Ok(true), Err)
 }
 
 impl Automation {
