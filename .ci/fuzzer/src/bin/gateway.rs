@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-#[path = "../../../../transports/gateway/fuzz/mod.rs"]
+#[path = "../../../../transports/box/gateway/fuzz/mod.rs"]
 mod fuzz;
 
 static TARGET: LazyLock<fuzz::Body> = LazyLock::new(|| fuzzer::chosen(&fuzz::TARGETS));

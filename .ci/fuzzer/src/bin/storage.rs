@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-#[path = "../../../../storage/fuzz/mod.rs"]
+#[path = "../../../../storage/storage/fuzz/mod.rs"]
 mod fuzz;
 
 static TARGET: LazyLock<fuzz::Body> = LazyLock::new(|| fuzzer::chosen(&fuzz::TARGETS));

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-#[path = "../../../../transports/fuzz/mod.rs"]
+#[path = "../../../../transports/transports/fuzz/mod.rs"]
 mod fuzz;
 
 static TARGET: LazyLock<fuzz::Body> = LazyLock::new(|| fuzzer::chosen(&fuzz::TARGETS));

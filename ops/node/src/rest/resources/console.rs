@@ -1,4 +1,4 @@
-//! The console, a page for people: files of `ops/node/console`, which are in the program and served without their type annotations.
+//! The console, a page for people: files of `ops/console`, which are in the program and served without their type annotations.
 //!
 //! **Invariant:** the page holds an admin token, so it runs this node's own scripts only, loads nothing from elsewhere, and stands in no other
 //! site's frame.
@@ -24,7 +24,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 macro_rules! files {
     ($($name:literal: $media_type:expr;)*) => {
-        [$(($name, $media_type, include_str!(concat!("../../../console/", $name))),)*]
+        [$(($name, $media_type, include_str!(concat!("../../../../console/", $name))),)*]
     };
 }
 

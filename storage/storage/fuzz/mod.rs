@@ -122,7 +122,7 @@ fn journal_summed(bytes: &[u8]) {
     recover(&content);
 }
 
-/// Sums a frame as `storage/src/log/journal/frame.rs` lays it out, if there is one.
+/// Sums a frame as `storage/storage/src/log/journal/frame.rs` lays it out, if there is one.
 fn sum(frame: &mut [u8]) {
     let number = |frame: &[u8], at: usize| u32::from_be_bytes(std::array::from_fn(|byte| frame[at + byte])) as usize;
     if frame.len() < 48 || !frame.starts_with(b"TMjf") {

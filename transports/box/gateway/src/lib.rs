@@ -103,5 +103,5 @@ pub use twin_transports::frames::health::HealthError;
 
 /// Compiles the examples in the manual as doctests.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/gateway-sdk.md")]
+#[doc = include_str!("../../../../docs/gateway-sdk.md")]
 struct Manual;

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-#[path = "../../../../twin-core/fuzz/mod.rs"]
+#[path = "../../../../twin-core/core/fuzz/mod.rs"]
 mod fuzz;
 
 static TARGET: LazyLock<fuzz::Body> = LazyLock::new(|| fuzzer::chosen(&fuzz::TARGETS));
