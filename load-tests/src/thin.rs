@@ -15,7 +15,7 @@ use twin_transports::endpoint::client_endpoint;
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::limits::HEARTBEAT_INTERVAL;
 
-use crate::hand_session::{GatewayBootIdentity, RawGatewaySession};
+use crate::raw_session::{GatewayBootIdentity, RawGatewaySession};
 use crate::rest::NodeRestClient;
 
 /// Connections of one socket.

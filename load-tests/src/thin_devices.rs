@@ -19,7 +19,7 @@ use twin_transports::frames::batch::{BatchAck, StateBatch, StateMessage, WireBod
 use twin_transports::frames::device::{Attach, AttachItem, Desired, DesiredReceived};
 use twin_transports::limits::{ATTACH_ITEMS_MAX, BATCH_MESSAGES_MAX, BATCHES_IN_FLIGHT_MAX};
 
-use crate::hand_session::RawGatewaySession;
+use crate::raw_session::RawGatewaySession;
 use crate::thin::ThinGatewaySession;
 
 /// The only stay of a device.

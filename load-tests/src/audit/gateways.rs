@@ -9,8 +9,8 @@ use anyhow::{Context as _, bail};
 use rustix::process::Signal;
 
 use crate::audit::gateway_process::{GatewayProcess, GatewayProcessConfig};
+use crate::audit::network_paths::GatewayNodeLinks;
 use crate::audit::verdict::AuditVerdict;
-use crate::audit::ways::GatewayNodeLinks;
 use crate::cluster::NodeFault;
 use crate::rest::{AuditedTwinFields, NodeRestClient};
 

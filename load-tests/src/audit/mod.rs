@@ -18,19 +18,19 @@ mod counts;
 mod gateway_process;
 mod gateways;
 mod journal;
+mod network_paths;
 mod progress;
 mod run;
 pub(crate) mod store;
 pub(crate) mod uplink;
 mod verdict;
 mod watch;
-mod ways;
 pub(crate) mod worker;
 
 pub(crate) use gateway_process::GatewayProcessConfig;
+pub(crate) use network_paths::{BlackholePorts, ELSEWHERE, GatewayNodeLinks};
 pub(crate) use progress::progress_bar;
 pub(crate) use run::run;
-pub(crate) use ways::{BlackholePorts, ELSEWHERE, GatewayNodeLinks};
 
 /// The site of the audit.
 const SITE: &str = "audit";

@@ -1,6 +1,6 @@
 //! Thousands of gateways that come back at once when they have lost their node.
 //!
-//! They have sessions and nothing else ([`crate::hand_session`]), so that the nodes get the machine. Each asks the nodes as the SDK does: one a moment
+//! They have sessions and nothing else ([`crate::raw_session`]), so that the nodes get the machine. Each asks the nodes as the SDK does: one a moment
 //! after the other, and those that give no session again and again.
 
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ use twin_transports::limits::HEARTBEAT_INTERVAL;
 
 use crate::bench::BenchmarkContext;
 use crate::cluster::{AGREE_TIMEOUT, ClusterNodes};
-use crate::hand_session::{GatewayBootIdentity, RawGatewaySession};
+use crate::raw_session::{GatewayBootIdentity, RawGatewaySession};
 use crate::thin::{PER_ENDPOINT, register};
 
 /// Gateways of a store.

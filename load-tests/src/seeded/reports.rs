@@ -23,9 +23,9 @@ use twin_transports::frames::batch::{BatchAck, StateBatch, StateMessage, WireBod
 use super::seed::{STAY, SeededTwins, run_of};
 use super::{SEEDERS, seeded_id};
 use crate::document::{PREPARED, ReportDocuments};
-use crate::hand_session::RawGatewaySession;
 use crate::measure::ClosedLoopClient;
 use crate::node_process::NodeSpec;
+use crate::raw_session::RawGatewaySession;
 
 /// How long a report that is refused for want of room is sent again.
 const PATIENCE: Duration = Duration::from_secs(60);

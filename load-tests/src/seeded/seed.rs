@@ -14,8 +14,8 @@ use super::copy::{RawRowTable, TemplateTwinRows, TwinIdTemplate, copy};
 use super::reports::{ReportBodies, report};
 use super::{SeededPermutation, seeded_id};
 use crate::document::ReportDocuments;
-use crate::hand_session::{GatewayBootIdentity, RawGatewaySession};
 use crate::node_process::NodeSpec;
+use crate::raw_session::{GatewayBootIdentity, RawGatewaySession};
 
 /// Gateways that seed: twin `n` belongs to that of number `n % SEEDERS`. As many as make the load elsewhere.
 pub(crate) const SEEDERS: u64 = 10;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 
 use super::clients::LegitimateClients;
-use super::watched::SiegeResourceMonitor;
+use super::usage::SiegeResourceMonitor;
 use super::{PATIENCE, SiegeSize};
 
 /// A stranger that was cut comes again after this: all 10,000 of them together a thousand times a second.

@@ -11,7 +11,7 @@ use twin_transports::tls::SERVER_NAME;
 use super::clients::{LegitimateClients, report_once};
 use super::handshakes::tell_refused;
 use super::node::BesiegedNode;
-use super::watched::SiegeResourceMonitor;
+use super::usage::SiegeResourceMonitor;
 use super::{HOSTILE, PATIENCE, SiegeSize};
 use crate::bench::BenchmarkContext;
 use crate::output::{FigureTarget, MeasuredFigure};

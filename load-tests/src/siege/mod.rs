@@ -7,7 +7,7 @@
 //! - [`first_packets`]: what begins such connections, from addresses where nobody answers.
 //! - [`mqtt`]: clients that come to the devices' listener and do not sign in, and a host that connects there without end.
 //!
-//! [`node`] is what they besiege, [`clients`] are those with credentials, [`watched`] looks at what the node takes.
+//! [`node`] is what they besiege, [`clients`] are those with credentials, [`usage`] looks at what the node takes.
 //!
 //! **Invariant:** a siege ends when its attackers were all there and both clients had answers since, however long that takes. So what the
 //! node keeps, refuses and answers is the same on a slow machine. Cores and answer times are not: they are figures with a target.
@@ -22,7 +22,7 @@ mod one_host;
 mod rest;
 mod run;
 mod tls;
-mod watched;
+mod usage;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

@@ -11,7 +11,7 @@ use super::clients::LegitimateClients;
 use super::crowd::{AttackerConnectCounter, besieged_by};
 use super::node::BesiegedNode;
 use super::one_host::besieged_by_one_host;
-use super::watched::SiegeResourceMonitor;
+use super::usage::SiegeResourceMonitor;
 use super::{HOSTILE, SiegeSize};
 use crate::bench::BenchmarkContext;
 use crate::measure::procfs::open_files;

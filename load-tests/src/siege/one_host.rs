@@ -10,7 +10,7 @@ use anyhow::ensure;
 use socket2::{Domain, Socket, Type};
 
 use super::clients::LegitimateClients;
-use super::watched::{SiegeResourceMonitor, SiegeResourceUse};
+use super::usage::{SiegeResourceMonitor, SiegeResourceUse};
 use super::{HOSTILE, PATIENCE, SiegeSize};
 
 /// Interval at which the node is sampled.

@@ -10,7 +10,7 @@ use super::SiegeSize;
 use super::clients::LegitimateClients;
 use super::crowd::{AttackerConnectCounter, besieged_by};
 use super::node::BesiegedNode;
-use super::watched::SiegeResourceMonitor;
+use super::usage::SiegeResourceMonitor;
 use crate::bench::BenchmarkContext;
 use crate::output::{FigureTarget, MeasuredFigure};
 

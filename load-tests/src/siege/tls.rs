@@ -11,7 +11,7 @@ use super::crowd::{AttackerConnectCounter, besieged_by};
 use super::node::{BesiegedNode, RestEndpoint};
 use super::one_host::besieged_by_one_host;
 use super::rest::{kept, tell};
-use super::watched::SiegeResourceMonitor;
+use super::usage::SiegeResourceMonitor;
 use crate::bench::BenchmarkContext;
 
 /// Plays an unauthenticated client on a connection, until the node closes it.

@@ -7,7 +7,7 @@ use http::Method;
 use rand::RngExt as _;
 use tokio::task::JoinSet;
 
-use super::scene::{SoakContext, SoakCounters};
+use super::shared_state::{SoakContext, SoakCounters};
 use crate::ndjson::batch;
 
 /// Items of a batch, and how often there is one.

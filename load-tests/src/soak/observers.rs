@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use super::scene::{SoakContext, SoakCounters, between_ms};
+use super::shared_state::{SoakContext, SoakCounters, between_ms};
 use crate::stage::SITE;
 
 /// Observers at a time.

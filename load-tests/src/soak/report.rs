@@ -5,9 +5,9 @@ use std::sync::atomic::AtomicU64;
 use anyhow::Context as _;
 use serde::Serialize;
 
+use super::phase::SoakPeriod;
 use super::samples::{ResourceSamples, SampledQuantity};
-use super::scene::SoakCounters;
-use super::spell::SoakPeriod;
+use super::shared_state::SoakCounters;
 use super::trend::CurveTrend;
 use crate::bench::BenchmarkContext;
 use crate::cli::SoakArgs;

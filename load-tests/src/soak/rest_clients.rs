@@ -11,7 +11,7 @@ use rand::RngExt as _;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::scene::{SoakContext, SoakCounters, between_ms};
+use super::shared_state::{SoakContext, SoakCounters, between_ms};
 use crate::rest::NodeRestClient;
 use crate::stage::SITE;
 

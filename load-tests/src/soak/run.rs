@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 
+use super::phase::SoakPeriod;
 use super::report;
-use super::scene::SoakCounters;
-use super::spell::SoakPeriod;
+use super::shared_state::SoakCounters;
 use crate::bench::BenchmarkContext;
 use crate::cli::SoakArgs;
 use crate::document::ReportDocuments;

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, NotAcked, Options, Report};
 
-use super::scene::{SoakContext, SoakCounters, between_ms};
+use super::shared_state::{SoakContext, SoakCounters, between_ms};
 use crate::plan::BATCH;
 use crate::stage::SITE;
 

@@ -6,7 +6,7 @@ mod behaviour_audit;
 mod cluster;
 mod content;
 mod figures;
-mod manners;
+mod interruptions;
 mod mqtt;
 mod mqtt_audit;
 mod siege;

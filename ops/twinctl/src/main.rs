@@ -6,7 +6,7 @@ mod cli;
 mod client;
 mod commands;
 mod failure;
-mod given;
+mod input;
 mod limits;
 mod output;
 mod pretty;

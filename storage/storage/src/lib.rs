@@ -38,10 +38,10 @@ mod sharing;
 mod space;
 mod state;
 mod stats;
-mod steady;
 mod stopwatch;
 mod storage;
 mod unsummed;
+mod write_through;
 
 pub use budgets::{Backpressure, StorageBudgets};
 pub use cluster_feature::ClusterFeature;

@@ -18,9 +18,9 @@ use crate::open_error::OpenError;
 use crate::pace::CheckpointPacer;
 use crate::seal::{self, SealOptions};
 use crate::space::{DiskSpace, FileSpace};
-use crate::steady::PacedFile;
 use crate::stopwatch::Stopwatch;
 use crate::unsummed::give_sums;
+use crate::write_through::PacedFile;
 
 /// Format of both redb files. Raised with any change of a key or record that an older release cannot read.
 ///

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use crate::limits::READ_BYTES;
-use crate::western::decode_western;
+use crate::windows_1252::decode_western;
 
 /// The encoding of a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

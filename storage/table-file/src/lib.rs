@@ -4,21 +4,21 @@
 //! [`TableRows`] reads the rows forwards and [`ReverseRowReader`] backwards, both in bounded memory. The caller interprets the cells:
 //! [`DecimalSeparator`] distinguishes `1.250` from `1,250`, and [`cell`] recognizes the placeholders that spreadsheets write instead of values.
 
-mod backwards;
 mod bounded_read;
 pub mod cell;
 mod decimal;
 mod encoding;
 pub mod limits;
+mod reverse;
 mod rows;
 mod start;
 mod text;
-mod western;
+mod windows_1252;
 
-pub use backwards::{ReverseRowReader, RowBlockIndex};
 pub use decimal::{DecimalSeparator, NumberSpelling, is_of_accounts};
 pub use encoding::{decode_text, detect_utf_16, is_utf_8};
+pub use reverse::{ReverseRowReader, RowBlockIndex};
 pub use rows::{RowError, RowPosition, RowProblem, TableRows};
 pub use start::TableStart;
 pub use text::{TableText, TextError};
-pub use western::{UncertainEncoding, decode_western};
+pub use windows_1252::{UncertainEncoding, decode_western};

@@ -5,9 +5,9 @@
 
 mod file;
 mod locks;
-mod patience;
+mod wait;
 
 pub use file::{FreeSpace, SpaceWaitingFile};
-pub use patience::WriteWaitSwitch;
 #[doc(hidden)]
 pub use redb;
+pub use wait::WriteWaitSwitch;

@@ -14,7 +14,7 @@ use twin_core::recovery::short_version;
 use twin_core::value::Value;
 use twin_transports::server::SessionBackend;
 
-use crate::asking::unexpected;
+use crate::commands::unexpected;
 use crate::ended::DisconnectReason;
 use crate::limits::HEARD_AFTER;
 use crate::login::TopicDialect;

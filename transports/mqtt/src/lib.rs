@@ -11,33 +11,34 @@
 //! Unauthenticated connections are limited in number and duration (`unauthenticated.rs`).
 
 mod admission;
-mod asking;
 mod aws;
 mod azure;
+mod commands;
 mod desired;
+mod disconnect;
 mod ended;
 mod frame;
 mod kept_wills;
 mod keys;
-mod leaving;
 pub mod limits;
 mod link;
 mod listening;
 mod login;
 mod options;
 mod packet;
-mod places;
 mod plain;
 mod publish;
 mod quic;
+mod relay;
+mod routing;
 mod sas;
 #[cfg(test)]
 mod scripted;
-mod send_on;
 mod serve;
 mod server;
 mod session;
 mod site;
+mod slots;
 mod text;
 mod tls_failure;
 mod unauthenticated;
@@ -46,7 +47,6 @@ mod updates;
 mod version3;
 mod version5;
 mod websocket;
-mod whose;
 mod will;
 mod wire;
 
@@ -55,8 +55,8 @@ pub use options::{
     BoxedFuture, ClaimedIdentity, ClientSession, ClientSessions, CredentialLookup, DeviceRouting, DeviceWills,
     ForwardingConnection, HttpsPort, MqttIncident, MqttOptions, ServeHttp, SessionKey, TlsClient,
 };
-pub use places::{MqttStats, RejectionReason};
 pub use sas::SasToken;
 pub use server::{ForwardedDeviceHandler, MqttServer};
 pub use site::{GATEWAY_NAME, PRODUCT_KEY};
+pub use slots::{MqttStats, RejectionReason};
 pub use websocket::ReadAhead;

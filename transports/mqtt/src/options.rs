@@ -18,7 +18,7 @@ use twin_transports::link::ByteStream;
 use twin_transports::reset::ResetKey;
 
 use crate::keys::MasterKey;
-use crate::places::MqttStats;
+use crate::slots::MqttStats;
 use crate::websocket::ReadAhead;
 
 /// An incident that does not occur in normal operation.

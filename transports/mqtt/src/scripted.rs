@@ -19,7 +19,7 @@ use twin_transports::server::{
 };
 
 use crate::admission::LoginEvidence;
-use crate::asking::TwinCommandSender;
+use crate::commands::TwinCommandSender;
 use crate::listening::StoredSubscriptions;
 use crate::login::{DeviceLogin, TopicDialect};
 use crate::packet::MqttWill;

@@ -26,10 +26,10 @@ use crate::limits::{
     UNAUTHENTICATED_MAX, WAITING_MAX,
 };
 use crate::options::{BoxedFuture, MqttOptions, TlsClient};
-use crate::places::{ClientSlots, RejectionReason};
 use crate::quic;
 use crate::serve::{MqttServerState, PortProtocols, PreLoginConnection};
 use crate::site::SiteGateways;
+use crate::slots::{ClientSlots, RejectionReason};
 use crate::unauthenticated::PreLoginLimiter;
 
 /// Serves devices that reached another node, which sent them on. Cheap to clone.

@@ -17,7 +17,7 @@ use twin_core::refusal::Refusal;
 use twin_transports::frames::device::{Call, CallOutcome, CallResult};
 use twin_transports::server::SessionBackend;
 
-use crate::asking::TwinCommandSender;
+use crate::commands::TwinCommandSender;
 use crate::desired::UnackedDesiredChange;
 use crate::ended::DisconnectReason;
 use crate::kept_wills::RefusedWills;

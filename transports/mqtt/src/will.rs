@@ -18,7 +18,7 @@ use twin_core::value::Value;
 use twin_core::will::{Will as KeptWill, WillChange, WillMessage};
 use twin_transports::server::SessionBackend;
 
-use crate::asking::TwinCommandSender;
+use crate::commands::TwinCommandSender;
 use crate::ended::{DisconnectReason, REPLACED};
 use crate::kept_wills::{WillOutcome, retry_after};
 use crate::link::DeviceMailbox;

@@ -16,21 +16,21 @@
 //!
 //! That nobody overtakes is the owner's part: it lets nobody take the seat in place while a command waits.
 
-mod ask;
-mod done;
+mod completion;
 mod hook;
 mod owner;
+mod queued_command;
 mod reply;
-mod seat;
+mod state;
 mod transaction;
 mod turns;
 
-pub use ask::QueuedCommand;
-pub use done::CommitCompletion;
+pub use completion::CommitCompletion;
 pub use hook::{HookEffects, HookState, TurnHook};
 pub use owner::{CommitTicket, OwningCell, TwinCommit};
+pub use queued_command::QueuedCommand;
 pub use reply::{AnswerReceiver, ReplyHandle};
-pub use seat::{Grain, GrainGuard};
+pub use state::{Grain, GrainGuard};
 pub use transaction::{TransactionOutcome, TransactionRefusal, TransactionResult, transact};
 pub use turns::{LockedCommands, SEATED_MAX, TurnBatch};
 

@@ -12,8 +12,8 @@ mod overwrite;
 mod packed;
 mod raise;
 mod render;
-mod sound;
 mod stamp;
+mod validity;
 
 pub(crate) use encode::STAMP_KEY;
 pub use node::{SectionTreeNode, SectionTreeObject};

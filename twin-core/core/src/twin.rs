@@ -8,15 +8,15 @@
 mod alarm;
 mod attach;
 mod availability;
-mod both;
 mod calls;
 mod device;
 mod fleet_step;
 mod hooked;
+mod idempotency;
 mod in_site;
-mod life;
-mod once;
+mod incarnation;
 mod read;
+mod shadow_update;
 mod steer;
 mod store;
 mod will;
@@ -36,9 +36,9 @@ use crate::rows::{ChangedRows, RowKind};
 use crate::view::ViewAudience;
 use crate::will::StoredWillUpdate;
 use attach::AttachAttempt;
-use both::DesiredAndReportedChange;
 use device::StateMessageContent;
-use life::ExistingTwin;
+use incarnation::ExistingTwin;
+use shadow_update::DesiredAndReportedChange;
 
 /// The state of one twin id, whether its twin exists or not.
 #[derive(Clone, Debug, PartialEq)]

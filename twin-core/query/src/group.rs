@@ -11,7 +11,7 @@ use twin_core::view::Scalar;
 use crate::error::QueryResultError;
 use crate::limits::GROUPS_MAX;
 use crate::operand::{FieldCache, FieldIndex};
-use crate::question::{AggregateFunction, ColumnSource, OrderBy, ParsedQuery, SelectClause, SelectItem};
+use crate::query::{AggregateFunction, ColumnSource, OrderBy, ParsedQuery, SelectClause, SelectItem};
 use crate::rank::in_order;
 use crate::record::FieldSource;
 use crate::size::{ByteBudget, map_bytes, name_bytes, value_bytes};

@@ -8,7 +8,7 @@ use crate::error::QueryParseError;
 use crate::field::{QueriedCollection, TwinField, field};
 use crate::limits::{FIELDS_MAX, QUESTION_CHARACTERS_MAX, TOP_MAX};
 use crate::operand::FieldIndex;
-use crate::question::{ColumnSource, OrderBy, ParsedQuery, SelectClause, SortOrder};
+use crate::query::{ColumnSource, OrderBy, ParsedQuery, SelectClause, SortOrder};
 use crate::token::{FieldPathSegment, PositionedToken, QueryToken, tokens};
 use items::ItemPosition;
 use twin_core::value::Number;
@@ -76,7 +76,7 @@ pub(crate) fn condition(text: &str) -> Result<ParsedQuery, QueryParseError> {
 
 /// Refuses clauses that are wrong only beside each other.
 fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) -> Result<(), QueryParseError> {
-    use crate::question::ResultShape;
+    use crate::query::ResultShape;
     let groups = question.wants() == ResultShape::Groups;
     if let SelectClause::Items(items) = &question.selection {
         for (item, named) in items.iter().zip(named) {

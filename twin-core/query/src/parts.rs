@@ -9,7 +9,7 @@ use twin_core::view::Scalar;
 
 use crate::error::QueryResultError;
 use crate::group::{AggregateGroup, AggregateState, GroupAggregator, put};
-use crate::question::{AggregateFunction, ColumnSource};
+use crate::query::{AggregateFunction, ColumnSource};
 use crate::size::value_bytes;
 
 /// A value that may be missing, which is not the same as null.

@@ -9,7 +9,7 @@ use twin_core::view::Scalar;
 use crate::error::QueryResultError;
 use crate::operand::FieldCache;
 use crate::parts::OptionalValue;
-use crate::question::{ColumnSource, OrderBy, ParsedQuery, SelectClause, SortOrder};
+use crate::query::{ColumnSource, OrderBy, ParsedQuery, SelectClause, SortOrder};
 use crate::record::FieldSource;
 use crate::size::{ByteBudget, value_bytes};
 use crate::truth::compare;

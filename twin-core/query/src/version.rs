@@ -6,7 +6,7 @@ use std::iter::repeat;
 use crate::condition::{Comparison, QueryCondition};
 use crate::field::{SectionPart, TwinField};
 use crate::operand::Operand;
-use crate::question::ParsedQuery;
+use crate::query::ParsedQuery;
 
 /// Dotted numbers, with an optional `v` before them, and an optional `-prerelease` and `+build` after them.
 #[derive(Clone, Copy)]

@@ -1,12 +1,12 @@
 //! The cell on this node: the group that stores the twins of some sites, what it admits, and the floors under their versions.
 
 mod admission;
-mod among_cells;
 mod cell;
 mod committed_read;
 mod histories;
 mod kept_events;
 mod leadership;
+mod merged_events;
 mod slots;
 mod transactions;
 mod wills;

@@ -27,7 +27,7 @@ use super::sealed_sites::SealedSites;
 use super::site_rows::SiteCount;
 use super::site_tokens::CachedTokenCounts;
 use super::sites::{EnrolmentPolicy, SiteChange, SiteChangeOutcome};
-use super::tokens_read::TokenCache;
+use super::token_cache::TokenCache;
 use crate::FIRST_CELL;
 use crate::limits::SITE_KEYS_MAX;
 use crate::refusals::newest;

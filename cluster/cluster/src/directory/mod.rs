@@ -26,8 +26,8 @@ mod site_moves;
 mod site_rows;
 mod site_tokens;
 mod sites;
+mod token_cache;
 pub mod tokens;
-mod tokens_read;
 mod uplinks;
 mod views;
 

@@ -10,10 +10,10 @@ use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::peers::{ClusterMember, MemberLookup as _};
 use twin_storage::FORMAT_READ;
 
-use super::given_up::NodeStopReason;
 use super::joining::{JoinAnswer, JoinError, JoinRequest, ask};
+use super::participant::Membership;
 use super::peers_options::PeersOptions;
-use super::taking_part::Membership;
+use super::stop_reason::NodeStopReason;
 use crate::limits::{COPY_LOOK_INTERVAL, LEADERLESS_AFTER};
 use crate::routing::NodeRole;
 

@@ -3,9 +3,9 @@
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{NodeId, Raft};
 
-use super::handing_over::SuccessorRequirement;
+use super::handover::SuccessorRequirement;
 use super::overview::{ClusterView, NodeState};
-use super::taking_part::Membership;
+use super::participant::Membership;
 
 /// Why a change of the nodes is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -11,8 +11,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use twin_storage::consensus::Raft;
 
 use super::changes::NodeChangeError;
-use super::handing_over::SuccessorRequirement;
-use super::taking_part::Membership;
+use super::handover::SuccessorRequirement;
+use super::participant::Membership;
 use crate::limits::{DRAIN_LOOK_INTERVAL, DRAIN_TELL_PAUSE, LEADERLESS_AFTER};
 use crate::routing::LeaderRoute;
 

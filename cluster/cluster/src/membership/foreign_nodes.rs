@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use twin_consensus::peers::{ClusterMember, PeerLinks};
 
-use super::taking_part::Membership;
+use super::participant::Membership;
 
 impl Membership {
     /// Members at whose addresses a node of another cluster answers.

@@ -10,7 +10,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::consensus::Raft;
 
 use super::changes::NodeChangeError;
-use super::taking_part::Membership;
+use super::participant::Membership;
 use crate::directory::{ClusterRow, Directory, InvitationRow};
 use crate::limits::{INVITATION_LIFE, INVITATIONS_MAX};
 use crate::refusals::newest;

@@ -20,7 +20,7 @@ use twin_transports::peers::{connect_peer, guest_endpoint, peer_key};
 use twin_transports::tls::PeerTls;
 
 use super::admission::JoinDecision;
-use super::taking_part::Membership;
+use super::participant::Membership;
 use crate::directory::{JoinedCluster, NodeRow};
 use crate::events::{OnSecurityEvent, SecurityEvent};
 use crate::limits::JOIN_ANSWER_TIMEOUT_MAX;

@@ -20,7 +20,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::consensus::{LogId, NodeId, Peer, Raft, RaftMetrics, ReplicaId};
 
 use super::overview::answers;
-use super::taking_part::Membership;
+use super::participant::Membership;
 use super::voters::VoterSets;
 use crate::FIRST_CELL;
 use crate::directory::NodeRow;

@@ -18,7 +18,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use twin_consensus::peers::{ClusterMember, PeerLinks, PeerPresence};
 use twin_storage::consensus::Raft;
 
-use super::taking_part::Membership;
+use super::participant::Membership;
 use crate::FIRST_CELL;
 use crate::directory::Directory;
 use crate::limits::{LINEAGE_ASK_INTERVAL, VOTERS_MAX};

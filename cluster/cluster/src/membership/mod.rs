@@ -8,22 +8,24 @@
 //! - [`lineages`] decides which of two clusters with one past goes on, and [`NodeStopReason`] says why a node is no part of it;
 //! - [`overview`] is what operators see of it, `seen_by_standby` what is left of that while no node leads, and `lags` how far the copies are;
 //! - `announcing` says where a node is reached, and hears whether it is a member still;
-//! - `set_back` finds out that this node's disk lacks what it has acknowledged;
+//! - `rolled_back_disk` finds out that this node's disk lacks what it has acknowledged;
 //! - `foreign_nodes` notices that a node of another cluster has a member's address;
 //! - `replacing` lets a new node take the place of a lost one only;
-//! - `handing_over` gives the lead to another node, and `watching_disk` does so where this one's disk is full (`full_disk`), slow (`slow_disk`) or
+//! - `handover` gives the lead to another node, and `disk_watch` does so where this one's disk is full (`full_disk`), slow (`slow_disk`) or
 //!   hangs, or where nothing is committed (`commit_probe`);
-//! - `telling_condition` tells the other nodes how this one's disk is, and `telling_people` writes into the log who is gone and who leads.
+//! - `disk_reports` tells the other nodes how this one's disk is, and `failover_log` writes into the log who is gone and who leads.
 
 mod admission;
 mod announcing;
 pub mod changes;
 mod commit_probe;
+mod disk_reports;
+mod disk_watch;
 mod drains;
+mod failover_log;
 mod foreign_nodes;
 mod full_disk;
-mod given_up;
-mod handing_over;
+mod handover;
 pub mod invitations;
 pub mod joining;
 mod keeper;
@@ -31,26 +33,24 @@ mod lags;
 pub mod lineages;
 pub mod overview;
 mod own_node;
+mod participant;
 mod peers_options;
 mod replacing;
+mod rolled_back_disk;
 mod seen_by_standby;
-mod set_back;
 mod slow_disk;
-mod taking_part;
-mod telling_condition;
-mod telling_people;
+mod stop_reason;
 mod voters;
-mod watching_disk;
 
 pub use twin_consensus::peers::ClusterMember;
 
 pub use crate::directory::JoinedCluster;
 pub use crate::routing::role;
-pub use given_up::NodeStopReason;
-pub(crate) use handing_over::SuccessorRequirement;
+pub(crate) use handover::SuccessorRequirement;
 pub use overview::{DiskView, GroupView, NodeView};
 pub(crate) use own_node::LocalNodeInfo;
 pub use own_node::NODE_NAME_DEFAULT;
+pub(crate) use participant::Membership;
 pub use peers_options::PeersOptions;
-pub(crate) use taking_part::Membership;
+pub use stop_reason::NodeStopReason;
 pub(crate) use voters::is_majority;

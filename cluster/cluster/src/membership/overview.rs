@@ -13,7 +13,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::consensus::{Raft, RaftMetrics, ReplicaId};
 
 use super::lags::has_caught_up;
-use super::taking_part::Membership;
+use super::participant::Membership;
 use super::voters::VoterSets;
 use crate::gateways::GatewaysSummary;
 use crate::limits::{AWAY_AFTER, CAUGHT_UP_ENTRIES};

@@ -8,7 +8,7 @@ use twin_storage::consensus::{Raft, ReplicaId};
 
 use super::changes::NodeChangeError;
 use super::overview::answers;
-use super::taking_part::Membership;
+use super::participant::Membership;
 use crate::limits::AWAY_AFTER;
 
 impl Membership {

@@ -6,7 +6,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::consensus::Raft;
 
 use super::overview::{ClusterView, NodeState, NodeView};
-use super::taking_part::Membership;
+use super::participant::Membership;
 use crate::gateways::GatewaysSummary;
 use crate::limits::PRESENCE_TIMEOUT;
 

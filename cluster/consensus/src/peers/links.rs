@@ -22,7 +22,7 @@ use super::devices::OnForwardedDevice;
 use super::foreign_nodes::ForeignNodes;
 use super::group_peers::ReplicationState;
 use super::member::MemberLookup;
-use super::questions::OnPeerRequest;
+use super::requests::OnPeerRequest;
 use super::threads::PeerRuntime;
 use super::wire::{self, DiskCondition, PeerRequest, PeerStreamHeader};
 use crate::limits::{CONDITION_LIFE, PEER_CONNECT_TIMEOUT};

@@ -6,7 +6,7 @@
 //! - `group_peers` is what each of the groups that share them makes of them;
 //! - `devices` carries devices that reached a standby;
 //! - `network` is Raft's side of it;
-//! - `questions` is what else nodes ask each other about cells;
+//! - `requests` is what else nodes ask each other about cells;
 //! - `copies` remembers who was sent a copy of the state, and `acknowledged` who had what of the log;
 //! - `lineage` asks nodes that may be of another cluster by now;
 //! - `foreign_nodes` notices nodes of another cluster that answer or call instead of members;
@@ -27,7 +27,7 @@ mod lineage;
 mod links;
 mod member;
 mod network;
-mod questions;
+mod requests;
 mod threads;
 pub mod wire;
 
@@ -38,5 +38,5 @@ pub use lineage::PeerPresence;
 pub use links::{ByteStream, PeerLinks};
 pub use member::{ClusterMember, MemberLookup};
 pub(crate) use network::ReplicaClientFactory;
-pub use questions::OnPeerRequest;
+pub use requests::OnPeerRequest;
 pub use wire::DeviceConnectionInfo;

@@ -14,7 +14,7 @@ use twin_wires::{NetworkImpairment, TestNetwork};
 
 use crate::audit::SITE;
 use crate::audit::cluster::register::NUMBER_SITE;
-use crate::audit::ways::ELSEWHERE;
+use crate::audit::network_paths::ELSEWHERE;
 use crate::cluster::name;
 use crate::rest::NodeRestClient;
 

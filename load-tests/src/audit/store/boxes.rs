@@ -7,7 +7,7 @@ use super::model::LineCut;
 use super::plan::BoxAction;
 use crate::agent_process::{AgentApi, AgentProcess, AgentSpec};
 use crate::audit::SITE;
-use crate::audit::ways::GatewayNodeLinks;
+use crate::audit::network_paths::GatewayNodeLinks;
 use crate::cluster::ClusterNodes;
 
 pub(super) struct StoreBox {

@@ -19,7 +19,7 @@ use super::traffic::Traffic;
 use super::twins::{Fridge, Label, define_filter, get};
 use super::verdict::StoreVerdict;
 use crate::audit::SITE;
-use crate::audit::ways::{BlackholePorts, ELSEWHERE};
+use crate::audit::network_paths::{BlackholePorts, ELSEWHERE};
 use crate::cluster::ClusterNodes;
 use crate::cluster::cells::operator::add_cells_up_to;
 use crate::fridge;

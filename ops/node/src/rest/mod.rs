@@ -8,19 +8,19 @@
 //! [`openapi`] describes it all. [`azure`] is the REST that Azure's SDKs speak, on a port of its own.
 
 mod all_cells;
-mod answer_memory;
 mod application;
 mod azure;
 mod connections;
 pub(crate) mod openapi;
 mod request;
 mod resources;
+mod response_memory;
 mod routing;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use answer_memory::AnswerMemory;
+use response_memory::AnswerMemory;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use twin_core::clock::Clock;
@@ -37,7 +37,7 @@ pub(crate) use resources::batch::BatchPacer;
 pub(crate) use connections::forwarded::ForwardedStreams;
 pub(crate) use connections::server::{RestServer, RestTls, ServiceKind};
 pub(crate) use connections::starting::answering;
-pub(crate) use connections::strangers::AnonymousConnections;
+pub(crate) use connections::unauthenticated::AnonymousConnections;
 pub(crate) use resources::console_codes::ConsoleCodes;
 pub(crate) use routing::access::{ClusterAccess, SiteSummaries};
 pub(crate) use routing::forward::{ClusterRouting, NodeRouting, SingleNodeRouting};

@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use twin_table_file::decode_text;
 
 use crate::failure::CommandError;
-use crate::given::InputReader;
+use crate::input::InputReader;
 use crate::limits::INPUT_BYTES_MAX;
 
 /// Takes `JSON`, `-` (standard input) or `@FILE`, and gives the JSON text unchanged.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::cluster::ThreeNodeCluster;
 use super::nodes::DemoNodes;
-use super::trio::ThreeNodeCluster;
 
 /// Without an end of the demo, the active node is killed after this.
 const KILL_AFTER: Duration = Duration::from_secs(20);

@@ -2,7 +2,7 @@
 //!
 //! The gateways are real: they connect over QUIC, with credentials created over REST.
 //!
-//! - [`nodes`] are three processes ([`trio`], [`process`]) or one node; [`loss`] kills the active one.
+//! - [`nodes`] are three processes ([`cluster`], [`process`]) or one node; [`loss`] kills the active one.
 //! - In the main store, [`prices`] sets prices, [`convergence`] tracks them on the event stream, and [`fridge`] has a rule.
 //! - [`chain`] sets up the other stores from [`catalog`], and each runs as a [`branch`]. It also starts the rollout of a [`firmware`].
 //! - [`screen`] prints [`intro`] and [`picture`], and [`console`] creates a sign-in link.
@@ -12,8 +12,10 @@ mod args;
 mod branch;
 mod catalog;
 mod chain;
+mod cluster;
 mod console;
 mod convergence;
+mod directory;
 mod firmware;
 mod fridge;
 mod intro;
@@ -28,9 +30,7 @@ mod screen;
 mod show;
 mod sparkline;
 mod stop;
-mod trio;
 mod webhook;
-mod workplace;
 
 /// The id of the main store.
 const SITE: &str = "demo";

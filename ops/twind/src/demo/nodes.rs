@@ -9,8 +9,8 @@ use twin_node::{Node, NodeError, NodeOptions};
 use twin_sim::store::rest_client;
 
 use super::args::DemoArgs;
-use super::trio::ThreeNodeCluster;
-use super::workplace::DemoDataDir;
+use super::cluster::ThreeNodeCluster;
+use super::directory::DemoDataDir;
 
 /// The REST address, unless the port is taken.
 const HTTP_USUAL: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8080);

@@ -17,10 +17,10 @@ use twin_gateway::{Gateway, Options};
 use twin_sim::store::prepare;
 use twin_wires::{NetworkImpairment, TestNetwork};
 
+use super::cluster::{client, invitation};
+use super::directory::DemoDataDir;
 use super::process::{NodeAddresses, NodeProcess, NodeStart};
 use super::stop::DemoStopSignals;
-use super::trio::{client, invitation};
-use super::workplace::DemoDataDir;
 use crate::cli::TracesArgs;
 
 /// The nodes and their zones. The store is in the second zone.

@@ -25,6 +25,7 @@ use super::catalog::store_title;
 use super::chain::Chain;
 use super::console;
 use super::convergence::{self, PriceTracker};
+use super::directory::{DemoDataDir, resident_bytes};
 use super::fridge::{self, FridgeState};
 use super::intro::DemoIntro;
 use super::keys::KeyboardInput;
@@ -36,7 +37,6 @@ use super::screen::DemoTerminal;
 use super::sparkline::Sparkline;
 use super::stop::DemoStopSignals;
 use super::webhook;
-use super::workplace::{DemoDataDir, resident_bytes};
 
 /// Between two pictures. Not in step with the gateways, which report twice a second: the pictures would all show the same one in
 /// the middle of its commit, as if its messages were stuck.

@@ -10,9 +10,9 @@ use twin_testkit::ports::free_port;
 use twin_testkit::until;
 use twin_transports::limits::UNAUTHENTICATED_MAX;
 
-use crate::by_hand::{credentials, quic_addr};
 use crate::process::Twind;
-use crate::way_in::WayIn;
+use crate::raw_gateway::{credentials, quic_addr};
+use crate::tcp_proxy::WayIn;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use twin_transports::frames::session::{Open, StreamClass};
 
-use crate::by_hand::{ByHand, bytes_of, credentials, hello};
 use crate::process::Twind;
+use crate::raw_gateway::{ByHand, bytes_of, credentials, hello};
 
 /// How many claim it at the same time.
 const CLAIMS: usize = 100;

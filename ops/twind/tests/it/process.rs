@@ -13,7 +13,7 @@ use twin_testkit::blocking::until;
 use twin_testkit::ports::free_local;
 use twin_visible_skip::skipped;
 
-use crate::door::RestEndpoint;
+use crate::rest_listener::RestEndpoint;
 
 /// Longest wait for anything.
 pub const TIMEOUT: Duration = Duration::from_secs(60);

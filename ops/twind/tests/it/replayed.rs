@@ -12,8 +12,8 @@ use twin_testkit::blocking::until;
 use twin_transports::frames::batch::{EventBatch, EventMessage, StateBatch, StateMessage, WireBody, WireOp};
 use twin_transports::frames::session::{Open, StreamClass};
 
-use crate::by_hand::{ByHand, bytes_of, credentials, hello};
 use crate::process::Twind;
+use crate::raw_gateway::{ByHand, bytes_of, credentials, hello};
 
 const STAY: Stay = Stay { boot: Boot::new(1), counter: 1 };
 

@@ -3,8 +3,8 @@
 use twin_gateway::{Gateway, Options};
 use twin_testkit::until;
 
-use crate::by_hand::{credentials, quic_addr};
 use crate::process::Twind;
+use crate::raw_gateway::{credentials, quic_addr};
 
 /// Why the gateway has no session, if another one has taken its place, and for how many seconds it stays away.
 fn displaced(gateway: &Gateway) -> Option<(String, u64)> {

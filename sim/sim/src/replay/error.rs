@@ -3,9 +3,9 @@
 use twin_core::ids::SiteId;
 use twin_gateway::{OpenError, ReportError};
 
-use super::belongs::StateError;
 use super::recording_error::RecordingError;
 use super::refused::Refused;
+use super::state_owner::StateError;
 use crate::handled::HandledError;
 
 /// Why a replay ended before every row was acked. What was reported is kept: run it again to go on.

@@ -9,8 +9,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::belongs::StateError;
 use super::position::ReplayPosition;
+use super::state_owner::StateError;
 use crate::state_file;
 
 /// The file in the state folder.

@@ -4,7 +4,6 @@
 //! Rows and positions are one commit of the outbox, so a kill at any moment and a new start leave no row out and none twice.
 //! A `position` also says which rows it is behind, by which `source` distinguishes one recording of a device from another.
 
-mod belongs;
 mod columns;
 mod error;
 mod feed;
@@ -23,13 +22,12 @@ mod rows;
 mod service;
 mod source;
 mod spans;
+mod state_owner;
 mod survey;
 mod times;
 mod watch;
 
 pub use crate::handled::HandledError;
-pub use belongs::StateError;
-pub(crate) use belongs::is_replays;
 pub use columns::TIMESTAMP;
 pub use error::ReplayError;
 pub use options::{ReplayOptions, state_dir_beside};
@@ -41,3 +39,5 @@ pub use refused::Refused;
 pub use row::Row;
 pub use rows::Rows;
 pub use service::{Replay, Summary};
+pub use state_owner::StateError;
+pub(crate) use state_owner::is_replays;

@@ -5,7 +5,6 @@ use std::path::Path;
 use tokio_util::sync::CancellationToken;
 use twin_gateway::{Gateway, Options};
 
-use super::belongs;
 use super::error::ReplayError;
 use super::feed::RecordingFeeder;
 use super::options::ReplayOptions;
@@ -15,6 +14,7 @@ use super::recording::Recording;
 use super::refused::Refused;
 use super::source::ReplaySource;
 use super::spans::{DeadLetterSpans, RecordingStartState};
+use super::state_owner;
 use super::watch::ReplayMonitor;
 use crate::handled::HandledDeadLetters;
 use crate::limits::STOP_DRAIN;
@@ -43,7 +43,7 @@ impl Replay {
             return Err(ReplayError::OtherSite { found: options.credentials.site, asked: options.site });
         }
         let recordings = Recording::check_all(&options.files, options.decimal)?;
-        belongs::claim(&options.state_dir, &options.credentials)?;
+        state_owner::claim(&options.state_dir, &options.credentials)?;
         Ok(Self { options, recordings })
     }
 

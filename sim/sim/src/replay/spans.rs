@@ -11,7 +11,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::belongs::StateError;
+use super::state_owner::StateError;
 use crate::state_file;
 
 /// The file in the state folder.

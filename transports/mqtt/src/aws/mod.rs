@@ -7,18 +7,18 @@
 //! what was sent last. So changes of gateways, REST and Azure's devices are heard as well, nothing waits in a queue, and a client that comes
 //! again after a break is sent what still differs, whether it subscribes again or goes on with its session (`kept.rs`).
 
-mod asked;
 mod body;
 mod client;
 mod custom_topics;
 mod difference;
-mod kept;
 mod listening;
+mod persistent_session;
 mod problem;
 mod request;
 mod session;
+mod shadow_requests;
 mod thing;
 mod topic;
 
 pub(crate) use client::{AwsClient, is_client, sign_in};
-pub(crate) use kept::sweep;
+pub(crate) use persistent_session::sweep;

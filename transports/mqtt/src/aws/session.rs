@@ -17,10 +17,10 @@ use twin_core::view::{TwinView, ViewAudience, ViewError};
 use twin_transports::server::SessionBackend;
 
 use super::client::AwsClient;
-use super::kept::SessionPersistence;
+use super::persistent_session::SessionPersistence;
 use super::thing::{ChangedThings, SubscribedThing};
 use super::topic;
-use crate::asking::{TwinCommandSender, unexpected};
+use crate::commands::{TwinCommandSender, unexpected};
 use crate::ended::DisconnectReason;
 use crate::link::DeviceMailbox;
 use crate::options::{ClaimedIdentity, CredentialLookup, DeviceRouting};

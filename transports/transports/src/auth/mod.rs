@@ -10,8 +10,8 @@
 //! The other way in is a certificate of the owner's own PKI: then TLS proves, for this connection only, that the gateway holds its
 //! key (`asked.rs`), the node keeps the SHA-256 of the public key, and nobody but the gateway ever had a secret.
 
-mod asked;
 mod certificate;
+mod client_certificate;
 mod credentials;
 mod credentials_file;
 mod credentials_format;
@@ -20,10 +20,10 @@ mod identity;
 mod proof;
 mod secret;
 
-pub(crate) use asked::OptionalClientCertVerifier;
 pub use certificate::{
     CertificateError, CertificateKey, GatewayKey, Thumbprints, hex, read_certificate, read_certificate_pem,
 };
+pub(crate) use client_certificate::OptionalClientCertVerifier;
 pub use credentials::{Credentials, CredentialsError};
 pub use credentials_format::CredentialsFile;
 pub use identity::{ClientCertificate, Identity};

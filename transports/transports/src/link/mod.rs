@@ -8,8 +8,8 @@
 
 mod byte_stream;
 mod carrier;
+mod closing;
 mod halves;
-mod life;
 mod multiplexed;
 mod multiplexer;
 mod over_tls;

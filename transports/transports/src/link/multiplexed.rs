@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt as _};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use super::life::LinkState;
+use super::closing::LinkState;
 
 /// A stream that ends with its link. Yamux by itself wakes nobody who waits for a stream of a connection that this side closes.
 pub(super) struct MultiplexedStream {

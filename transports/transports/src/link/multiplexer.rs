@@ -18,7 +18,7 @@ use yamux::{Config, Connection, Mode};
 
 use super::LinkError;
 use super::byte_stream::{BoxedStream, MeteredStream};
-use super::life::LinkState;
+use super::closing::LinkState;
 use super::multiplexed::MultiplexedStream;
 use super::own_stream::{LinkControlMessage, LinkControlStream, run_own_stream};
 use crate::limits::{

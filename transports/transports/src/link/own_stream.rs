@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::LinkError;
 use super::byte_stream::BoxedStream;
-use super::life::LinkState;
+use super::closing::LinkState;
 use crate::codec::{Frame, FrameReader, FrameWriter, decode};
 use crate::frames::link::{Ping, Pong};
 use crate::limits::{

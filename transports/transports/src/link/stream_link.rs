@@ -13,7 +13,7 @@ use rustls_pki_types::CertificateDer;
 use twin_core::ids::GatewayId;
 
 use super::byte_stream::{BoxedStream, MeteredStream};
-use super::life::LinkState;
+use super::closing::LinkState;
 use super::multiplexer::Multiplexer;
 use super::own_stream::LinkControlMessage;
 use super::{LinkError, RecvStream, SendStream};

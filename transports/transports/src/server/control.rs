@@ -11,10 +11,10 @@ use twin_core::numbers::{AttachmentNo, Stay, Version};
 use twin_core::refusal::Refusal;
 
 use super::backend::SessionBackend;
-use super::clip::clipped;
 use super::collector::{AnswerCollector, AnswerSink};
 use super::downlink::SessionDownlink;
 use super::session::ServerSession;
+use super::truncate::clipped;
 use super::weight;
 use crate::codec::{Frame, FrameReader};
 use crate::frames::device::{Attach, AttachResults, Detach, DetachResults};

@@ -11,11 +11,11 @@ use twin_core::refusal::Refusal;
 use twin_core::view::ViewAudience;
 
 use super::backend::{SessionBackend, SubmittedMessage};
-use super::clip::clipped;
 use super::collector::{AnswerCollector, AnswerSink};
 use super::ending::SessionShutdown;
 use super::session::ServerSession;
 use super::stats::TransportStats;
+use super::truncate::clipped;
 use super::weight;
 use crate::codec::{Frame, FrameReader, FrameWriter};
 use crate::frames::readings::{Get, result_bytes, write_views};

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::places::HandshakeSlot;
+use super::slots::HandshakeSlot;
 use super::stats::TransportStats;
 use crate::endpoint::{EndpointError, server_config};
 use crate::limits::{STANDBY_RETRIES_PER_SECOND, STANDBY_RETRIES_WITHIN, STANDBY_RETRY_AFTER, TAKE_OVER_WAIT_MAX};

@@ -10,11 +10,11 @@ use twin_core::ids::GatewayId;
 use twin_core::numbers::{Boot, OutboxId, Stay};
 
 use super::backend::{SessionBackend, SessionGrant};
-use super::carrying::RelayedLinkAcceptor;
 use super::control::read_control;
 use super::downlink::{SessionDownlink, fetch_desired};
 use super::options::OnTraceparent;
 use super::outgoing::{OutgoingFrame, write_outgoing};
+use super::proxied::RelayedLinkAcceptor;
 use super::readings::{QueuedViewBytes, readings};
 use super::silence::silence;
 use super::uplink::uplink;

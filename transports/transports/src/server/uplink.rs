@@ -11,12 +11,12 @@ use twin_core::numbers::Version;
 use twin_core::refusal::Refusal;
 
 use super::backend::{SessionBackend, SubmittedMessage};
-use super::clip::clipped;
 use super::collector::{AnswerCollector, AnswerSink};
 use super::crediting::StreamCredit;
 use super::ending::SessionShutdown;
 use super::session::ServerSession;
 use super::stats::TransportStats;
+use super::truncate::clipped;
 use super::weight;
 use crate::codec::{Frame, FrameReader, FrameWriter, UplinkFrame, decode_uplink};
 use crate::credit::{CreditExceeded, cost};

@@ -1,6 +1,6 @@
 //! The interface through which a grain uses the cell that owns it.
 
-use super::done::CommitCompletion;
+use super::completion::CommitCompletion;
 use super::hook::{HookEffects, TurnHook};
 use crate::credentials::{CredentialRegistration, DeviceCredentials};
 use crate::event::TwinEvent;

@@ -5,9 +5,9 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::done::CommitCompletion;
+use super::completion::CommitCompletion;
 use super::owner::{OwningCell, TwinCommit};
-use super::seat::{GrainGuard, GrainState, TurnResult};
+use super::state::{GrainGuard, GrainState, TurnResult};
 use crate::command::{CommandAnswer, TwinCommand};
 use crate::ids::TwinId;
 use crate::limits::TRANSACTION_BYTES_MAX;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tracing::Span;
 
-use super::ask::QueuedCommand;
-use super::done::{CommitCompletion, ReadyAnswer, ReadyAnswers};
+use super::completion::{CommitCompletion, ReadyAnswer, ReadyAnswers};
 use super::owner::{CommitTicket, OwningCell, TwinCommit};
+use super::queued_command::QueuedCommand;
 use super::reply::ReplyHandle;
-use super::seat::{GrainGuard, GrainState, TurnResult};
+use super::state::{GrainGuard, GrainState, TurnResult};
 use crate::command::TwinCommand;
 use crate::limits::{TURNS_BYTES_MAX, TURNS_MAX};
 use crate::numbers::WallTime;

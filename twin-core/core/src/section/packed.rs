@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::overwrite::{InPlaceUpdateImpossible, merge};
-use super::sound::is_sound;
+use super::validity::is_sound;
 use super::{Reported, SectionKind};
 use crate::msgpack::{MalformedMsgpack, MsgpackReader};
 use crate::numbers::{Version, WallTime};

@@ -1,6 +1,6 @@
 //! Alarms, numbered per stay as state is.
 
-use super::life::ExistingTwin;
+use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext};
 use crate::alarm::Alarm;
 use crate::command::{CommandAnswer, MessageSender};

@@ -7,7 +7,7 @@
 //! occasion to see one. So a stay of its present boot needs none where nobody else serves the device ([`ExistingTwin::is_free_for`]). What an
 //! earlier boot stamped may be weeks old: its stays take the device from no other gateway, whatever they saw.
 
-use super::life::ExistingTwin;
+use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, Twin};
 use crate::command::{CommandAnswer, LatestAttachment, MessageSender};
 use crate::event::TwinEventKind;

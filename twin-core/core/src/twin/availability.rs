@@ -1,6 +1,6 @@
 //! The twin's evidence about its device: the gateway's declarations, and the time at which the device was last heard.
 
-use super::life::ExistingTwin;
+use super::incarnation::ExistingTwin;
 use super::{CommandEffect, Twin};
 use crate::availability::{Declaration, StoredAvailability};
 use crate::command::{CommandAnswer, StateBody, TwinCommand};

@@ -1,7 +1,7 @@
 //! Direct method calls: numbered and committed before they are sent, sent once, never again.
 
 use super::CommandEffect;
-use super::life::ExistingTwin;
+use super::incarnation::ExistingTwin;
 use crate::command::{CommandAnswer, MethodCallOutcome};
 use crate::limits::{CALL_BYTES_MAX, OPEN_CALLS_MAX};
 use crate::numbers::CallNo;

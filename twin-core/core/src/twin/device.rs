@@ -1,6 +1,6 @@
 //! Handles messages from the device: reports, acknowledgements, rejections, events.
 
-use super::life::ExistingTwin;
+use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext};
 use crate::command::{CommandAnswer, DeviceNote, MessageSender, StateBody};
 use crate::convergence::{DesiredRejection, concerns, keep};

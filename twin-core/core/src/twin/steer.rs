@@ -1,6 +1,6 @@
 //! The back office's writes: tags, desired, existence.
 
-use super::life::ExistingTwin;
+use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, StepResult, Twin, refused};
 use crate::command::{ChangeKind, CommandAnswer, Precondition, SectionChange};
 use crate::convergence::concerns;

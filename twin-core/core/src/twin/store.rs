@@ -1,7 +1,7 @@
 //! Encodes a twin as rows, and loads it from them.
 
 use super::Twin;
-use super::life::ExistingTwin;
+use super::incarnation::ExistingTwin;
 use crate::alarm::Alarms;
 use crate::ids::TwinId;
 use crate::mark::HighWaterMarks;

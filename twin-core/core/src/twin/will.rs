@@ -1,6 +1,6 @@
 //! The device's will: kept, forgotten or published.
 
-use super::life::ExistingTwin;
+use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext};
 use crate::event::TwinEventKind;
 use crate::limits::EVENT_BYTES_MAX;

@@ -3,7 +3,7 @@
 use super::QueryParser;
 use crate::error::QueryParseError;
 use crate::field::field;
-use crate::question::{AggregateFunction, ColumnSource, SelectClause, SelectItem};
+use crate::query::{AggregateFunction, ColumnSource, SelectClause, SelectItem};
 use crate::token::{FieldPathSegment, QueryToken};
 
 /// The position of a selected item in the query text.

@@ -13,10 +13,10 @@ use super::pages::{CellPage, merge};
 use super::{MissingCell, OldestCopyAge, ask_each, not_read, query};
 use crate::limits::SITES_PART;
 use crate::rest::RestState;
-use crate::rest::answer_memory::counted_response;
 use crate::rest::request::body::JSON;
 use crate::rest::request::document::{json, render};
 use crate::rest::request::problem::HttpProblem;
+use crate::rest::response_memory::counted_response;
 use crate::rest::routing::forward::CellRequest;
 use crate::rest::routing::routes::API;
 

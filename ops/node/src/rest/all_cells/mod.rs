@@ -3,7 +3,7 @@
 //!
 //! - [`pages`] merges pages of any kind;
 //! - [`lists`] are those of twins and sites, and the sites in a few numbers;
-//! - [`questions`] adds up what cells have counted;
+//! - [`queries`] adds up what cells have counted;
 //! - [`exports`] merges streams of twins, and [`events`] those of events;
 //! - [`backups`] makes one of all cells, which restores into one.
 //!
@@ -16,7 +16,7 @@ mod exports;
 mod lists;
 mod pages;
 mod partial;
-mod questions;
+mod queries;
 
 use std::fmt::Write as _;
 
@@ -39,7 +39,7 @@ pub(crate) use events::{EVENTS, EXISTENCE, observe};
 pub(crate) use exports::export;
 pub(crate) use lists::{list_sites, list_twins, summarize_sites};
 pub(crate) use partial::{MissingCell, PARTIAL, missing_cells, suggest_partial};
-pub(crate) use questions::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
+pub(crate) use queries::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
 
 /// Age of the oldest copy that an answer was read from.
 #[derive(Clone, Copy, Default)]

@@ -9,7 +9,7 @@ use twin_query_engine::{QueryPage, QueryRequest, QueryRow};
 
 use crate::rest::RestState;
 use crate::rest::request::problem::HttpProblem;
-use crate::rest::resources::questions::unanswered;
+use crate::rest::resources::queries::unanswered;
 
 /// Answers a question of `devices.jobs`, over all cells.
 pub(crate) async fn ask_device_jobs(rest: &RestState, ask: &QueryRequest) -> Result<QueryPage, HttpProblem> {

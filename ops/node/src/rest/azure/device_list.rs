@@ -9,10 +9,10 @@ use super::devices::{audit_keys, identity, uncached};
 use crate::limits::PAGE_LIMIT_MAX;
 use crate::rest::RestState;
 use crate::rest::all_cells::ask_each;
-use crate::rest::answer_memory::{answer_slot, counted_response};
 use crate::rest::request::document::render;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
+use crate::rest::response_memory::{answer_slot, counted_response};
 use crate::rest::routing::forward::{CellRequest, unavailable};
 
 /// Lists up to `top` devices, with their keys where the policy may register devices.

@@ -25,7 +25,7 @@ use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, read_json};
 use crate::rest::request::conditional::precondition;
 use crate::rest::request::document::{is_declared_offline, json as answer_json, time};
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::twin_id;

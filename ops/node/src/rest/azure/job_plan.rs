@@ -23,7 +23,7 @@ use crate::rest::request::call_body::split_member;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::parse_method;
 use crate::rest::resources::methods::seconds;
-use crate::rest::resources::questions::not_understood;
+use crate::rest::resources::queries::not_understood;
 
 /// Type of the jobs that change twins.
 pub(super) const UPDATE_TWIN: &str = "scheduleUpdateTwin";

@@ -8,7 +8,7 @@ use twin_mqtt::SasToken;
 
 use crate::audit::{Record, SecurityEventKind};
 use crate::rest::RestState;
-use crate::rest::connections::strangers::AnonymousConnection;
+use crate::rest::connections::unauthenticated::AnonymousConnection;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::routing::auth::source;
 

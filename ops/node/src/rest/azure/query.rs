@@ -13,12 +13,12 @@ use super::document::{AzureDeviceFields, shown_view};
 use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX};
 use crate::rest::RestState;
 use crate::rest::all_cells::{CellQueryRequest, ask_all_cells, write_part};
-use crate::rest::answer_memory::counted_response;
 use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::document::render;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
-use crate::rest::resources::questions::{ask_fleet, not_understood, part_of_answer, write_rows, write_twin};
+use crate::rest::resources::queries::{ask_fleet, not_understood, part_of_answer, write_rows, write_twin};
+use crate::rest::response_memory::counted_response;
 use crate::rest::routing::forward::wanted_part;
 
 pub(super) const CONTINUATION: HeaderName = HeaderName::from_static("x-ms-continuation");

@@ -19,7 +19,7 @@ use tokio_util::task::TaskTracker;
 use twin_cluster::peers::ByteStream;
 
 use super::server::{HttpConnection, ServiceKind, http};
-use super::strangers::AnonymousConnection;
+use super::unauthenticated::AnonymousConnection;
 use super::workers::HttpWorkers;
 use crate::limits::{FORWARDED_QUEUE_MAX, STOP_TIMEOUT};
 

@@ -1,8 +1,8 @@
 //! Connections of the REST: its threads and listeners, and clients that have shown no token yet.
 
-pub(crate) mod entered;
+pub(crate) mod admitted;
 pub(crate) mod forwarded;
 pub(crate) mod server;
 pub(crate) mod starting;
-pub(crate) mod strangers;
+pub(crate) mod unauthenticated;
 pub(crate) mod workers;

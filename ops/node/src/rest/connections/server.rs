@@ -23,10 +23,10 @@ use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use twin_transports::server::{GatewayTcpConnection, ServerHandle as Gateways, is_for_gateways};
 
-use super::entered::TrackedStream;
+use super::admitted::TrackedStream;
 use super::forwarded::{self, ForwardedClientStream, ForwardedStreams, FromStandbyMarker};
 use super::starting::StartupState;
-use super::strangers::{AnonymousConnection, AnonymousConnections};
+use super::unauthenticated::{AnonymousConnection, AnonymousConnections};
 use super::workers::HttpWorkers;
 use crate::limits::{
     BACKLOG, BODY_TIMEOUT, CONNECTIONS_MAX, HEAD_TIMEOUT, KEEP_ALIVE, STOP_TIMEOUT, TLS_TIMEOUT, UNREAD_TIMEOUT,
@@ -195,7 +195,7 @@ async fn serve(
     served
 }
 
-/// Like what actix-web's own server does for a plain listener, but that a connection [enters](super::entered) first.
+/// Like what actix-web's own server does for a plain listener, but that a connection [enters](super::admitted) first.
 fn plain(
     serves: &ServiceKind,
     stopping: GracefulShutdownSignal,

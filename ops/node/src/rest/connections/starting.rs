@@ -11,7 +11,7 @@ use actix_web::web::Data;
 use twin_storage::StorageBudgets;
 
 use super::server::{RestServer, RestTls, ServiceKind};
-use super::strangers::AnonymousConnections;
+use super::unauthenticated::AnonymousConnections;
 use crate::limits::STARTING_QUIETLY;
 
 /// The state available while a node starts.

@@ -37,7 +37,7 @@ mod tests {
     use crate::limits::WORKERS;
     use crate::rest::connections::server::{RestServer, ServiceKind};
     use crate::rest::connections::starting::StartupState;
-    use crate::rest::connections::strangers::AnonymousConnections;
+    use crate::rest::connections::unauthenticated::AnonymousConnections;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_thread_that_is_stuck_is_seen_and_one_that_goes_on_again_too() {

@@ -44,7 +44,7 @@ use crate::rest::resources::methods;
 use crate::rest::resources::metrics;
 use crate::rest::resources::mqtt_devices;
 use crate::rest::resources::nodes;
-use crate::rest::resources::questions;
+use crate::rest::resources::queries;
 use crate::rest::resources::sections;
 use crate::rest::resources::site_content;
 use crate::rest::resources::site_list;
@@ -64,7 +64,7 @@ use crate::rest::routing::routes;
                        RFC 9457 problem details with a stable `code`."
     ),
     paths(
-        twins::list, twins::get, twins::put, twins::patch, twins::delete, questions::query, batch::update, batch::get, batch::import,
+        twins::list, twins::get, twins::put, twins::patch, twins::delete, queries::query, batch::update, batch::get, batch::import,
         exports::get, sections::get, sections::put, sections::patch, sections::delete, delta::get, alarms::get, methods::call, events::all,
         crate::rest::resources::site_place::explain,
         history::get,

@@ -5,7 +5,7 @@ use actix_web::http::StatusCode;
 use tokio::time::{Instant, sleep_until};
 
 use crate::limits::UNHEARD_MAX;
-use crate::rest::connections::strangers::AnonymousConnection;
+use crate::rest::connections::unauthenticated::AnonymousConnection;
 use crate::rest::request::problem::HttpProblem;
 
 /// Resolves when nobody waits for the answer any more. A client may close its sending side and still read: it has some time for that.

@@ -6,7 +6,7 @@ pub(crate) mod call_body;
 pub(crate) mod conditional;
 pub(crate) mod departure;
 pub(crate) mod document;
-pub(crate) mod once;
+pub(crate) mod idempotency;
 pub(crate) mod ops_json;
 pub(crate) mod problem;
 pub(crate) mod query;

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use crate::rest::RestState;
 use crate::rest::request::body::bodiless;
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::guard::audit_detail;

@@ -26,7 +26,7 @@ use crate::limits::{CONSOLE_CODE_LIFE, CONSOLE_CODES_MAX};
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, JSON, bodiless, members, read_json};
 use crate::rest::request::document::render;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::auth::admitted;

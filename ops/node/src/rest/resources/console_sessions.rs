@@ -11,7 +11,7 @@ use twin_cluster::tokens::AuthenticatedAdmin;
 use crate::audit::{Kind, Record};
 use crate::rest::RestState;
 use crate::rest::request::body::bodiless;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::auth::{admitted, shown};

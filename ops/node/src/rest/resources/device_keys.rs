@@ -11,7 +11,7 @@ use super::gateways::overlap;
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::guard::audit_detail;

@@ -13,7 +13,7 @@ use crate::limits::{BATCH_RETRY_AFTER, DEVICES_PAGE_DEFAULT, DEVICES_PAGE_MAX};
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, check_content_type, members, read_json};
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::site_id;

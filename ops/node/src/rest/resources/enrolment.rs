@@ -18,7 +18,7 @@ use crate::limits::{BOX_INVITATION_COUNT_MAX, BOX_INVITATION_LIFE_DEFAULT, BOX_I
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{parse_gateway, parse_site};

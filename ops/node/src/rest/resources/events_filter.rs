@@ -11,7 +11,7 @@ use twin_core::report::PackedReport;
 use twin_core::section::SectionKind;
 use twin_query::{ParsedQuery, TwinField};
 
-use super::questions::not_understood;
+use super::queries::not_understood;
 use crate::rest::ClusterAccess;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;

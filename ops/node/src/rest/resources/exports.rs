@@ -27,7 +27,7 @@ use utoipa::ToSchema;
 use super::batch::streamed;
 use super::health::storage_failed;
 use super::history::EntryBody;
-use super::questions::not_understood;
+use super::queries::not_understood;
 use crate::limits::{
     BATCH_CHUNKS_MAX, BATCH_PATIENCE, BATCH_RESULT_BYTES, BATCH_RETRY_AFTER, CURSOR_BYTES_MAX, EXPORT_PAGE_TWINS,
     EXPORTS_MAX, PREFIX_BYTES_MAX,

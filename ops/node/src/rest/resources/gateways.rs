@@ -21,7 +21,7 @@ use crate::limits::{KEY_OVERLAP_DEFAULT, KEY_OVERLAP_MAX};
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, JSON, members, read_json};
 use crate::rest::request::document::json;
-use crate::rest::request::once::{keyed, keyless};
+use crate::rest::request::idempotency::{keyed, keyless};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{gateway_name, parse_gateway, site_id};

@@ -21,7 +21,7 @@ use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, malformed, members, read_text};
 use crate::rest::request::call_body::split;
 use crate::rest::request::document::json;
-use crate::rest::request::once::{keyed, tell_outcome};
+use crate::rest::request::idempotency::{keyed, tell_outcome};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{method_name, twin_id};

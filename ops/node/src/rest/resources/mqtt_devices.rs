@@ -16,7 +16,7 @@ use super::gateways::{new_key, said};
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::site_id;

@@ -19,7 +19,7 @@ use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, members, members_at, read_json};
 use crate::rest::request::conditional::unconditional;
 use crate::rest::request::document::json;
-use crate::rest::request::once::{keyed, keyless, tell_outcome};
+use crate::rest::request::idempotency::{keyed, keyless, tell_outcome};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::site_id;

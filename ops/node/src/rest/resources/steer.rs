@@ -15,7 +15,7 @@ use super::wait::WaitRequest;
 use crate::limits::REQUEST_BYTES;
 use crate::rest::RestState;
 use crate::rest::request::document::answer_write;
-use crate::rest::request::once::{key, once, tell};
+use crate::rest::request::idempotency::{key, once, tell};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 

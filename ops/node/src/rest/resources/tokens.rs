@@ -16,7 +16,7 @@ use crate::limits::TOKEN_LIFE_MAX;
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::document::{json, render, time};
-use crate::rest::request::once::{keyed, keyless};
+use crate::rest::request::idempotency::{keyed, keyless};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{parse_site, parse_token, token_name};

@@ -25,7 +25,7 @@ use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::{AcceptedContentType, members, members_at, read_json, without_reserved};
 use crate::rest::request::conditional::{precondition_of_text, unconditional};
 use crate::rest::request::document::json;
-use crate::rest::request::once::{keyed, tell_outcome};
+use crate::rest::request::idempotency::{keyed, tell_outcome};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::guard::audit_detail;

@@ -17,23 +17,23 @@ use twin_query::ParsedQuery;
 use twin_query_engine::QueryRequest;
 use utoipa::ToSchema;
 
-use super::questions::{ask_fleet, not_understood, write_page};
+use super::queries::{ask_fleet, not_understood, write_page};
 use super::steer::{WriteOptions, steer};
-use super::written_elsewhere::{TwinRequestBody, as_patch, in_our_form, of_twin, tell_ignored};
+use super::twin_formats::{TwinRequestBody, as_patch, in_our_form, of_twin, tell_ignored};
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, REQUEST_BYTES};
 use crate::rest::RestState;
 use crate::rest::all_cells::{CellQueryRequest, ask_all_cells, list_twins};
 use crate::rest::all_cells::{MissingCell, PARTIAL};
-use crate::rest::answer_memory::{answer_slot, counted_response};
 use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::{AcceptedContentType, JsonBody, members, read_json, without_reserved};
 use crate::rest::request::conditional::precondition;
 use crate::rest::request::document::{TwinBody, answer_bytes, answer_read, render, render_view};
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{parse_site, twin_id};
 use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::rest::response_memory::{answer_slot, counted_response};
 use crate::rest::routing::site_tokens::{site_of_put, without_other_site};
 
 /// The request body for creating or replacing a twin.

@@ -10,7 +10,7 @@ use super::forward::ActiveNode;
 use crate::audit::SecurityEventKind;
 use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE};
 use crate::rest::RestState;
-use crate::rest::connections::strangers::AnonymousConnection;
+use crate::rest::connections::unauthenticated::AnonymousConnection;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::stale;
 

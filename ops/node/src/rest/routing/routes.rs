@@ -33,7 +33,7 @@ use crate::rest::resources::methods;
 use crate::rest::resources::metrics;
 use crate::rest::resources::mqtt_devices;
 use crate::rest::resources::nodes;
-use crate::rest::resources::questions;
+use crate::rest::resources::queries;
 use crate::rest::resources::round_trips;
 use crate::rest::resources::sections;
 use crate::rest::resources::site_content;
@@ -175,7 +175,7 @@ pub(crate) fn api() -> Vec<ApiEndpoint> {
     let read = |path| ApiEndpoint::at(path).on(Method::GET, web::to(sections::get)).with_copy();
     let mut endpoints = vec![
         ApiEndpoint::at("/twins").on(Method::GET, web::to(twins::list)).with_copy(),
-        ApiEndpoint::at("/query").on(Method::POST, web::to(questions::query)).changed_by(TokenScope::Read).with_copy(),
+        ApiEndpoint::at("/query").on(Method::POST, web::to(queries::query)).changed_by(TokenScope::Read).with_copy(),
         ApiEndpoint::at("/twins:batchUpdate").on(Method::POST, web::to(batch::update)).changed_by(TokenScope::Steer),
         ApiEndpoint::at("/twins:batchGet").on(Method::POST, web::to(batch::get)).changed_by(TokenScope::Read),
         ApiEndpoint::at("/imports").on(Method::POST, web::to(batch::import)).changed_by(TokenScope::Steer),

@@ -9,8 +9,8 @@ use serde_json::json;
 use twin_client::{ApiPath, Problem};
 
 use super::lines::{self, LineReadOutcome};
-use super::patience::RetryBudget;
 use super::progress::BulkProgressBar;
+use super::retry::RetryBudget;
 use crate::cli::ExportArgs;
 use crate::client::Client;
 use crate::failure::CommandError;

@@ -6,7 +6,7 @@ use std::thread;
 
 use indicatif::ProgressBar;
 
-use super::standing::BulkResumeState;
+use super::resume::BulkResumeState;
 use crate::signals::TerminationSignals;
 
 /// Listens on a thread of its own, which ends the program at the first signal.

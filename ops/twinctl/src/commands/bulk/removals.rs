@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use twin_client::{ApiPath, Method, Request};
 
 use super::lines::{self, LineReadOutcome};
-use super::patience::RetryBudget;
 use super::progress::BulkProgressBar;
+use super::retry::RetryBudget;
 use super::slices::{BulkBatchReader, PendingBulkItem};
 use crate::client::Client;
 use crate::failure::CommandError;
-use crate::given::InputReader;
+use crate::input::InputReader;
 use crate::limits::BULK_GET_ITEMS_MAX;
 use crate::output::ResultPrinter;
 use crate::table::printable;

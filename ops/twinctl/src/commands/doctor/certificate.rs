@@ -12,7 +12,7 @@ use twin_client::http::Uri;
 use twin_small_file::{read_given_file, trusted_certificates};
 
 use super::finding::{DoctorFindings, FindingSeverity};
-use super::moment::UnixSeconds;
+use super::timestamp::UnixSeconds;
 use crate::failure::CommandError;
 use crate::limits::{CA_BYTES_MAX, CERTIFICATE_DAYS_MIN, CONNECT_TIMEOUT};
 

@@ -8,7 +8,7 @@ use twin_client::{ApiPath, Problem};
 
 use super::finding::{DoctorFindings, FindingSeverity};
 use super::load::MetricSums;
-use super::moment::{UnixSeconds, from_date_header, from_rfc3339};
+use super::timestamp::{UnixSeconds, from_date_header, from_rfc3339};
 use crate::client::{Client, RawResponse};
 use crate::commands::partial::MissingCell;
 use crate::commands::site_list::{page_path, sends_no_pages};

@@ -7,7 +7,7 @@ use twin_client::ApiPath;
 use twin_client::http::StatusCode;
 
 use super::finding::{DoctorFindings, FindingSeverity};
-use super::moment::{from_date_header, from_rfc3339};
+use super::timestamp::{from_date_header, from_rfc3339};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::limits::{KEYS_REFUSED_MIN, KEYS_REFUSED_WITHIN_S};

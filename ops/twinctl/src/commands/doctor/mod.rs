@@ -10,10 +10,10 @@ mod gateways;
 mod keys;
 mod link;
 mod load;
-mod moment;
 mod sinks;
 mod sites;
 mod survey;
+mod timestamp;
 
 use serde::Deserialize;
 use twin_client::http::StatusCode;
@@ -21,16 +21,16 @@ use twin_client::{ApiPath, Problem};
 
 use self::elections::ElectionCounts;
 use self::finding::{DoctorFindings, FindingSeverity};
-use self::moment::from_date_header;
 use self::survey::{NodeRestAddress, NodeSearchOutcome, StaleNodeList};
 use crate::cli::ConnectionArgs;
 use crate::client::{Client, RawResponse};
 use crate::failure::CommandError;
 use crate::limits::CLOCK_SKEW_S_MAX;
 use crate::output::ResultPrinter;
+use timestamp::from_date_header;
 
 pub(crate) use self::link::meaning_of_tls;
-pub(crate) use self::moment::UnixSeconds;
+pub(crate) use timestamp::UnixSeconds;
 
 /// The remedy for a node without room on its disk.
 const MAKE_ROOM: &str = "free up space on the data directory's disk; writes resume automatically, without a restart";

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
 
 use super::three::{Three, answer};
-use crate::door::Duplex;
 use crate::process::Twind;
+use crate::rest_listener::Duplex;
 
 /// Longer than anything takes here.
 const PATIENCE: Duration = Duration::from_secs(300);

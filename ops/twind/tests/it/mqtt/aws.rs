@@ -13,7 +13,7 @@ use super::client::{Client, Packet5};
 use super::sdk::Device;
 use super::version5::publish as publish5;
 use super::{Node, unused_host};
-use crate::by_hand::{credentials, quic_addr};
+use crate::raw_gateway::{credentials, quic_addr};
 
 /// A node with a thing `lamp-8`, and its certificate.
 pub fn node(dir: &tempfile::TempDir) -> (Node, Certificate) {

@@ -372,10 +372,10 @@ fn a_device_that_did_not_come_again_is_not_connected_and_a_gateway_may_have_it()
     assert_eq!(node.twind.metric("twinmesh_mqtt_devices"), 1);
     assert_eq!(Client::connect(&node).sign_in("lamp-8", "wrong", true), [0, 5]);
     assert_eq!(node.twind.metric("twinmesh_mqtt_refused_total{reason=\"credentials\"}"), 1);
-    let credentials = crate::by_hand::credentials(&node.twind, "default", "store");
+    let credentials = crate::raw_gateway::credentials(&node.twind, "default", "store");
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let addr = crate::by_hand::quic_addr(&node.twind).to_string();
+        let addr = crate::raw_gateway::quic_addr(&node.twind).to_string();
         let options = twin_gateway::Options::new(addr, credentials, dir.path().join("gateway"));
         let (gateway, lamp) = (twin_gateway::Gateway::open(options).unwrap(), "lamp-7".parse().unwrap());
         gateway.report(&lamp, &json!({ "t": 1 })).await.unwrap().acked().await.unwrap();

@@ -22,7 +22,7 @@ mod plain;
 mod quic;
 mod sdk;
 pub mod standby;
-mod strangers;
+mod unauthenticated;
 mod version5;
 mod websocket;
 mod x509;

@@ -12,7 +12,7 @@ use super::Node;
 use super::certificate::Certificate;
 use super::hub::{BackOffice, node, policy};
 use super::sdk::Device;
-use crate::by_hand::{credentials, quic_addr};
+use crate::raw_gateway::{credentials, quic_addr};
 
 /// Longest wait for anything.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use twin_wires::PartitionKind;
 
 use super::wired::Wired;
-use crate::way_in::WayIn;
+use crate::tcp_proxy::WayIn;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_is_cut_off_from_the_lan_is_replaced_and_keeps_its_own_link() {

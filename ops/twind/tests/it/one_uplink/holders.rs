@@ -6,9 +6,9 @@ use twin_gateway::Lan;
 use super::free_address;
 use super::network::Network;
 use super::store::{Store, device, lan, report};
-use crate::by_hand::{credentials, quic_addr};
+use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::Simulator;
-use crate::way_in::WayIn;
+use crate::tcp_proxy::WayIn;
 
 /// Reports a rising number, many times a second, for longer than any test.
 const RATE: &str = "20";

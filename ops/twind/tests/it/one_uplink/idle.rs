@@ -1,8 +1,8 @@
 //! Measures the traffic on an idle store's uplink.
 
 use super::store::{Store, lan};
-use crate::by_hand::quic_addr;
-use crate::way_in::WayIn;
+use crate::raw_gateway::quic_addr;
+use crate::tcp_proxy::WayIn;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gateways_of_an_idle_store_share_the_packets_that_say_they_are_there() {

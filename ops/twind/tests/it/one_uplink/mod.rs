@@ -25,8 +25,8 @@ use twin_testkit::ports::free_port;
 use twin_transports::limits::PASSENGERS_MAX;
 
 pub use self::store::{PATIENCE, Store, device, lan};
-use crate::by_hand::{credentials, quic_addr};
 use crate::process::Twind;
+use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::{self, Simulator};
 
 #[tokio::test(flavor = "multi_thread")]

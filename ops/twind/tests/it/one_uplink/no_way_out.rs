@@ -7,7 +7,7 @@ use twin_wires::PartitionKind;
 use super::free_address;
 use super::store::{Store, device, lan};
 use super::wired::Wired;
-use crate::way_in::WayIn;
+use crate::tcp_proxy::WayIn;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_that_does_not_reach_the_holder_goes_through_a_neighbour_that_does_and_through_the_next_one_when_that_stops()

@@ -14,8 +14,8 @@ use twin_core::numbers::WallTime;
 use twin_gateway::{Gateway, Lan, Options};
 use twin_testkit::wait_for;
 
-use crate::by_hand::{credentials, quic_addr};
 use crate::process::Twind;
+use crate::raw_gateway::{credentials, quic_addr};
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 

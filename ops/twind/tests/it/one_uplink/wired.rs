@@ -7,8 +7,8 @@ use twin_gateway::Lan;
 use super::free_address;
 use super::network::Network;
 use super::store::{PATIENCE, Store};
-use crate::by_hand::quic_addr;
-use crate::way_in::WayIn;
+use crate::raw_gateway::quic_addr;
+use crate::tcp_proxy::WayIn;
 
 /// The store counts as calm once each gateway has this many reports acked under one holder.
 const CALM_REPORTS: usize = 20;

@@ -12,7 +12,7 @@ use twin_transports::frames::uplink::{Claim, HolderAnswer, HolderAsked};
 use twin_transports::uplink::claiming::HolderStatus;
 
 use super::asking::reached_by;
-use super::kept::{NeighboursFile, StoredSite};
+use super::known_peers::{NeighboursFile, StoredSite};
 use super::listener::listen;
 use super::neighbourhood::Neighbourhood;
 use super::watching::{watch_carrier, watch_holder};

@@ -15,8 +15,8 @@ use twin_transports::limits::{ACCEPT_PAUSE, LAN_FRAME_BYTES_MAX};
 use twin_transports::link::set_tcp_options;
 
 use super::asking::reaches;
-use super::carrying::{RelayRefusal, carry};
 use super::neighbourhood::Neighbourhood;
+use super::proxy_server::{RelayRefusal, carry};
 use crate::limits::{LAN_CONNECTIONS_MAX, NEIGHBOUR_SILENCE_MAX};
 use crate::shared::GatewayShared;
 

@@ -14,10 +14,10 @@ use twin_transports::link::{Link, ProxyUplink};
 use twin_transports::uplink::claiming::{HolderStatus, WantedRoute};
 
 use super::beats::heard_beat;
-use super::carried::RelayFailure;
-use super::kept::StoredNeighbours;
+use super::known_peers::StoredNeighbours;
 use super::options::Lan;
 use super::own_link::DirectLink;
+use super::proxy_client::RelayFailure;
 use super::rounds::NeighbourPolling;
 use super::state::{LanState, ProxyGateway, RelayStatus, SessionKind};
 use crate::error::OpenError;

@@ -9,7 +9,7 @@ use twin_transports::frames::uplink::{NeighbourAnswer, Uplink};
 use twin_transports::link::ProxyUplink;
 use twin_transports::uplink::claiming::{HolderStatus, OpenSessionInfo, UplinkKnowledge};
 
-use super::kept::StoredNeighbours;
+use super::known_peers::StoredNeighbours;
 
 /// The gateway's mutable state on the LAN. Times are of the gateway's monotonic clock.
 #[derive(Clone, Debug, Default)]

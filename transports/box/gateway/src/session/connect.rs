@@ -22,16 +22,16 @@ use crate::limits::{
 use crate::nodes::NodeList;
 use crate::options::Options;
 use crate::session::answers::ConnectOutcomes;
+use crate::session::attempt::{FreshLink, by_quic};
 use crate::session::end::SessionEnd;
 use crate::session::handshake::{ControlStream, GatewayBootIdentity, handshake};
 use crate::session::known_nodes::KnownNodes;
 use crate::session::names::NodeNameResolver;
 use crate::session::open::{SessionOutcome, run_session};
-use crate::session::reached::{FreshLink, by_quic};
 use crate::session::renewal::RenewableCredentials;
 use crate::session::retry::ReconnectState;
 use crate::session::search::NodeSearch;
-use crate::session::ways::TransportChoice;
+use crate::session::transport_choice::TransportChoice;
 use crate::shared::GatewayShared;
 
 /// Connects, again and again.

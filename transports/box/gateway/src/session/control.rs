@@ -5,8 +5,8 @@ use twin_transports::codec::{Frame, FrameError, FrameWriter};
 use twin_transports::frames::device::{CallOutcome, CallResult};
 use twin_transports::link::SendStream;
 
-use crate::session::due::OutstandingRequests;
 use crate::session::end::SessionEnd;
+use crate::session::pending_responses::OutstandingRequests;
 use crate::session::survey::SurveyState;
 use crate::shared::GatewayShared;
 

@@ -12,8 +12,8 @@ use twin_transports::link::RecvStream;
 use crate::core::calls::CallStep;
 use crate::lan::answer_node;
 use crate::method::{MethodAnswer, MethodCall, MethodHandler};
-use crate::session::due::OutstandingRequests;
 use crate::session::end::SessionEnd;
+use crate::session::pending_responses::OutstandingRequests;
 use crate::session::survey::SurveyState;
 use crate::shared::GatewayShared;
 

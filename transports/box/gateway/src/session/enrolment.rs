@@ -24,9 +24,9 @@ use twin_transports::private_file;
 
 use crate::limits::{ADDRESSES_MAX, CONNECT_TIMEOUT, FAREWELL_TIMEOUT};
 use crate::nodes::NodeList;
+use crate::session::attempt::reach;
 use crate::session::end::SessionEnd;
-use crate::session::reached::reach;
-use crate::session::ways::TransportChoice;
+use crate::session::transport_choice::TransportChoice;
 
 const FORMAT: u32 = 1;
 const KEY_FILE: &str = "box-key.json";

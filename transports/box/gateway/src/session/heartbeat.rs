@@ -11,8 +11,8 @@ use twin_transports::link::{Link, LinkError};
 use crate::core::GatewayCore;
 use crate::health::{cpus, load_hundredths};
 use crate::limits::HEARTBEAT_INTERVALS;
-use crate::session::due::OutstandingRequests;
 use crate::session::end::SessionEnd;
+use crate::session::pending_responses::OutstandingRequests;
 use crate::shared::GatewayShared;
 
 /// Sends heartbeats as often as the node asked. Ends with the link only.

@@ -7,18 +7,18 @@
 //! credentials with.
 //!
 //! Which node is the active one is found by asking all of them ([`search`]): [`names`] says where they are, [`known_nodes`] who there is besides those of the options, [`order`] who is asked first,
-//! [`reached`] asks one, by the way that [`ways`] knows to be open, and [`answers`] says what came of it if none serves.
+//! [`attempt`] asks one, by the way that [`transport_choice`] knows to be open, and [`answers`] says what came of it if none serves.
 //!
 //! [`survey`] tells the node how far other nodes are, as [`probe`] measures it.
 //!
 //! [`enrolment`] gets the credentials of a box that has only an invitation.
 
 mod answers;
+pub(crate) mod attempt;
 pub(crate) mod connect;
 mod control;
 mod displaced;
 mod downlink;
-mod due;
 mod end;
 pub(crate) mod enrolment;
 mod handshake;
@@ -30,13 +30,13 @@ mod open;
 mod order;
 mod parting;
 mod pause;
+mod pending_responses;
 mod probe;
-pub(crate) mod reached;
 mod readings;
 mod renewal;
 mod replacement;
 mod retry;
 mod search;
 mod survey;
+mod transport_choice;
 mod uplink;
-mod ways;

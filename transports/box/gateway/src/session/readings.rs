@@ -8,8 +8,8 @@ use twin_transports::frames::session::StreamClass;
 use twin_transports::link::{Link, RecvStream, SendStream};
 
 use crate::readings::{CompletedRead, OutgoingReadFrame};
-use crate::session::due::OutstandingRequests;
 use crate::session::end::SessionEnd;
+use crate::session::pending_responses::OutstandingRequests;
 use crate::shared::GatewayShared;
 
 /// Asks and takes answers until the session ends.

@@ -10,10 +10,10 @@ use std::time::Duration;
 use twin_transports::link::Link;
 
 use crate::limits::{ASK_EVERY_MAX, SILENCE_TICK};
-use crate::session::due::OutstandingRequests;
+use crate::session::attempt::FreshLink;
 use crate::session::heartbeat::beat;
 use crate::session::liveness::{LivenessMonitor, LivenessVerdict, TrafficCounters};
-use crate::session::reached::FreshLink;
+use crate::session::pending_responses::OutstandingRequests;
 use crate::shared::GatewayShared;
 
 /// Watches a link, and ends with another that reached the node while this one was silent. While nothing is sent and no

@@ -18,9 +18,9 @@ use twin_transports::auth::Credentials;
 
 use crate::limits::NEXT_NODE_AFTER;
 use crate::session::answers::ConnectOutcomes;
+use crate::session::attempt::{FreshLink, reach};
 use crate::session::end::SessionEnd;
-use crate::session::reached::{FreshLink, reach};
-use crate::session::ways::TransportChoice;
+use crate::session::transport_choice::TransportChoice;
 
 /// Attempts under way, and what came of the others. Dropping it closes every connection that was not taken.
 pub(crate) struct NodeSearch<P> {

@@ -19,8 +19,8 @@ use crate::outbox::body::{Body, decode_body};
 use crate::outbox::dictionary::INLINE;
 use crate::outbox::file::{StoredMessageKey, read_bodies};
 use crate::outbox::format::Class;
-use crate::session::due::OutstandingRequests;
 use crate::session::end::SessionEnd;
+use crate::session::pending_responses::OutstandingRequests;
 use crate::shared::GatewayShared;
 
 /// Sends one class until the session ends.

@@ -20,7 +20,7 @@ use crate::rest::azure::devices::policy;
 use crate::rest::azure::problem::{ERROR_CODE, code};
 use crate::rest::request::body::{AcceptedContentType, read_json};
 use crate::rest::request::document::json as answer;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::forward::{CellFailure, CellRequest, PART_HEADER, ask_cell_once, unavailable, wanted_part};

@@ -17,7 +17,7 @@ use crate::rest::RestState;
 use crate::rest::all_cells::{MissingCell, PARTIAL, missing_cells, suggest_partial};
 use crate::rest::request::body::bodiless;
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{alarm_action, collection, parse_site, site_id, twin_id};

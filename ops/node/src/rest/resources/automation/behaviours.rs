@@ -21,7 +21,7 @@ use super::definitions::{DefinitionBody, not_found};
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, bodiless, members, read_json};
 use crate::rest::request::document::json;
-use crate::rest::request::once::{keyed, keyless, tell_outcome};
+use crate::rest::request::idempotency::{keyed, keyless, tell_outcome};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{definition_name, twin_id, twin_item_name};

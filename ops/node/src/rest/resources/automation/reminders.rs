@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{twin_id, twin_item_name};

@@ -26,12 +26,12 @@ use crate::limits::IMPORT_LINE_BYTES_MAX;
 use crate::rest::RestState;
 use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::without_reserved;
-use crate::rest::request::once::once;
+use crate::rest::request::idempotency::once;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::parse_site;
 use crate::rest::resources::history::author;
+use crate::rest::resources::twin_formats::{IdentityMembers, NormalizedTwin, in_our_form};
 use crate::rest::resources::twins::at_site;
-use crate::rest::resources::written_elsewhere::{IdentityMembers, NormalizedTwin, in_our_form};
 use crate::rest::routing::authentication::DeviceAuthentication;
 
 /// A line of an import: the target state of one twin. Other fields that an export contains are accepted and ignored.

@@ -7,7 +7,7 @@ use twin_core::value::{Members, Value};
 
 use super::job::BadItem;
 use crate::rest::request::body::{malformed, members};
-use crate::rest::request::once::key_of_text;
+use crate::rest::request::idempotency::key_of_text;
 use crate::rest::request::problem::HttpProblem;
 
 /// Does the line have nothing to say?

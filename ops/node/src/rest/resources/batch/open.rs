@@ -18,7 +18,7 @@ use crate::limits::{BATCH_CHUNKS_MAX, BATCH_RETRY_AFTER, BATCH_WINDOW_ITEMS_MAX,
 use crate::metrics::ItemCounts;
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, NDJSON, check_content_type};
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::guard::audit_end;

@@ -21,10 +21,10 @@ use crate::rest::RestState;
 use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::without_reserved;
 use crate::rest::request::conditional::precondition_of_text;
-use crate::rest::request::once::once;
+use crate::rest::request::idempotency::once;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::history::author;
-use crate::rest::resources::written_elsewhere::{IdentityMembers, NormalizedTwin, as_patch};
+use crate::rest::resources::twin_formats::{IdentityMembers, NormalizedTwin, as_patch};
 
 /// A line of a batch: an RFC 7396 merge patch of one twin's `tags` and `desired`.
 #[derive(ToSchema)]

@@ -16,7 +16,7 @@ use crate::rest::RestState;
 use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::{AcceptedContentType, check_content_type, without_reserved};
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::change_id;

@@ -22,7 +22,7 @@ use crate::rest::RestState;
 use crate::rest::request::body::malformed;
 use crate::rest::request::departure::{client_left, has_gone};
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::change_id;

@@ -15,7 +15,7 @@ use crate::limits::{CHANGE_SETTLE_MAX, CHANGE_WAVE_SITES_MAX, CHANGE_WAVES_MAX, 
 use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::{members, members_at, without_reserved};
 use crate::rest::request::problem::HttpProblem;
-use crate::rest::resources::questions::not_understood;
+use crate::rest::resources::queries::not_understood;
 
 /// A change of many twins.
 #[derive(ToSchema)]
@@ -26,7 +26,7 @@ pub(crate) struct PlanBody {
     /// A name for the change, which also makes retries safe: the same change with the same id is started only once.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$", example = "prices-1223")]
     id: String,
-    /// A query condition (see docs/questions.md). The change applies to the twins that match it when the change starts.
+    /// A query condition (see docs/queries.md). The change applies to the twins that match it when the change starts.
     #[schema(min_length = 1, max_length = 8000, example = "tags.sku = '4711'")]
     r#where: Option<String>,
     /// Instead of `where`: the twins are uploaded with `PUT /api/v1/changes/{id}/twins`, each with its own values.

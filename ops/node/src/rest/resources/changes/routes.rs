@@ -12,7 +12,7 @@ use crate::limits::CHANGE_WAVES_MAX;
 use crate::rest::RestState;
 use crate::rest::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::change_id;

@@ -14,7 +14,7 @@ use crate::rest::RestState;
 use crate::rest::request::body::bodiless;
 use crate::rest::request::conditional::unconditional;
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 

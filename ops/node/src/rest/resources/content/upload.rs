@@ -16,7 +16,7 @@ use crate::limits::CONTENT_IDLE_TIMEOUT;
 use crate::rest::RestState;
 use crate::rest::request::body::read_bytes;
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::auth::admitted;

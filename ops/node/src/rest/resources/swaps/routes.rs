@@ -17,7 +17,7 @@ use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::{AcceptedContentType, members, read_json, without_reserved};
 use crate::rest::request::conditional::unconditional;
 use crate::rest::request::document::json;
-use crate::rest::request::once::keyless;
+use crate::rest::request::idempotency::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{parse_site, twin_id};

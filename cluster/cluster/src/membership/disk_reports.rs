@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use twin_consensus::limits::PEER_HEADER_TIMEOUT;
 
-use super::taking_part::Membership;
+use super::participant::Membership;
 use crate::limits::CONDITION_INTERVAL;
 
 impl Membership {

@@ -14,7 +14,7 @@ use super::asking::NeighbourConnection;
 use super::neighbourhood::Neighbourhood;
 use super::state::{LanState, ProxyGateway};
 use crate::limits::{CARRIED_CONNECT_TIMEOUT, NEIGHBOURS_ASKED_AFTER, NEIGHBOURS_AT_ONCE};
-use crate::session::reached::FreshLink;
+use crate::session::attempt::FreshLink;
 
 /// Why there is no link through a gateway.
 pub(super) enum RelayFailure {

@@ -13,10 +13,10 @@ use twin_query_engine::{MergedAnswer, MergedRow, PartialAnswer, QueryError, Quer
 use super::partial::Omissions;
 use super::{MissingCell, OldestCopyAge, not_read, whole};
 use crate::rest::RestState;
-use crate::rest::answer_memory::answer_slot;
 use crate::rest::request::document::render;
 use crate::rest::request::problem::HttpProblem;
-use crate::rest::resources::questions::{check_cursor, unanswered};
+use crate::rest::resources::queries::{check_cursor, unanswered};
+use crate::rest::response_memory::answer_slot;
 use crate::rest::routing::forward::{
     CellAnswer, CellFailure, CellRequest, PART_HEADER, PART_SITE_HEADER, QUESTION, ask_cell, ask_cell_once,
     cell_query_interrupted, unavailable,

@@ -10,7 +10,7 @@ use twin_testkit::blocking::until;
 
 use crate::backup::node_that_ends_by;
 use crate::object_store::{Moto, back_up_at, backup, command_at};
-use crate::store_door::{LOST, ObjectStoreProxy, Request};
+use crate::store_proxy::{LOST, ObjectStoreProxy, Request};
 use crate::twinctl::Operator;
 
 const MIB: usize = 1024 * 1024;

@@ -10,7 +10,7 @@ use twin_consensus::peers::ClusterMember;
 use twin_core::numbers::CellId;
 use twin_storage::consensus::ReplicaId;
 
-use super::taking_part::Membership;
+use super::participant::Membership;
 use crate::limits::{KEEPER_INTERVAL, SILENT_AFTER};
 use crate::routing::{LeaderRoute, NodeRole};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 
-use super::done::CommitCompletion;
+use super::completion::CommitCompletion;
 use super::hook::HookState;
 use super::owner::{CommitTicket, OwningCell, TwinCommit};
 use crate::command::{CommandAnswer, MethodCallOutcome, TwinCommand};

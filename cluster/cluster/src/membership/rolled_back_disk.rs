@@ -12,8 +12,8 @@ use twin_consensus::limits::PEER_CONNECT_TIMEOUT;
 use twin_consensus::peers::{ClusterMember, GroupPeers};
 use twin_storage::consensus::{Raft, ReplicaId};
 
-use super::given_up::NodeStopReason;
-use super::taking_part::Membership;
+use super::participant::Membership;
+use super::stop_reason::NodeStopReason;
 use crate::FIRST_CELL;
 use crate::limits::LINEAGE_ASK_INTERVAL;
 

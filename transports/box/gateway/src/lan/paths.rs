@@ -9,13 +9,13 @@ use twin_transports::auth::Credentials;
 use twin_transports::frames::uplink::Neighbour as Known;
 use twin_transports::uplink::claiming::{HOLDER_AWAY_MAX, WantedRoute};
 
-use super::carried::{RelayFailure, carried_by, carried_by_any};
 use super::neighbourhood::Neighbourhood;
+use super::proxy_client::{RelayFailure, carried_by, carried_by_any};
 use super::state::LanState;
 use crate::limits::{
     HOLDER_BACK_LOOK, NEIGHBOURS_ASKED_AFTER, OTHER_WAY_AGAIN_MAX, OTHER_WAY_AGAIN_MIN, OTHER_WAY_LOOK, QUIC_HEAD_START,
 };
-use crate::session::reached::FreshLink;
+use crate::session::attempt::FreshLink;
 use crate::shared::GatewayShared;
 
 /// A link through the holder of the uplink, if there is one that this gateway is to go through. A holder that has just lost the node is

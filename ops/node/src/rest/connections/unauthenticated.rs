@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use twin_transports::open_files;
 use twin_transports::source::source;
 
-use super::entered::TrackedStream;
+use super::admitted::TrackedStream;
 use crate::limits::{ACQUAINTED_MAX, STRANGERS_MAX, STRANGERS_SHORT_OF_FILES_MAX};
 
 /// All of them. Cheap to clone.

@@ -20,7 +20,7 @@ use super::problem::ShadowError;
 use super::request::{self, ClientToken};
 use super::session::{AwsClientSession, not_its_own, unreadable};
 use super::topic::{self, ShadowRequestKind};
-use crate::asking::unexpected;
+use crate::commands::unexpected;
 use crate::ended::DisconnectReason;
 use crate::packet::PublishPacket;
 

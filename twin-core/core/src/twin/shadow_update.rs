@@ -5,7 +5,7 @@
 //!
 //! **Invariant:** a twin that such a change makes holds the change from its first entry on.
 
-use super::life::ExistingTwin;
+use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, Twin};
 use crate::command::{ChangeKind, CommandAnswer, SectionChange};
 use crate::event::TwinEventKind;

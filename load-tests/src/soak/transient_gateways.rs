@@ -16,8 +16,8 @@ use twin_transports::endpoint::client_endpoint;
 use twin_transports::frames::device::AttachItem;
 use twin_transports::frames::session::Heartbeat;
 
-use super::scene::{SoakContext, SoakCounters, between_ms};
-use crate::hand_session::{GatewayBootIdentity, RawGatewaySession};
+use super::shared_state::{SoakContext, SoakCounters, between_ms};
+use crate::raw_session::{GatewayBootIdentity, RawGatewaySession};
 
 /// Number of passing gateways that close their sessions properly, one task each.
 pub(super) const POLITE: u32 = 12;

@@ -1,6 +1,6 @@
 //! Changes with an idempotency key.
 
-use super::life::ExistingTwin;
+use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, StepResult, Twin};
 use crate::command::{CommandAnswer, MethodCallOutcome, TwinCommand};
 use crate::ids::{IdempotencyKey, TwinId};

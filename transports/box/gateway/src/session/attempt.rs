@@ -16,7 +16,7 @@ use twin_transports::refuse::RefusalCode;
 use crate::lan::ProxyGateway;
 use crate::limits::{QUIC_HEAD_START, TURNED_AWAY_PAUSE, WELCOME_CONNECTS};
 use crate::session::end::SessionEnd;
-use crate::session::ways::TransportChoice;
+use crate::session::transport_choice::TransportChoice;
 
 /// A link to a node, on which nothing was said yet.
 pub(crate) struct FreshLink {

@@ -22,7 +22,6 @@ use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX};
 use crate::rest::RestState;
 use crate::rest::all_cells::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
 use crate::rest::all_cells::{MissingCell, PARTIAL};
-use crate::rest::answer_memory::{answer_slot, counted_response};
 use crate::rest::azure::ask_device_jobs;
 use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::departure::{client_left, has_gone};
@@ -30,6 +29,7 @@ use crate::rest::request::document::{ConnectionState, render, render_view};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::rest::response_memory::{answer_slot, counted_response};
 use crate::rest::routing::forward::{wanted_part, wanted_site};
 
 /// A query request.

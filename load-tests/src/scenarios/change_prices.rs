@@ -1,6 +1,6 @@
 //! D2: the overnight price change as one change of many twins, beside the same through `batchUpdate` (D1), each on a new node.
 
-use super::d1::{PriceChangeRoute, change_prices};
+use super::batch_prices::{PriceChangeRoute, change_prices};
 use crate::bench::BenchmarkContext;
 use crate::output::{FigureTarget, MeasuredFigure};
 

@@ -12,10 +12,10 @@ use twin_core::clock::Clock;
 use twin_core::numbers::CellId;
 use twin_storage::consensus::ReplicaId;
 
-use super::given_up::NodeStopReason;
+use super::disk_watch::LocalDiskCondition;
 use super::lags::ReplicaLags;
 use super::own_node::LocalNodeInfo;
-use super::watching_disk::LocalDiskCondition;
+use super::stop_reason::NodeStopReason;
 use crate::directory::{Directory, MemberRoster};
 use crate::routing::LeaderRoute;
 

@@ -21,8 +21,8 @@ use twin_core::refusal::Refusal;
 use twin_storage::consensus::{Raft, RaftMetrics, ReplicaId};
 
 use super::overview::answers;
+use super::participant::Membership;
 use super::slow_disk::is_slow_beside;
-use super::taking_part::Membership;
 use super::voters::VoterSets;
 use crate::limits::{CAUGHT_UP_ENTRIES, HANDOVER_STEP_TIMEOUT};
 

@@ -10,7 +10,7 @@ use actix_web::rt::net::{ActixStream, Ready, TcpStream};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::strangers::AnonymousConnection;
+use super::unauthenticated::AnonymousConnection;
 use crate::limits::BACKUP_UNREAD_TIMEOUT;
 
 /// The stream, and the stranger who came by it.
@@ -120,7 +120,7 @@ mod tests {
     use std::time::Duration;
 
     use crate::limits::STRANGERS_MAX;
-    use crate::rest::connections::strangers::AnonymousConnections;
+    use crate::rest::connections::unauthenticated::AnonymousConnections;
 
     #[tokio::test]
     async fn whoever_says_nothing_and_has_to_go_is_disconnected_at_once() {

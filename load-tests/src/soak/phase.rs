@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 
 use super::ageing::age;
 use super::samples::{ResourceSampler, ResourceSamples, SampledQuantity};
-use super::scene::{SoakContext, SoakCounters};
-use super::{batches, observers, passers, rest_clients, stores};
+use super::shared_state::{SoakContext, SoakCounters};
+use super::{batches, observers, rest_clients, stores, transient_gateways};
 use crate::bench::BenchmarkContext;
 use crate::cli::SoakArgs;
 use crate::document::ReportDocuments;
@@ -74,8 +74,9 @@ impl SoakPeriod {
         bench.quiet();
         let passers_dir = dir.join("passers");
         std::fs::create_dir(&passers_dir)?;
-        let passing = register(&rest, &passers_dir, passers::POLITE + passers::VANISHING, PASSERS_PER_SITE)
-            .context("those who pass by")?;
+        let passing =
+            register(&rest, &passers_dir, transient_gateways::POLITE + transient_gateways::VANISHING, PASSERS_PER_SITE)
+                .context("those who pass by")?;
         let (end, over) = watch::channel(false);
         let scene = Arc::new(scene(args, &spec, &rest, dir, documents, over));
         let interval = Duration::from_secs_f64((lasting.as_secs_f64() / LOOKS_MIN).min(1.0));
@@ -86,7 +87,7 @@ impl SoakPeriod {
         {
             let _runtime = bench.runtime.enter();
             stores::spawn(&scene, rate_per_s, &mut tasks);
-            passers::spawn(&scene, passing, &mut tasks);
+            transient_gateways::spawn(&scene, passing, &mut tasks);
             rest_clients::spawn(&scene, &mut tasks);
             observers::spawn(&scene, &mut tasks);
             batches::spawn(&scene, &mut tasks);

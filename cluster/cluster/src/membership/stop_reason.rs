@@ -4,7 +4,7 @@ use tokio::sync::watch;
 use twin_consensus::peers::MemberLookup as _;
 
 use super::lineages::LineageMismatch;
-use super::taking_part::Membership;
+use super::participant::Membership;
 
 /// Why a node takes no part any more, and should stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -14,11 +14,11 @@ use twin_transports::frames::uplink::{NeighbourAnswer, NeighbourAsked};
 use twin_transports::limits::{LAN_FRAME_BYTES_MAX, PASSENGERS_MAX};
 use twin_transports::link::Link;
 
-use crate::by_hand::{ByHand, credentials, hello, quic_addr};
 use crate::one_uplink::{PATIENCE, Store, device, free_address, lan};
+use crate::raw_gateway::{ByHand, credentials, hello, quic_addr};
 use crate::relay::{Relay, Wrong};
 use crate::simulator::Simulator;
-use crate::way_in::WayIn;
+use crate::tcp_proxy::WayIn;
 
 /// Pause between two questions to a gateway.
 const ASK_INTERVAL: Duration = Duration::from_millis(20);

@@ -21,9 +21,9 @@ use twin_storage::{StorageBudgets, StorageStats};
 
 use super::commit_probe::CommitProbe;
 use super::full_disk::DiskState;
-use super::handing_over::{SuccessorRequirement, check_voters_settled};
+use super::handover::{SuccessorRequirement, check_voters_settled};
+use super::participant::Membership;
 use super::slow_disk::LogWriteLatencies;
-use super::taking_part::Membership;
 use crate::directory::Directory;
 use crate::limits::{
     DISK_LOOK_INTERVAL, FURTHER_CELL_PROBE_PAUSE, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL,
