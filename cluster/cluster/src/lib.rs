@@ -11,67 +11,52 @@
 //!
 //! ARCHITECTURE.md has the map of this crate's folders.
 
-mod auto_placement;
 mod cell;
-mod cell_recovery;
-mod directory;
-mod events;
 pub mod feature;
-mod fleet;
-mod gateways;
-mod grains;
 pub mod limits;
-pub mod membership;
-mod moves;
-mod mqtt_devices;
-mod nearness;
 mod node;
-pub mod one_cell;
-pub mod recovery;
 mod refusals;
 mod registry;
-mod replica;
-mod routing;
 pub mod rows;
-pub mod secrets;
-mod sessions;
-mod sites;
-mod stats;
-pub mod stored_cells;
-mod stored_copy;
-mod twin_hash;
-pub mod zones;
 
 use twin_core::numbers::CellId;
 
 pub use twin_consensus::PlantedBug;
 
-pub use auto_placement::{AutoMovePauseGuard, AutoPlacement, CellDistance, PlacementExplanation, PlacementReason};
-pub use cell::WillPage;
-pub use directory::aws_certificates::ThingAccess;
-pub use directory::aws_sessions::AwsSession;
-pub use directory::moves::PlacedBy;
-pub use directory::{CellChangeError, FIRST_CELL_NAME};
-pub use directory::{
-    ConflictPolicy, EnrolmentPolicy, SiteChange, SiteChangeOutcome, is_founder_of_others, is_of_member, tokens,
-};
-pub use events::{ReportSelection, arrival, event_ring, event_stream, followers, observers, replay, security};
-pub use fleet::{Acceptance, Fleet, FleetRequest, FleetResponse, FleetState, NewInvitation, WaitReason, WaitingBox};
-pub use gateways::{
+pub use cell::events::{ReportSelection, arrival, event_ring, event_stream, followers, observers, replay, security};
+pub use cell::gateways::{
     CredentialKind, GatewayStatus, GatewaysSummary, IdempotentCallAnswer, MethodAnswer, RSSI_STEPS_DBM,
 };
-pub use membership::{DiskView, GroupView, NodeView};
-pub use moves::MoveBreakpoint;
-pub use mqtt_devices::{DeviceCells, MqttDevice, MqttDevices};
-pub use node::{AddressConflict, ClusterOptions, NodeHandle, RoundTrip, StartError};
-pub use registry::{CellView, FeatureError, RegistryHandle};
-pub use replica::{
+pub use cell::mqtt_devices::{DeviceCells, MqttDevice, MqttDevices};
+pub use cell::session_backend::{GatewayBackend, UnmetUplinkRequirement, UplinkView};
+pub use cell::sites::{
+    DeletionHandle, DevicesChanged, GatewayView, NewGateway, PlacementView, SitePage, SiteView, Sites,
+};
+pub use cell::store::WillPage;
+pub use cell::twin_hash::twin_hash;
+pub use cell::{
     CellHandle, ClusterStats, FaultCount, MethodCall, SiteAlarm, SiteCounts, TransferHold, TransferPermit, TwinPage,
     TwinQuery,
 };
-pub use sessions::{GatewayBackend, UnmetUplinkRequirement, UplinkView};
-pub use sites::{DeletionHandle, DevicesChanged, GatewayView, NewGateway, PlacementView, SitePage, SiteView, Sites};
-pub use twin_hash::twin_hash;
+pub use node::membership::{DiskView, GroupView, NodeView};
+pub use node::stored::{one_cell, recovery, secrets, stored_cells};
+pub use node::{AddressConflict, ClusterOptions, NodeHandle, RoundTrip, StartError};
+pub use node::{membership, zones};
+pub use registry::auto_placement::{
+    AutoMovePauseGuard, AutoPlacement, CellDistance, PlacementExplanation, PlacementReason,
+};
+pub use registry::directory::aws_certificates::ThingAccess;
+pub use registry::directory::aws_sessions::AwsSession;
+pub use registry::directory::moves::PlacedBy;
+pub use registry::directory::{CellChangeError, FIRST_CELL_NAME};
+pub use registry::directory::{
+    ConflictPolicy, EnrolmentPolicy, SiteChange, SiteChangeOutcome, is_founder_of_others, is_of_member, tokens,
+};
+pub use registry::fleet::{
+    Acceptance, Fleet, FleetRequest, FleetResponse, FleetState, NewInvitation, WaitReason, WaitingBox,
+};
+pub use registry::moves::MoveBreakpoint;
+pub use registry::{CellView, FeatureError, RegistryHandle};
 
 /// Types for the traffic between nodes.
 pub mod peers {
@@ -79,7 +64,7 @@ pub mod peers {
         ByteStream, DeviceConnectionInfo, ForwardedStream, OnForwarded, OnForwardedDevice,
     };
 
-    pub use crate::membership::PeersOptions;
+    pub use crate::node::membership::PeersOptions;
 }
 
 /// The group that held the directory up to state format 3.

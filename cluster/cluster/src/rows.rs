@@ -3,8 +3,8 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use crate::directory::next_row_number;
 pub use crate::refusals::unreadable;
+pub use crate::registry::directory::next_row_number;
 
 /// Format version of every row here. A new one is needed only when a record can't just grow at its end.
 const FORMAT: u8 = 1;

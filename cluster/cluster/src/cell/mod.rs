@@ -1,20 +1,45 @@
-//! The cell on this node: the group that stores the twins of some sites, what it admits, and the floors under their versions.
+//! This node's replica of one cell: its role, and commands, reads and events of its twins. [`CellHandle`] is the handle to it.
+//!
+//! - [`store`] admits and commits the turns of twins, and [`grains`] loads and evicts them;
+//! - [`events`] notifies observers;
+//! - [`sites`] and [`gateways`] are the cell's stores and their boxes;
+//! - [`session_backend`] and [`mqtt_devices`] serve the sessions of gateways and MQTT devices.
 
-mod admission;
-mod cell;
-mod committed_read;
-mod histories;
-mod kept_events;
-mod leadership;
-mod merged_events;
-mod slots;
-mod transactions;
-mod wills;
+mod claim_queue;
+mod claims;
+pub(crate) mod counters;
+pub(crate) mod events;
+pub(crate) mod gateways;
+pub(crate) mod grains;
+mod handle;
+mod history;
+mod hosts;
+mod id_checks;
+mod listing;
+mod method_calls;
+pub(crate) mod mqtt_devices;
+mod observing;
+mod open;
+mod role;
+pub(crate) mod session_backend;
+pub(crate) mod sites;
+mod stale_reads;
+mod stats;
+pub(crate) mod store;
+mod transfers;
+mod twin_counts;
+pub(crate) mod twin_hash;
+mod twins;
 
-pub(crate) use admission::AdmissionControl;
-pub(crate) use cell::Cell;
-pub(crate) use slots::HomeSlotRow;
-#[cfg(test)]
-pub(crate) use slots::VersionFloors;
-pub use wills::WillPage;
-pub(crate) use wills::left_by_other_cell;
+pub(crate) use claim_queue::SubmittedCommand;
+pub(crate) use claims::{FreedIdFloors, IdsBeingGranted};
+pub use handle::CellHandle;
+pub(crate) use handle::CellState;
+pub(crate) use history::read_histories;
+pub(crate) use id_checks::{IdCheck, answer_id_check};
+pub use listing::{TwinPage, TwinQuery};
+pub use method_calls::MethodCall;
+pub(crate) use open::{OpenedCell, ReplicaOptions};
+pub use stats::ClusterStats;
+pub use transfers::{TransferHold, TransferPermit};
+pub use twin_counts::{FaultCount, SiteAlarm, SiteCounts};

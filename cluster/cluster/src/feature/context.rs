@@ -29,15 +29,15 @@ use super::definition::Feature;
 use super::hook::CellHook;
 use super::supervisor::{Driver, supervise};
 use crate::FIRST_CELL;
-use crate::directory::in_another_cell;
-use crate::directory::tokens::EditTokenRow;
-use crate::directory::{ClusterRow, Directory};
-use crate::events::SecurityEvent;
-use crate::gateways::MethodAnswer;
-use crate::grains::load_many;
+use crate::cell::events::SecurityEvent;
+use crate::cell::gateways::MethodAnswer;
+use crate::cell::grains::load_many;
+use crate::cell::{CellHandle, MethodCall, read_histories};
 use crate::limits::{QUESTION_WAIT, RETRY_SCAN_MS, SCANS_MAX};
 use crate::registry::FeatureError;
-use crate::replica::{CellHandle, MethodCall, read_histories};
+use crate::registry::directory::in_another_cell;
+use crate::registry::directory::tokens::EditTokenRow;
+use crate::registry::directory::{ClusterRow, Directory};
 
 /// A cell on this node, as features see it. Cheap to clone.
 #[derive(Clone)]

@@ -15,8 +15,8 @@ use twin_storage::families::{Family, gateway, site};
 use twin_storage::{GroupReader, RowChange};
 
 use super::definition::Features;
-use crate::directory::SiteRow;
-use crate::gateways::{GatewayRow, GatewaySessions};
+use crate::cell::gateways::{GatewayRow, GatewaySessions};
+use crate::registry::directory::SiteRow;
 use crate::rows::decode;
 
 /// A [`TurnHook`] with rows of its own. Each leadership of a cell has a new one, which exists before the first turn.

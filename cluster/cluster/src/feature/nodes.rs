@@ -14,7 +14,7 @@ use super::definition::Feature;
 use super::requests::{answer_to_the_end, envelope};
 use crate::FIRST_CELL;
 use crate::limits::QUESTION_TIMEOUT;
-use crate::membership::is_majority;
+use crate::node::membership::is_majority;
 
 impl FeatureContext {
     /// The first cell, which holds the registry and runs on every node.

@@ -12,10 +12,10 @@ use twin_core::refusal::Refusal;
 
 use super::context::FeatureContext;
 use super::definition::Feature;
+use crate::cell::CellHandle;
 use crate::limits::FEATURE_LEADER_LOOK_INTERVAL;
+use crate::node::routing::NodeRole;
 use crate::node::{NodeHandle, encode_response};
-use crate::replica::CellHandle;
-use crate::routing::NodeRole;
 
 impl FeatureContext {
     /// Has the leader of a cell answer a request, whichever node that is.

@@ -9,14 +9,14 @@ use twin_storage::consensus::ReplicaId;
 
 use super::handle::NodeHandle;
 use super::peer_requests::MemberRequest;
-use super::zones::OutOfZoneLeads;
+use super::zone_leadership::OutOfZoneLeads;
 use crate::FIRST_CELL;
-use crate::cell_recovery::CellRecoveries;
-use crate::directory::CellRow;
+use crate::cell::CellHandle;
 use crate::limits::CELLS_LOOK_INTERVAL;
-use crate::membership::lineages::may_stand;
-use crate::replica::CellHandle;
-use crate::routing::NodeRole;
+use crate::node::membership::lineages::may_stand;
+use crate::node::routing::NodeRole;
+use crate::registry::cell_recovery::CellRecoveries;
+use crate::registry::directory::CellRow;
 
 impl NodeHandle {
     /// Has earlier releases refuse this node's files.

@@ -8,8 +8,8 @@ use twin_storage::consensus::ReplicaId;
 
 use super::handle::NodeHandle;
 use crate::FIRST_CELL;
-use crate::directory::CellRow;
-use crate::zones::is_within;
+use crate::node::zones::is_within;
+use crate::registry::directory::CellRow;
 
 /// The voters of a cell once one that is gone has lost its place to the member that votes in the fewest cells; `None`: none is gone, or nobody can take its
 /// place. `members` are the replicas of all nodes, with their zones.

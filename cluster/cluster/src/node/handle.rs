@@ -18,12 +18,12 @@ use twin_storage::{Storage, StorageBudgets};
 
 use super::options::ClusterOptions;
 use crate::FIRST_CELL;
-use crate::directory::Directory;
-use crate::membership::Membership;
-use crate::moves::MoveSignals;
+use crate::cell::{CellHandle, CellState, IdsBeingGranted};
+use crate::node::membership::Membership;
+use crate::node::routing::NodeRole;
 use crate::registry::RegistryHandle;
-use crate::replica::{CellHandle, CellState, IdsBeingGranted};
-use crate::routing::NodeRole;
+use crate::registry::directory::Directory;
+use crate::registry::moves::MoveSignals;
 
 /// This node: its storage, its links to the others, and what it knows of the cluster as a whole. Sites, twins and sessions belong to a cell.
 pub struct SharedNodeState {

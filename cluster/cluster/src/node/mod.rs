@@ -1,4 +1,8 @@
 //! This node: its start and stop, its replicas of cells, and its requests to other nodes. [`NodeHandle`] is the handle to it.
+//!
+//! - [`membership`]: joining, voting, leaving, and handing over leadership;
+//! - [`routing`]: finding the active node, recent elections, and the staleness of the local replica;
+//! - [`stored`]: restoring and recovering from the files of a stopped node or a backup.
 
 mod address_conflict;
 mod cell_reconciler;
@@ -6,15 +10,19 @@ mod cell_removal;
 mod cell_silence;
 mod cell_voters;
 mod handle;
-mod membership;
+mod member;
+pub mod membership;
 mod old_directory;
 mod options;
 mod peer_requests;
 mod relay;
 mod round_trips;
+pub(crate) mod routing;
 mod start;
 mod stop;
-mod zones;
+pub(crate) mod stored;
+mod zone_leadership;
+pub mod zones;
 
 pub use address_conflict::AddressConflict;
 pub use handle::NodeHandle;

@@ -18,8 +18,8 @@ use twin_storage::{Family, GroupReader, RowChange, Storage};
 use super::options::StartError;
 use super::start::once_there_is_room;
 use crate::OLD_DIRECTORY;
-use crate::directory::Directory;
 use crate::refusals::unreadable;
+use crate::registry::directory::Directory;
 
 /// Rows that are read at once.
 const PAGE_ROWS: usize = 512;

@@ -9,12 +9,12 @@ use twin_core::ids::GatewayName;
 use twin_core::limits::{ACTIVE_GRAINS_MAX, ADMITTED_BYTES_MAX, GRAIN_IDLE_AFTER};
 use twin_core::refusal::Refusal;
 
-use crate::events::OnSecurityEvent;
+use crate::cell::events::OnSecurityEvent;
 use crate::feature::Features;
 use crate::limits::KEPT_EVENTS_BYTES_MAX;
-use crate::membership::PeersOptions;
-use crate::membership::lineages::LineageMismatch;
-use crate::zones::Zone;
+use crate::node::membership::PeersOptions;
+use crate::node::membership::lineages::LineageMismatch;
+use crate::node::zones::Zone;
 
 /// Why a node's cluster part does not start.
 #[derive(Debug, thiserror::Error)]
@@ -64,9 +64,9 @@ impl StartError {
 /// How a node takes part.
 #[derive(Clone)]
 pub struct ClusterOptions {
-    /// Name of the node, for people. `None`: the one that it has; of a new node [`NODE_NAME_DEFAULT`](crate::membership::NODE_NAME_DEFAULT).
+    /// Name of the node, for people. `None`: the one that it has; of a new node [`NODE_NAME_DEFAULT`](crate::node::membership::NODE_NAME_DEFAULT).
     pub node_name: Option<String>,
-    /// The node's [zone](crate::zones).
+    /// The node's [zone](crate::node::zones).
     pub zone: Option<Zone>,
     /// Address of the node's REST, shown to people.
     pub http: Option<String>,

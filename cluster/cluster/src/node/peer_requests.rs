@@ -13,16 +13,16 @@ use twin_storage::consensus::ReplicaId;
 
 use super::handle::NodeHandle;
 use super::relay::RelayRequest;
-use crate::auto_placement::AutoMoveRequest;
-use crate::directory::ClaimRow;
-use crate::directory::moves::PlacedBy;
+use crate::cell::gateways::GatewayRow;
+use crate::cell::sites::SiteRelease;
+use crate::cell::{CellState, FreedIdFloors, IdCheck, answer_id_check};
 use crate::feature::answer_feature_request;
-use crate::gateways::GatewayRow;
 use crate::limits::QUESTION_TIMEOUT;
-use crate::moves::MoveTask;
-use crate::replica::{CellState, FreedIdFloors, IdCheck, answer_id_check};
-use crate::routing::NodeRole;
-use crate::sites::SiteRelease;
+use crate::node::routing::NodeRole;
+use crate::registry::auto_placement::AutoMoveRequest;
+use crate::registry::directory::ClaimRow;
+use crate::registry::directory::moves::PlacedBy;
+use crate::registry::moves::MoveTask;
 
 /// A request from one member to another. Asked again after an answer was lost, it changes nothing more.
 #[derive(Serialize, Deserialize)]

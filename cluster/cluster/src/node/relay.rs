@@ -13,7 +13,7 @@ use twin_storage::consensus::ReplicaId;
 use super::handle::NodeHandle;
 use super::peer_requests::{MemberRequest, encode_response};
 use crate::limits::{QUESTION_TIMEOUT, SILENT_AFTER};
-use crate::routing::NodeRole;
+use crate::node::routing::NodeRole;
 
 /// Encoded like a variant of [`MemberRequest`], but a type of its own so that it cannot nest. Earlier releases answer [`Refusal::Invalid`].
 #[derive(Serialize, Deserialize)]

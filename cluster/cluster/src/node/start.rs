@@ -24,17 +24,17 @@ use super::handle::{NodeHandle, SharedNodeState};
 use super::old_directory;
 use super::options::{ClusterOptions, StartError};
 use super::peer_requests::answer_peer;
-use crate::cell::Cell;
-use crate::directory::{ClusterRow, Directory, MemberRoster};
-use crate::events::SecurityEvent;
+use crate::cell::events::SecurityEvent;
+use crate::cell::store::Cell;
+use crate::cell::{CellHandle, IdsBeingGranted, OpenedCell, ReplicaOptions};
 use crate::limits::{PASSIVATION_INTERVAL, SCANS_MAX};
-use crate::membership::joining::JoinHandler;
-use crate::membership::lineages::may_stand;
-use crate::membership::{LocalNodeInfo, Membership, NODE_NAME_DEFAULT};
-use crate::moves::{MoveSignals, drive_moves};
-use crate::replica::{CellHandle, IdsBeingGranted, OpenedCell, ReplicaOptions};
-use crate::routing::{LeaderRoute, NodeRole};
-use crate::zones::{Zone, is_within};
+use crate::node::membership::joining::JoinHandler;
+use crate::node::membership::lineages::may_stand;
+use crate::node::membership::{LocalNodeInfo, Membership, NODE_NAME_DEFAULT};
+use crate::node::routing::{LeaderRoute, NodeRole};
+use crate::node::zones::{Zone, is_within};
+use crate::registry::directory::{ClusterRow, Directory, MemberRoster};
+use crate::registry::moves::{MoveSignals, drive_moves};
 use crate::{FIRST_CELL, OLD_DIRECTORY};
 
 impl NodeHandle {

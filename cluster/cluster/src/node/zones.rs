@@ -1,103 +1,109 @@
-//! A node tells the registry its zone, and the lead of a further cell returns to the cell's zone.
+//! Zones: where nodes stand, as paths from the wide to the narrow such as `eu/berlin`. Two zones are the nearer the more parts they begin with in common.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::cmp::Reverse;
+use std::str::FromStr;
 
-use openraft::async_runtime::watch::WatchReceiver as _;
-use twin_consensus::peers::wire::DiskCondition;
-use twin_core::numbers::CellId;
-use twin_storage::ClusterFeature;
-use twin_storage::consensus::{Raft, ReplicaId};
+use twin_storage::consensus::ReplicaId;
 
-use super::handle::NodeHandle;
-use super::peer_requests::MemberRequest;
-use crate::directory::CellRow;
-use crate::limits::{CELLS_LOOK_INTERVAL, LEAD_RETURNS_AFTER};
-use crate::membership::SuccessorRequirement;
-use crate::membership::overview::answers;
-use crate::routing::NodeRole;
-use crate::zones::Zone;
+use crate::limits::{VOTERS_MAX, ZONE_BYTES_MAX};
 
-/// For each cell that this node leads from outside its zone: the voter in the zone that could lead, and since when by the monotonic
-/// clock.
-pub(crate) type OutOfZoneLeads = BTreeMap<CellId, (ReplicaId, Duration)>;
+/// The name of a zone: parts of letters, digits, dots, dashes and underscores, with slashes between them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Zone(String);
 
-impl NodeHandle {
-    /// Keeps this node's zone in its row of the registry. A leader of an earlier release drops the zone whenever it writes that row.
-    pub(crate) async fn announce_zone(self) {
-        let node = &self;
-        let (me, zone) = (node.membership.own.replica, node.options.zone.as_ref().map_or("", Zone::as_str));
-        loop {
-            let nodes = node.registry.node_table().nodes().unwrap_or_default();
-            let row_of = |replica| nodes.iter().map(|(_, row)| row).find(|row| row.replica == replica);
-            let is_noted = row_of(me).is_some_and(|row| row.zone == zone);
-            let knows_zones = |leader| row_of(leader).is_some_and(|row| row.supports(ClusterFeature::ZONES));
-            let tell = async {
-                match self.first_cell().role() {
-                    _ if is_noted => Ok(()),
-                    NodeRole::Active => node.registry.node_table().set_zone(me, zone.to_owned()).await,
-                    NodeRole::Standby { active: Some(leader) }
-                        if knows_zones(leader.replica) && row_of(me).is_some() =>
-                    {
-                        self.ask_node(leader.replica, &MemberRequest::Zone(me, zone.to_owned())).await
-                    }
-                    NodeRole::Standby { .. } | NodeRole::TakingOver => Ok(()),
-                }
-            };
-            if let Some(Err(refusal)) = node.stop.run_until_cancelled(tell).await {
-                tracing::debug!(%refusal, "failed to register this node's zone (--zone) with the cluster");
-            }
-            // Without a zone there is none to drop. An old copy of the registry may not show one that this node had before.
-            let is_settled = is_noted && zone.is_empty() && self.first_cell().staleness().is_some();
-            if is_settled || !self.first_cell().pause(CELLS_LOOK_INTERVAL).await {
-                return;
-            }
-        }
+/// A text that is no [`Zone`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a zone must look like eu/berlin: up to {ZONE_BYTES_MAX} letters, digits, dots, dashes and underscores, in \
+     segments separated by single slashes"
+)]
+pub struct InvalidZone;
+
+impl FromStr for Zone {
+    type Err = InvalidZone;
+
+    fn from_str(text: &str) -> Result<Self, InvalidZone> {
+        let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+        let is_part = |part: &str| !part.is_empty() && part.bytes().all(is_letter);
+        (text.len() <= ZONE_BYTES_MAX && text.split('/').all(is_part)).then(|| Self(text.to_owned())).ok_or(InvalidZone)
     }
+}
 
-    /// Gives the lead of a cell to a voter in the cell's zone that has been fit for it long enough, where this node leads it from elsewhere.
-    pub(crate) async fn return_leadership_to_zone(&self, row: &CellRow, abroad: &mut OutOfZoneLeads) {
-        let node = &self;
-        let is_at_home =
-            row.zone.is_empty() || node.options.zone.as_ref().is_some_and(|zone| zone.as_str() == row.zone);
-        let raft =
-            self.further_cell(row.cell).filter(|part| !is_at_home && part.is_ready()).and_then(|part| part.raft().ok());
-        let before = abroad.remove(&row.cell);
-        let Some(raft) = raft else { return };
-        let (fit, now) = (self.eligible_voters_in_zone(row, &raft), node.clock.monotonic());
-        let waiting = before.filter(|(voter, _)| fit.contains(voter)).or_else(|| Some((*fit.first()?, now)));
-        let Some((voter, since)) = waiting else { return };
-        if now.saturating_sub(since) < LEAD_RETURNS_AFTER {
-            abroad.insert(row.cell, (voter, since));
-            return;
-        }
-        match node.membership.hand_over_to(&raft, SuccessorRequirement::Is(voter)).await {
-            Ok(()) => {
-                tracing::info!(
-                    cell = row.name,
-                    zone = row.zone,
-                    "transferred leadership of a cell (Raft group) back to a node in its preferred zone"
-                );
-            }
-            Err(refusal) => {
-                tracing::info!(cell = row.name, %refusal, "failed to transfer leadership of a cell (Raft group) back to its preferred zone; retrying later");
-            }
-        }
+impl Zone {
+    /// The zone as it was written.
+    pub fn as_str(&self) -> &str {
+        &self.0
     }
+}
 
-    /// Voters in the cell's zone that answer this leader, are not drained and have disks that take writes.
-    fn eligible_voters_in_zone(&self, row: &CellRow, raft: &Raft) -> Vec<ReplicaId> {
-        let Some(peers) = &self.peers else { return Vec::new() };
-        let (drained, conditions) = (peers.drained(), peers.conditions());
-        let nodes = self.registry.node_table().nodes().unwrap_or_default();
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let is_fit = |voter: &ReplicaId| {
-            nodes.iter().any(|(_, node)| node.replica == *voter && node.zone == row.zone)
-                && answers(&metrics, *voter)
-                && !drained.contains(voter)
-                && conditions.get(voter).is_none_or(DiskCondition::takes_writes)
+/// Number of parts that two zones begin with in common. A node without a zone is near to none.
+fn nearness(one: &str, other: &str) -> usize {
+    one.split('/').zip(other.split('/')).take_while(|(one, other)| one == other && !one.is_empty()).count()
+}
+
+/// Is `zone` the zone `outer`, or a part of it? Any zone is within the empty one; a node without a zone is within no other.
+pub(crate) fn is_within(zone: &str, outer: &str) -> bool {
+    outer.is_empty() || zone.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// A node that could vote in a cell.
+#[derive(Clone, Debug)]
+pub(crate) struct VoterCandidate {
+    pub(crate) replica: ReplicaId,
+    /// Empty: it has none.
+    pub(crate) zone: String,
+    /// Cells in which the node votes already.
+    pub(crate) votes: usize,
+}
+
+/// Adds to the voters of a cell that is led from `zone` until there are three, or no candidates: a second one as near as there is, so that commits are
+/// quick, and a third as far as there is, so that a copy outlives the zone. Of equals the one with the fewest votes is taken.
+pub(crate) fn fill_voters(mut voters: Vec<ReplicaId>, zone: &str, candidates: &[VoterCandidate]) -> Vec<ReplicaId> {
+    while voters.len() < VOTERS_MAX {
+        let free = candidates.iter().filter(|candidate| !voters.contains(&candidate.replica));
+        let next = if voters.len() < VOTERS_MAX - 1 {
+            free.min_by_key(|candidate| (Reverse(nearness(zone, &candidate.zone)), candidate.votes))
+        } else {
+            free.min_by_key(|candidate| (nearness(zone, &candidate.zone), candidate.votes))
         };
-        metrics.membership_config.voter_ids().filter(|voter| *voter != metrics.id).filter(is_fit).collect()
+        let Some(next) = next else { break };
+        voters.push(next.replica);
+    }
+    voters
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_zone_is_a_path_of_names() {
+        assert!(["eu", "eu/berlin", "us-east-1/a.2"].iter().all(|text| text.parse::<Zone>().is_ok()));
+        for text in ["", "/eu", "eu/", "eu//berlin", "eu berlin", "köln", &"x".repeat(ZONE_BYTES_MAX + 1)] {
+            assert_eq!(text.parse::<Zone>(), Err(InvalidZone), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_zone_is_within_those_that_it_begins_with_in_whole_parts() {
+        assert!(["", "eu", "eu/de", "eu/de/berlin"].iter().all(|outer| is_within("eu/de/berlin", outer)));
+        assert!(["eu/denmark", "eu", "us/eu/de", ""].iter().all(|zone| !is_within(zone, "eu/de")));
+    }
+
+    #[test]
+    fn the_second_voter_is_near_the_leader_and_the_third_elsewhere() {
+        let filled = |nodes: &[(&str, usize)]| {
+            let candidate = |((zone, votes), replica): (&(&str, usize), ReplicaId)| VoterCandidate {
+                replica,
+                zone: (*zone).to_owned(),
+                votes: *votes,
+            };
+            fill_voters(vec![1], nodes[0].0, &nodes.iter().zip(1..).map(candidate).collect::<Vec<_>>())
+        };
+        let berlin = "eu/berlin";
+        assert_eq!(filled(&[(berlin, 0), ("eu/paris", 0), ("asia/tokyo", 2), (berlin, 2), (berlin, 1)]), [1, 5, 3]);
+        assert_eq!(filled(&[(berlin, 0), ("us/berlin", 0), ("asia", 1), ("eu/paris", 2)]), [1, 4, 2]);
+        assert_eq!(filled(&[("", 0), ("", 2), ("", 1), ("", 0)]), [1, 4, 3], "without zones the votes are spread");
+        assert_eq!(filled(&[(berlin, 0), ("asia", 0)]), [1, 2]);
     }
 }

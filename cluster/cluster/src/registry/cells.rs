@@ -9,14 +9,14 @@ use twin_storage::consensus::ReplicaId;
 use super::features::FeatureError;
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
-use crate::directory::{CellChangeError, CellRow, FIRST_CELL_NAME};
 use crate::limits::{CELL_NAME_BYTES_MAX, CELLS_LOOK_INTERVAL, HANDOVER_STEP_TIMEOUT, VOTERS_MAX};
-use crate::membership::ClusterMember;
-use crate::membership::changes::NodeChangeError;
-use crate::membership::overview::NodeState;
 use crate::node::MemberRequest;
-use crate::routing::NodeRole;
-use crate::zones::{VoterCandidate, Zone, fill_voters, is_within};
+use crate::node::membership::ClusterMember;
+use crate::node::membership::changes::NodeChangeError;
+use crate::node::membership::overview::NodeState;
+use crate::node::routing::NodeRole;
+use crate::node::zones::{VoterCandidate, Zone, fill_voters, is_within};
+use crate::registry::directory::{CellChangeError, CellRow, FIRST_CELL_NAME};
 
 /// A cell, as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]

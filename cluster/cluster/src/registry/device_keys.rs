@@ -10,8 +10,8 @@ use twin_storage::{ClusterFeature, RowChange};
 
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
-use crate::directory::{ClusterRow, FormerDeviceKey};
 use crate::node::MemberRequest;
+use crate::registry::directory::{ClusterRow, FormerDeviceKey};
 use crate::rows::encode;
 
 impl RegistryHandle {

@@ -6,8 +6,8 @@ use twin_storage::{ClusterFeature, FORMAT_NAMED_FEATURES, FORMAT_VERSION};
 
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
-use crate::directory::NodeTable;
 use crate::node::MemberRequest;
+use crate::registry::directory::NodeTable;
 
 /// The reason why a cluster feature cannot be used.
 #[derive(Clone, Debug, PartialEq, thiserror::Error, serde::Serialize, serde::Deserialize)]

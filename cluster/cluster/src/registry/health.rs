@@ -9,12 +9,12 @@ use twin_core::refusal::Refusal;
 
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
-use crate::directory::CellRow;
-use crate::gateways::GatewaysSummary;
+use crate::cell::CellHandle;
+use crate::cell::gateways::GatewaysSummary;
 use crate::limits::CELL_HEALTH_TIMEOUT;
-use crate::membership::overview::ClusterView;
 use crate::node::MemberRequest;
-use crate::replica::CellHandle;
+use crate::node::membership::overview::ClusterView;
+use crate::registry::directory::CellRow;
 
 /// A further cell, as the node sees it that leads it.
 #[derive(Serialize, Deserialize)]

@@ -1,10 +1,19 @@
 //! The registry, of which every node has a copy: nodes, cells, tokens, and the cell of each site. [`RegistryHandle`] is the handle to it.
+//!
+//! - [`directory`]: the rows, and the rules of claims and moves;
+//! - [`moves`], [`auto_placement`] and [`cell_recovery`]: changes of a site's cell, driven by the first cell's leader;
+//! - [`fleet`]: the enrolment of boxes.
 
+pub(crate) mod auto_placement;
+pub(crate) mod cell_recovery;
 mod cells;
 mod device_keys;
+pub(crate) mod directory;
 mod features;
+pub(crate) mod fleet;
 mod handle;
 mod health;
+pub(crate) mod moves;
 mod nodes;
 mod placement;
 mod tokens;

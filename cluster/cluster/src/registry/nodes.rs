@@ -5,9 +5,9 @@ use twin_core::refusal::Refusal;
 
 use super::handle::RegistryHandle;
 use crate::limits::VOTERS_MAX;
-use crate::membership::changes::NodeChangeError;
-use crate::membership::invitations::JoinToken;
-use crate::membership::overview::NodeState;
+use crate::node::membership::changes::NodeChangeError;
+use crate::node::membership::invitations::JoinToken;
+use crate::node::membership::overview::NodeState;
 
 impl RegistryHandle {
     /// Names of the nodes that do not answer this one, which leads the first cell.

@@ -8,9 +8,9 @@ use twin_core::refusal::Refusal;
 
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
-use crate::directory::{CellRow, ClaimRow, FIRST_CELL_NAME};
 use crate::limits::{MOVE_CATCH_UP_PATIENCE, PLACING_COUNT_LIFE, QUESTION_TIMEOUT, REGISTRY_LOOK_INTERVAL};
 use crate::node::MemberRequest;
+use crate::registry::directory::{CellRow, ClaimRow, FIRST_CELL_NAME};
 
 impl RegistryHandle {
     /// Ids of all cells, as this node knows them.

@@ -8,8 +8,10 @@ use twin_core::used_keys::KeyedChange;
 
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
-use crate::directory::tokens::{AuthenticatedAdmin, NewToken, TokenError, TokenRejection, TokenRequest, TokenView};
 use crate::node::once_there_is_room;
+use crate::registry::directory::tokens::{
+    AuthenticatedAdmin, NewToken, TokenError, TokenRejection, TokenRequest, TokenView,
+};
 
 impl RegistryHandle {
     /// Authenticates a token by this node's own copy of the registry.

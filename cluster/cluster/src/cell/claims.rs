@@ -1,0 +1,453 @@
+//! Claims: the right of a site in a further cell to have a twin of an id. Ids are unique in the whole cluster.
+//!
+//! The first cell makes twins of all ids that no other has claimed. Before a further cell makes one, it claims the id for the twin's site from the
+//! leader of the first cell: once for an id, whatever becomes of its twins. Reports, changes and deletes need no word to other cells. A claim
+//! passes on to a site that wants the id when its holder has no such twin. The decisions are in [`claim_rules`].
+//!
+//! **Invariant:** of an id that is being claimed, the first cell begins no twin between the look whether there is one and the commit of the claim.
+//! The look is a command for the id's grain, behind all that were given before; what comes after finds the id among those being granted,
+//! or the claim. All three are under one lead.
+//!
+//! **Invariant:** of an id that passes on, the cell that had it makes no twin by its old claim, though its copy of the registry may still have that.
+//! Claims are numbered, and home slots keep up to which number they are void. A site that moves takes that along, and none of its ids passes on
+//! meanwhile.
+//!
+//! **Invariant:** versions never go back. A claim carries the floor that the id has in the first cell, and the twin begins above it.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use twin_consensus::LeaderEpoch;
+use twin_consensus::refusals::owner_changed;
+use twin_core::command::{CommandAnswer, TwinCommand};
+use twin_core::credentials::DeviceCredentials;
+use twin_core::grain::{AnswerReceiver, ReplyHandle};
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::{CellId, Floor};
+use twin_core::refusal::Refusal;
+use twin_transports::server::SubmittedMessage;
+
+use super::claim_queue::SubmittedCommand;
+use super::handle::CellHandle;
+use super::id_checks::{release_freed, take_unclaimable};
+use crate::FIRST_CELL;
+use crate::limits::{GRANTED_CLAIM_WAIT_MAX, RETRY_BUSY_MS};
+use crate::node::{ClaimResults, MemberRequest};
+use crate::registry::directory::{ClaimRow, claim_rules, in_another_cell};
+
+/// Ids that are being granted to further cells, on the leader of the first one.
+pub(crate) type IdsBeingGranted = RwLock<HashSet<TwinId>>;
+
+/// The site in which a command may make its twin; `None`: it makes none.
+fn makes_in(command: &TwinCommand) -> Option<SiteId> {
+    match command.bare() {
+        TwinCommand::Put { site, .. } | TwinCommand::PutBriefly { site, .. } => {
+            Some(site.clone().unwrap_or_else(SiteId::default_site))
+        }
+        TwinCommand::Attach { sender, may_create: true, .. } => Some(sender.gateway.site.clone()),
+        TwinCommand::ChangeBoth { site, may_create: true, .. } => Some(site.clone()),
+        TwinCommand::Once(once) => makes_in(&once.change),
+        TwinCommand::InSite { site, command } => makes_in(command).filter(|named| named == site),
+        _ => None,
+    }
+}
+
+fn may_make(command: &TwinCommand) -> bool {
+    match command.bare() {
+        TwinCommand::Put { .. }
+        | TwinCommand::PutBriefly { .. }
+        | TwinCommand::Attach { may_create: true, .. }
+        | TwinCommand::ChangeBoth { may_create: true, .. } => true,
+        TwinCommand::Once(once) => may_make(&once.change),
+        TwinCommand::InSite { site, command } => command.names_site() == Some(site) && may_make(command),
+        _ => false,
+    }
+}
+
+/// A PUT that names no site is for the one that has the id.
+fn name_site(command: &mut TwinCommand, claimed_by: &SiteId) {
+    match command.bare_mut() {
+        TwinCommand::Put { site, .. } | TwinCommand::PutBriefly { site, .. } => {
+            site.get_or_insert_with(|| claimed_by.clone());
+        }
+        TwinCommand::Once(once) => name_site(&mut once.change, claimed_by),
+        _ => {}
+    }
+}
+
+impl CellHandle {
+    /// Refuses a command for a twin that belongs to another cell. One that makes it in a site of this cell may take the id over.
+    pub(crate) fn check_claim(&self, twin: &TwinId, command: &mut TwinCommand) -> Result<(), Refusal> {
+        let registry = &self.node.registry;
+        // A caller who is limited to a site of this cell has no twin in another one, and does not learn of any.
+        if !registry.has_further_cells() || matches!(command, TwinCommand::InSite { .. }) {
+            return Ok(());
+        }
+        let Some(claim) = registry.claim(twin)? else { return Ok(()) };
+        match registry.placed(&claim.site)? {
+            // The site was deleted, and the id is free. Only the first cell knows whether it still is.
+            None if self.id == FIRST_CELL => Ok(()),
+            Some(row) if row.cell == self.id => {
+                name_site(command, &claim.site);
+                Ok(())
+            }
+            _ if may_make(command) && command.names_site().is_some() => Ok(()),
+            _ => Err(in_another_cell(format_args!("twin {twin}"))),
+        }
+    }
+
+    /// May the first cell carry out a command that may make a twin without a word with the cell of the site that has claimed the id?
+    fn may_create_without_claim(&self, twin: &TwinId, command: &TwinCommand) -> Result<bool, Refusal> {
+        let registry = &self.node.registry;
+        let Some(claim) = registry.claim(twin)? else { return Ok(true) };
+        // What other cells know of the id is not in this one's home slots.
+        self.store.raise_floor(twin, claim.floor);
+        let holder = registry.placed(&claim.site)?;
+        Ok(claim_rules::first_may_make(&claim, makes_in(command).as_ref(), holder.as_ref()))
+    }
+
+    /// Gives a command to its twin, once the cell may make that, if it is to.
+    pub(crate) fn dispatch(&self, twin: &TwinId, given: SubmittedCommand) {
+        if self.id != FIRST_CELL {
+            return self.dispatch_in_further_cell(twin, given);
+        }
+        let registry = &self.node.registry;
+        let given = if registry.has_further_cells() {
+            let Some(given) = self.waiting_for_claims.behind_others(twin, given) else { return };
+            given
+        } else {
+            given
+        };
+        if !may_make(&given.command) {
+            return self.submit_to_grain(twin, given);
+        }
+        // Held until the grain has the command. Answers may come meanwhile, and lead to others.
+        let granting = self.node.granting.read_recursive();
+        let refusal = if granting.contains(twin) {
+            is_being_granted(twin)
+        } else if registry.has_further_cells() {
+            match self.may_create_without_claim(twin, &given.command) {
+                Ok(true) => return self.submit_to_grain(twin, given),
+                Ok(false) => {
+                    drop(granting);
+                    return self.wait_for_claim(twin, given);
+                }
+                Err(refusal) => refusal,
+            }
+        } else {
+            return self.submit_to_grain(twin, given);
+        };
+        drop(granting);
+        given.reply.send(Err(refusal));
+    }
+
+    /// Gives a batch at once where none of it concerns claims.
+    pub(crate) fn dispatch_all(&self, batch: Vec<SubmittedMessage>) {
+        if self.id == FIRST_CELL {
+            let makes = batch.iter().any(|submission| may_make(&submission.command));
+            // As in `give`: looked at while nothing new is granted.
+            let granting = makes.then(|| self.node.granting.read_recursive());
+            if granting.as_ref().is_none_or(|granting| granting.is_empty()) && !self.node.registry.has_further_cells() {
+                return self.store.submit_all(batch);
+            }
+        }
+        for SubmittedMessage { twin, command, bytes, reply } in batch {
+            self.dispatch(&twin, SubmittedCommand { command, bytes, reply, urgent: false });
+        }
+    }
+
+    fn submit_to_grain(&self, twin: &TwinId, SubmittedCommand { command, bytes, reply, urgent }: SubmittedCommand) {
+        if urgent {
+            self.store.submit_urgent(twin, command, bytes, reply);
+        } else {
+            self.store.submit(twin, command, bytes, reply);
+        }
+    }
+
+    /// Submits a command in a further cell, behind the twin's others that wait for its claim.
+    fn dispatch_in_further_cell(&self, twin: &TwinId, given: SubmittedCommand) {
+        let Some(given) = self.waiting_for_claims.behind_others(twin, given) else { return };
+        let Some(site) = makes_in(&given.command) else { return self.submit_to_grain(twin, given) };
+        let registry = &self.node.registry;
+        let claim = registry.claim(twin).and_then(|claim| {
+            let (placed, own) = (registry.placed(&site)?, self.directory.placed(&site)?);
+            Ok(claim.filter(|claim| claim_rules::further_may_make(claim, &site, placed.as_ref(), own.as_ref())))
+        });
+        match claim {
+            Ok(Some(claim)) => {
+                self.store.raise_floor(twin, claim.floor);
+                if let Some(given) = self.submit_under_claim(twin, &claim, given) {
+                    self.wait_for_claim(twin, given);
+                }
+            }
+            Ok(None) => self.wait_for_claim(twin, given),
+            Err(refusal) => given.reply.send(Err(refusal)),
+        }
+    }
+
+    /// Gives a command that may make a twin by a claim of its site. Gives it back where the claim is void.
+    fn submit_under_claim(&self, twin: &TwinId, claim: &ClaimRow, given: SubmittedCommand) -> Option<SubmittedCommand> {
+        let mut given = Some(given);
+        self.store.by_claim(twin, claim.number, || {
+            if let Some(given) = given.take() {
+                self.submit_to_grain(twin, given);
+            }
+        });
+        given
+    }
+
+    fn wait_for_claim(&self, twin: &TwinId, given: SubmittedCommand) {
+        let Some(site) = makes_in(&given.command) else { return self.submit_to_grain(twin, given) };
+        if self.waiting_for_claims.wait(twin, site, given) {
+            let (this, lead) = (self.clone(), self.lead_epoch());
+            self.node.tasks.spawn(async move { this.request_pending_claims(lead).await });
+        }
+    }
+
+    /// Names this node's lead of the cell; `None`: it does not lead.
+    fn lead_epoch(&self) -> Option<LeaderEpoch> {
+        self.store.lead().ok().map(|lead| lead.epoch)
+    }
+
+    /// Asks for claims until no command waits for one. `lead`: that under which the first command began to wait.
+    ///
+    /// **Invariant:** a command makes a twin only under the lead under which it entered its site's gate. Another leader may have moved or
+    /// deleted the site since.
+    async fn request_pending_claims(&self, lead: Option<LeaderEpoch>) {
+        let waiting = &self.waiting_for_claims;
+        let still_leads = || lead.is_some() && self.lead_epoch() == lead;
+        while let Some(mut wanted) = waiting.next_wanted() {
+            for (twin, why) in take_unclaimable(self, &mut wanted).await {
+                while let Some(given) = waiting.take(&twin) {
+                    if may_make(&given.command) {
+                        given.reply.send(Err(why.refusal(&twin, &given.command)));
+                    } else {
+                        self.submit_to_grain(&twin, given);
+                    }
+                }
+            }
+            if wanted.is_empty() {
+                continue;
+            }
+            let question = MemberRequest::Claims(self.id, wanted.clone());
+            let first = self.node().cell(FIRST_CELL).filter(|first| first.role().is_active());
+            let answered: Result<ClaimResults, Refusal> = match first {
+                _ if !still_leads() => Err(owner_changed()),
+                Some(first) => first.grant_claims(self.id, wanted.clone()).await,
+                None => self.node().ask_leader(FIRST_CELL, &question).await,
+            };
+            // A grain makes no twin while this node's copy of the registry gives the id to another cell.
+            let deadline = Instant::now() + GRANTED_CLAIM_WAIT_MAX;
+            for ((twin, _), claim) in wanted.iter().zip(answered.iter().flatten()) {
+                let Ok(claim) = claim else { continue };
+                self.registry().wait_for_granted_claim(twin, claim, deadline).await;
+            }
+            let answered = match answered {
+                Ok(_) if !still_leads() => vec![Err(owner_changed()); wanted.len()],
+                Ok(claimed) if claimed.len() == wanted.len() => claimed,
+                Ok(_) => vec![Err(owner_changed()); wanted.len()],
+                Err(refusal) => vec![Err(refusal); wanted.len()],
+            };
+            for ((twin, _), claimed) in wanted.iter().zip(answered) {
+                while let Some(given) = waiting.take(twin) {
+                    match &claimed {
+                        _ if !may_make(&given.command) => self.submit_to_grain(twin, given),
+                        Err(refusal) => given.reply.send(Err(refusal.clone())),
+                        Ok(claim) => self.submit_granted(twin, claim, given),
+                    }
+                }
+            }
+        }
+    }
+
+    /// Gives a command for which a claim was granted, unless that has passed on since, or is not for the command's site.
+    fn submit_granted(&self, twin: &TwinId, claim: &ClaimRow, given: SubmittedCommand) {
+        self.store.raise_floor(twin, claim.floor);
+        let is_for_it = makes_in(&given.command).as_ref() == Some(&claim.site);
+        let given = if !is_for_it {
+            Some(given)
+        } else if self.id == FIRST_CELL {
+            let granting = self.node.granting.read_recursive();
+            let current = self.node.registry.claim(twin).ok().flatten();
+            if claim_rules::first_may_use_grant(claim, current.as_ref(), granting.contains(twin)) {
+                return self.submit_to_grain(twin, given);
+            }
+            Some(given)
+        } else {
+            self.submit_under_claim(twin, claim, given)
+        };
+        if let Some(given) = given {
+            given.reply.send(Err(is_being_granted(twin)));
+        }
+    }
+
+    /// Lets sites of a cell have twins of these ids; runs on the leader of the first cell. Refused one by one where another site has
+    /// one.
+    ///
+    /// An id that another site has claimed passes on if there is no twin of it. The holder's cell says so, and makes none by that claim any more.
+    pub(crate) async fn grant_claims(
+        &self,
+        cell: CellId,
+        wanted: Vec<(TwinId, SiteId)>,
+    ) -> Result<ClaimResults, Refusal> {
+        let registry = &self.node.registry;
+        let lead = registry.lead()?;
+        let _no_backup_fixes_its_point = self.transfer_locks.claims.read().await;
+        // From here on commands that may make a twin look for claims.
+        registry.look_for_cells();
+        let granted = IdGrantGuard::begin(&self.node.granting, &wanted);
+        let mut claimed: Vec<Result<ClaimRow, Refusal>> = Vec::with_capacity(wanted.len());
+        let mut held: BTreeMap<CellId, Vec<(usize, Option<u64>)>> = BTreeMap::new();
+        // Ids that sites of further cells hold, each with that site and its settled epoch.
+        let mut passing: Vec<(usize, SiteId, Option<u64>)> = Vec::new();
+        for (at, (twin, site)) in wanted.iter().enumerate() {
+            let before = registry.claim(twin)?;
+            let floor = claim_rules::floor_of_new_claim(before.as_ref(), self.store.floor(twin));
+            claimed.push(
+                if let Err(refusal) = claim_rules::check_may_ask(cell, site, registry.placed(site)?.as_ref()) {
+                    Err(refusal)
+                } else if !granted.ids.contains(twin) {
+                    Err(is_being_granted(twin))
+                } else {
+                    let holder = before.as_ref().map(|claim| registry.placed(&claim.site)).transpose()?.flatten();
+                    if let Some(freeing) = claim_rules::who_frees(site, before.as_ref(), holder.as_ref()) {
+                        held.entry(freeing.cell).or_default().push((at, freeing.void_up_to));
+                        if let Some(before) = before.filter(|_| freeing.cell != FIRST_CELL) {
+                            let latest_move = registry.latest_move(&before.site)?;
+                            let epoch = claim_rules::settled_epoch(holder.as_ref(), latest_move.as_ref());
+                            passing.push((at, before.site, epoch));
+                        }
+                    }
+                    Ok(ClaimRow { site: site.clone(), floor, number: registry.next_claim(&lead) })
+                },
+            );
+        }
+        let further: Vec<CellId> = held.keys().copied().filter(|holder| *holder != FIRST_CELL).collect();
+        for (holder, ids) in held {
+            let asked: Vec<_> = ids.iter().map(|(at, number)| (wanted[*at].0.clone(), *number)).collect();
+            let freed = match self.node().cell(holder).filter(|part| part.role().is_active()) {
+                Some(part) => part.free_ids(asked).await,
+                None => self.node().ask_leader(holder, &MemberRequest::Free(holder, asked)).await,
+            };
+            let freed: FreedIdFloors = freed.unwrap_or_else(|refusal| vec![Err(refusal); ids.len()]);
+            let unanswered = std::iter::repeat_with(|| Err(owner_changed()));
+            for ((at, _), floor) in ids.iter().zip(freed.into_iter().chain(unanswered)) {
+                claimed[*at] = match (floor, claimed[*at].clone()) {
+                    (Ok(floor), Ok(claim)) => Ok(claim_rules::freed(claim, floor)),
+                    (Err(refusal), _) | (_, Err(refusal)) => Err(refusal),
+                };
+            }
+        }
+        passing.retain(|(at, ..)| claimed[*at].is_ok());
+        let _no_move_or_recovery_begins =
+            if passing.is_empty() { None } else { Some(registry.writing_under(&lead).await?) };
+        if !passing.is_empty() {
+            // A cell that is recovered may have a twin again of an id that it has freed.
+            further.iter().try_for_each(|holder| registry.check_takes_sites(*holder).map_err(|_| owner_changed()))?;
+        }
+        for (at, holder, asked_at) in passing {
+            let (placed, latest_move) = (registry.placed(&holder)?, registry.latest_move(&holder)?);
+            if !claim_rules::may_pass_on(asked_at, claim_rules::settled_epoch(placed.as_ref(), latest_move.as_ref())) {
+                claimed[at] = Err(is_being_granted(&wanted[at].0));
+            }
+        }
+        let new = wanted.iter().zip(&claimed);
+        let new: Vec<(TwinId, ClaimRow)> =
+            new.filter_map(|((twin, _), claim)| Some((twin.clone(), claim.clone().ok()?))).collect();
+        if new.is_empty() {
+            lead.proven().await?;
+        } else {
+            registry.commit_claims(&lead, &new).await?;
+        }
+        Ok(claimed)
+    }
+
+    /// Says of which ids this cell has no twin, and makes none by their claims up to these numbers. Gives what later numbers start above.
+    ///
+    /// **Invariant:** the looks are commands for the grains, behind all that were given by a claim that is void now.
+    pub(crate) async fn free_ids(&self, ids: Vec<(TwinId, Option<u64>)>) -> Result<FreedIdFloors, Refusal> {
+        let lead = self.store.lead()?;
+        let claims: Vec<(TwinId, u64)> =
+            ids.iter().filter_map(|(twin, number)| Some((twin.clone(), (*number)?))).collect();
+        if !claims.is_empty() {
+            self.store.void_claims(&lead, &claims).await?;
+        }
+        let (answer, mut answers) = mpsc::unbounded_channel();
+        let answer: Arc<dyn AnswerReceiver> = Arc::new(IndexedAnswerSender(answer));
+        let look = |(at, (twin, _)): (usize, &(TwinId, Option<u64>))| {
+            let reply = ReplyHandle::shared(Arc::clone(&answer), at as u32);
+            SubmittedMessage { twin: twin.clone(), command: TwinCommand::Read, bytes: 0, reply }
+        };
+        self.store.submit_all_under(&lead, ids.iter().enumerate().map(look).collect());
+        drop(answer);
+        let mut freed: FreedIdFloors = vec![Err(owner_changed()); ids.len()];
+        while let Some((at, found)) = answers.recv().await {
+            freed[at as usize] = match found {
+                Err(Refusal::NotFound { .. }) => self.may_free(&ids[at as usize].0),
+                Ok(CommandAnswer::Document { document, .. }) => Err(Refusal::OtherSite { site: document.site }),
+                Ok(_) => Err(owner_changed()),
+                Err(refusal) => Err(refusal),
+            };
+        }
+        release_freed(self, &lead, &ids, &freed).await?;
+        Ok(freed)
+    }
+
+    /// Floor for later numbers of an id that this cell has no twin of.
+    ///
+    /// **Invariant:** who was locked out stays out. How a device signs in, and whether it may, outlives its twin and stays in the cell.
+    fn may_free(&self, twin: &TwinId) -> Result<Floor, Refusal> {
+        if self.directory.device_credentials(twin)? != DeviceCredentials::default() {
+            let message = format!(
+                "device id {twin} is still reserved by another site, where the device is disabled or has its own \
+                 credentials. To release the id, create the twin in that site, enable the device or reset it to \
+                 its derived key, and delete the twin again"
+            );
+            return Err(Refusal::Invalid { message });
+        }
+        Ok(self.store.floor(twin))
+    }
+}
+
+/// For each id, the floor that later numbers start above, or the reason why the id is not free.
+pub(crate) type FreedIdFloors = Vec<Result<Floor, Refusal>>;
+
+pub(crate) fn is_being_granted(twin: &TwinId) -> Refusal {
+    Refusal::Busy { what: format!("another site is registering twin id {twin}"), retry_after_ms: RETRY_BUSY_MS }
+}
+
+/// Ids that are being granted, until this is dropped.
+struct IdGrantGuard<'a> {
+    granting: &'a IdsBeingGranted,
+    ids: HashSet<TwinId>,
+}
+
+impl<'a> IdGrantGuard<'a> {
+    /// Begins to grant the ids that nobody else grants now.
+    fn begin(granting: &'a IdsBeingGranted, wanted: &[(TwinId, SiteId)]) -> Self {
+        let mut all = granting.write();
+        let ids = wanted.iter().map(|(twin, _)| twin.clone()).filter(|twin| all.insert(twin.clone())).collect();
+        Self { granting, ids }
+    }
+}
+
+impl Drop for IdGrantGuard<'_> {
+    fn drop(&mut self) {
+        let mut all = self.granting.write();
+        for twin in &self.ids {
+            all.remove(twin);
+        }
+    }
+}
+
+struct IndexedAnswerSender(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Refusal>)>);
+
+impl AnswerReceiver for IndexedAnswerSender {
+    fn answer(&self, number: u32, answer: Result<CommandAnswer, Refusal>) {
+        // The asker waits for all of them.
+        let _ = self.0.send((number, answer));
+    }
+}

@@ -1,0 +1,447 @@
+//! Observers receive every committed event, in the commit order of its cell, and hear of gateways that connect and disconnect.
+//!
+//! Nothing of this costs anything while nobody watches: reports then make no events. So events are numbered and kept only
+//! from the first observer on, and until [`RESUMABLE_FOR`] after the last one left, in which it may come back. Events and alarms of devices
+//! are [kept in rows](super::replay) besides, and for longer. Reports make events only for the twins that [are wanted](super::ReportSelection).
+//!
+//! **Invariant:** an observer that has an id has every kept event up to the one that the id names, or it began after that one. What it lacks
+//! is behind it in the rows.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::broadcast;
+use twin_core::clock::Clock;
+use twin_core::command::LatestAttachment;
+use twin_core::event::{EventNo, TwinEvent, TwinEventKind};
+use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::numbers::Version;
+use twin_core::op::Op;
+
+use super::arrival::SiteArrival;
+use super::event_ring::{
+    EventId, EventRing, EventWithId, GatewayChange, ObserverEvent, StoredEventCursor, StreamResetReason,
+};
+use super::event_stream::EventStream;
+use super::followers::TwinFollowers;
+use super::wanted_reports::{ReportSelection, WantedReports};
+use super::watchers::TwinWatchers;
+use crate::limits::{OBSERVER_BACKLOG_MAX, RESUMABLE_FOR, WANTED_REPORTS_SWEEP_EVENTS};
+
+/// The gateways with sessions on this node, as far as committed events concern them.
+pub(crate) trait ConnectedGateways: Send + Sync {
+    /// `desired` of a twin that this gateway serves became this version by these operations.
+    fn desired_became(&self, gateway: &GatewayId, twin: &TwinId, version: Version, ops: &[Op]);
+
+    /// A twin that this gateway served is another's.
+    fn roamed(&self, gateway: &GatewayId, twin: &TwinId, held: LatestAttachment);
+
+    /// A twin that this gateway served was deleted.
+    fn deleted(&self, gateway: &GatewayId, twin: &TwinId);
+
+    /// A twin was created in this site.
+    fn created(&self, site: &SiteId) {
+        let _ = site;
+    }
+
+    /// Has this gateway had no session for [`TAKEOVER_AFTER`](twin_core::limits::TAKEOVER_AFTER), or one in which it does not serve this
+    /// device? What was before `since` counts for nothing: this node did not see it.
+    fn is_away(&self, gateway: &GatewayId, twin: &TwinId, since: Duration) -> bool;
+
+    /// May `holder` still have reports from an outage, which `taker` has to wait for? This node has led `since` then.
+    fn awaits_backlog(&self, holder: &GatewayId, taker: &GatewayId, since: Duration) -> bool;
+}
+
+/// Spreads committed events.
+pub(crate) struct EventBroadcaster {
+    kept: Mutex<BroadcasterState>,
+    followers: Arc<TwinFollowers>,
+    watchers: Arc<TwinWatchers>,
+    sessions: Arc<dyn ConnectedGateways>,
+    clock: Arc<dyn Clock>,
+    /// Changes under the lock of `kept` alone.
+    reports: WantedReports,
+    /// Whether there is an observer, or there was one a moment ago. Asked for every event, hence not the channel's own count, which is
+    /// behind a lock.
+    watched: AtomicBool,
+}
+
+struct BroadcasterState {
+    events: broadcast::Sender<Weak<EventWithId>>,
+    ring: EventRing,
+    /// The time since which no event found an observer.
+    alone_since: Option<Duration>,
+    /// The position that [`EventId::BEGINNING`] stands for, where this node led the cell when it was new.
+    beginning: Option<EventId>,
+}
+
+/// An observer's subscription: the events that it missed, and the live stream.
+#[derive(Debug)]
+pub struct EventSubscription {
+    /// The reason why the observer must read anew what it follows: `missed` lacks events that it missed.
+    pub reset: Option<StreamResetReason>,
+    /// The last kept event that a resuming observer has. `None` if its id does not say, or names one that this cluster does not have.
+    pub heard: Option<EventNo>,
+    /// The newest event when the subscription began: with `missed` the observer has everything up to there.
+    pub begun_at: EventId,
+    /// The events that the observer missed, oldest first.
+    pub missed: VecDeque<Arc<EventWithId>>,
+    /// Everything from then on. An observer that falls behind by more than the backlog learns how many events it missed.
+    pub events: EventStream,
+}
+
+impl EventBroadcaster {
+    /// Creates the registry without any observers. `start` is a random number that differs at each start.
+    pub(crate) fn new(sessions: Arc<dyn ConnectedGateways>, clock: Arc<dyn Clock>, start: u64) -> Self {
+        Self {
+            kept: Mutex::new(BroadcasterState {
+                events: broadcast::Sender::new(OBSERVER_BACKLOG_MAX),
+                ring: EventRing::new(start),
+                alone_since: None,
+                beginning: None,
+            }),
+            followers: Arc::default(),
+            watchers: Arc::default(),
+            sessions,
+            clock,
+            reports: WantedReports::default(),
+            watched: AtomicBool::new(false),
+        }
+    }
+
+    /// Does an observer, a follower or a watcher hear of what this twin reports? A report that comes after an observer began and then read the twin
+    /// reaches it: both had the twin's lock after the flag was set.
+    pub(crate) fn hear_of(&self, twin: &TwinId, site: Option<&SiteId>) -> bool {
+        self.reports.include(twin, site) || self.followers.follow_any(twin) || self.watchers.watch_any(twin)
+    }
+
+    /// Is there an observer, or was there one a moment ago?
+    pub(crate) fn are_there(&self) -> bool {
+        self.watched.load(Ordering::Relaxed)
+    }
+
+    /// The last kept event that was committed, as far as observers heard.
+    pub(crate) fn kept_up_to(&self) -> EventNo {
+        self.kept.lock().ring.newest().kept.unwrap_or_default().no
+    }
+
+    /// The followers, who wait for single twins.
+    pub(crate) fn followers(&self) -> &Arc<TwinFollowers> {
+        &self.followers
+    }
+
+    /// Clients that watch single twins.
+    pub(crate) fn watchers(&self) -> &Arc<TwinWatchers> {
+        &self.watchers
+    }
+
+    /// See [`ConnectedGateways::awaits_backlog`].
+    pub(crate) fn awaits_backlog(&self, holder: &GatewayId, taker: &GatewayId, since: Duration) -> bool {
+        self.sessions.awaits_backlog(holder, taker, since)
+    }
+
+    /// See [`ConnectedGateways::is_away`].
+    pub(crate) fn is_away(&self, gateway: &GatewayId, twin: &TwinId, since: Duration) -> bool {
+        self.sessions.is_away(gateway, twin, since)
+    }
+
+    /// A new observer, or one that was cut off after the event with this id. `life`: the cluster's, as ids name it.
+    pub(crate) fn observe(
+        &self,
+        after: Option<Result<EventId, StreamResetReason>>,
+        life: u64,
+        reports: &ReportSelection,
+    ) -> EventSubscription {
+        // Under the lock, so that each event is either missed or heard.
+        let mut kept = self.kept.lock();
+        let newest = kept.ring.newest().kept.unwrap_or_default().no;
+        // An event that was not committed is of a disk that was set back since: what followed it there says nothing of what follows here.
+        let is_of_here = |heard: &StoredEventCursor| heard.life == life && heard.no <= newest;
+        let (after, heard) = match after {
+            Some(Ok(EventId::BEGINNING)) => {
+                (Some(kept.beginning.ok_or(StreamResetReason::Restarted)), Some(StoredEventCursor::default()))
+            }
+            _ => (after, after.and_then(Result::ok).and_then(|id| id.kept).filter(is_of_here)),
+        };
+        kept.alone_since = None;
+        kept.ring.live(life);
+        let is_first = !self.watched.swap(true, Ordering::Relaxed);
+        if is_first {
+            kept.ring.begin();
+        }
+        self.reports.sweep(self.clock.monotonic());
+        let (hold, since) = self.reports.add(reports, || {
+            if !is_first {
+                let mark = kept.ring.push(ObserverEvent::MoreReports);
+                let _ = kept.events.send(Arc::downgrade(&mark));
+            }
+            kept.ring.newest().number
+        });
+        let events = EventStream::new(kept.events.subscribe(), hold);
+        let missed_after = |id: EventId| {
+            let missed = kept.ring.after(id)?;
+            if id.number < since { Err(StreamResetReason::TooOld) } else { Ok(missed) }
+        };
+        let (missed, reset) = match after.map(|id| missed_after(id?)) {
+            None => (VecDeque::new(), None),
+            Some(Ok(missed)) => (missed.into(), None),
+            Some(Err(reset)) => (VecDeque::new(), Some(reset)),
+        };
+        EventSubscription { reset, heard: heard.map(|kept| kept.no), begun_at: kept.ring.newest(), missed, events }
+    }
+
+    /// Keeps the events of a new cell in the ring, as if an observer had left before the first one.
+    pub(crate) fn observe_from_beginning(&self, life: u64) {
+        let begun_at = self.observe(None, life, &ReportSelection::All).begun_at;
+        self.kept.lock().beginning = Some(begun_at);
+    }
+
+    /// See [`EventRing::first_after`].
+    pub(crate) fn first_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<EventWithId>>, StreamResetReason> {
+        self.kept.lock().ring.first_after(id, count)
+    }
+
+    /// Id of the newest event.
+    pub(crate) fn newest(&self) -> EventId {
+        self.kept.lock().ring.newest()
+    }
+
+    /// Restarts the events. Another node may have led meanwhile, and what it committed is not known here: open observations end, and an
+    /// observer that resumes one has to read anew.
+    pub(crate) fn begin_anew(&self) {
+        self.restart(None);
+    }
+
+    /// Begins this node's lead; all kept events up to this number were committed before. Of changes that were in flight when a chain
+    /// broke nobody heard, even where they were committed, so observations end here as well.
+    pub(crate) fn begin(&self, before: EventNo) {
+        self.restart(Some(before));
+    }
+
+    fn restart(&self, before: Option<EventNo>) {
+        let mut kept = self.kept.lock();
+        kept.ring.restart();
+        self.reports.clear();
+        if let Some(before) = before {
+            kept.ring.pass(before);
+        }
+        kept.events = broadcast::Sender::new(OBSERVER_BACKLOG_MAX);
+        drop(kept);
+        self.followers.wake_all();
+    }
+
+    /// Sends gateways what concerns them, wakes followers and watchers, and sends observers everything.
+    pub(crate) fn notify(&self, events: Vec<TwinEvent>) {
+        for event in events {
+            match &event.kind {
+                TwinEventKind::Desired { gateway: Some(gateway), version, ops } => {
+                    self.sessions.desired_became(gateway, &event.twin, *version, ops);
+                }
+                TwinEventKind::Attached { gateway, attachment, before: Some(before) } if before != gateway => {
+                    let held = LatestAttachment { last: *attachment, gateway: gateway.clone() };
+                    self.sessions.roamed(before, &event.twin, held);
+                }
+                TwinEventKind::Deleted { gateway: Some(gateway) } => self.sessions.deleted(gateway, &event.twin),
+                TwinEventKind::Created => self.sessions.created(&event.site),
+                _ => {}
+            }
+            self.followers.wake(&event.twin);
+            self.watchers.tell(&event.twin);
+            if event.no.is_some() || self.watched.load(Ordering::Relaxed) {
+                self.spread(ObserverEvent::Twin(event));
+            }
+        }
+    }
+
+    /// Sends observers a change of a gateway's session.
+    pub(crate) fn gateway_changed(&self, change: GatewayChange) {
+        if self.watched.load(Ordering::Relaxed) {
+            self.spread(ObserverEvent::Gateway(change));
+        }
+    }
+
+    /// Sends observers the committed mark of a site's arrival.
+    pub(crate) fn site_arrived(&self, arrival: SiteArrival) {
+        self.spread(ObserverEvent::Arrival(arrival));
+    }
+
+    /// Marks the end of a site's events in this cell.
+    pub(crate) fn site_departed(&self, site: &SiteId, is_deleted: bool) {
+        self.spread(ObserverEvent::Departure { site: site.clone(), is_deleted });
+    }
+
+    fn spread(&self, event: ObserverEvent) {
+        let mut kept = self.kept.lock();
+        // It changes under the lock alone.
+        if !self.watched.load(Ordering::Relaxed) {
+            if let Some(no) = event.kept_no() {
+                kept.ring.pass(no);
+            }
+            return;
+        }
+        let observed = kept.ring.push(event);
+        if observed.id.number.is_multiple_of(WANTED_REPORTS_SWEEP_EVENTS) {
+            self.reports.sweep(self.clock.monotonic());
+        }
+        if kept.events.send(Arc::downgrade(&observed)).is_ok() {
+            kept.alone_since = None;
+            return;
+        }
+        let now = self.clock.monotonic();
+        let since = *kept.alone_since.get_or_insert(now);
+        if now.saturating_sub(since) >= RESUMABLE_FOR {
+            kept.ring.forget();
+            self.reports.clear();
+            self.watched.store(false, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::broadcast::error::TryRecvError;
+    use twin_core::clock::ManualClock;
+    use twin_core::numbers::{Incarnation, WallTime};
+
+    use super::*;
+    use crate::cell::gateways::GatewaySessions;
+    use crate::limits::EVENT_RING_BYTES_MAX;
+
+    fn observers() -> (EventBroadcaster, Arc<ManualClock>) {
+        let clock = Arc::new(ManualClock::new(WallTime::new(0)));
+        (EventBroadcaster::new(Arc::new(GatewaySessions::new(clock.clone())), clock.clone(), 7), clock)
+    }
+
+    fn twin() -> TwinId {
+        TwinId::new("label").unwrap()
+    }
+
+    fn event() -> Vec<TwinEvent> {
+        let (site, incarnation) = (SiteId::default_site(), Incarnation::new(1));
+        vec![TwinEvent {
+            twin: twin(),
+            site,
+            incarnation,
+            at: WallTime::new(1),
+            kind: TwinEventKind::Created,
+            no: None,
+        }]
+    }
+
+    #[test]
+    fn one_that_was_cut_off_hears_what_it_missed_and_then_what_comes() {
+        let (observers, _) = observers();
+        let mut first = observers.observe(None, 1, &ReportSelection::All);
+        observers.notify(event());
+        let heard = first.events.try_recv().unwrap().id;
+        assert_eq!(heard.number, first.begun_at.number + 1);
+        drop(first);
+        observers.notify(event());
+        let mut again = observers.observe(Some(Ok(heard)), 1, &ReportSelection::All);
+        observers.notify(event());
+        let missed: Vec<u64> = again.missed.iter().map(|observed| observed.id.number).collect();
+        assert_eq!((again.reset, missed), (None, vec![heard.number + 1]));
+        assert_eq!(again.events.try_recv().unwrap().id.number, heard.number + 2);
+        assert_eq!(again.begun_at.number, heard.number + 1);
+    }
+
+    #[test]
+    fn a_slow_observer_keeps_nothing_in_memory_and_learns_what_it_missed() {
+        let (observers, _) = observers();
+        let mut slow = observers.observe(None, 1, &ReportSelection::All).events;
+        let large = || {
+            let [event] = event().try_into().unwrap();
+            let payload = "x".repeat(EVENT_RING_BYTES_MAX / 4).as_str().into();
+            vec![TwinEvent { kind: TwinEventKind::Event { name: "picture".into(), payload }, ..event }]
+        };
+        for _ in 0..9 {
+            observers.notify(large());
+        }
+        assert_eq!(slow.try_recv(), Err(TryRecvError::Lagged(6)));
+        let heard = std::iter::from_fn(|| slow.try_recv().ok()).map(|observed| observed.id.number).collect::<Vec<_>>();
+        let newest = observers.observe(None, 1, &ReportSelection::All).begun_at.number;
+        assert_eq!(heard, [newest - 2, newest - 1, newest]);
+    }
+
+    #[test]
+    fn a_while_after_the_last_left_nothing_is_kept_and_who_comes_back_then_is_told() {
+        let (observers, clock) = observers();
+        assert!(!observers.hear_of(&twin(), None));
+        let first = observers.observe(None, 1, &ReportSelection::All);
+        let last = first.begun_at;
+        drop(first);
+        observers.notify(event());
+        clock.advance(RESUMABLE_FOR / 2);
+        observers.notify(event());
+        assert!(observers.hear_of(&twin(), None));
+        assert_eq!(observers.observe(Some(Ok(last)), 1, &ReportSelection::All).missed.len(), 2);
+        // That one left at once, so it begins anew.
+        observers.notify(event());
+        clock.advance(RESUMABLE_FOR);
+        observers.notify(event());
+        assert!(!observers.hear_of(&twin(), None), "nobody came back");
+        observers.notify(event());
+        // The newest that was numbered: one more event followed, which no observer got.
+        let newest = EventId { number: last.number + 4, ..last };
+        for id in [last, newest] {
+            let late = observers.observe(Some(Ok(id)), 1, &ReportSelection::All);
+            assert_eq!(late.reset, Some(StreamResetReason::TooOld), "{id}");
+        }
+        assert_eq!(
+            observers.observe(Some(Err(StreamResetReason::Unknown)), 1, &ReportSelection::All).reset,
+            Some(StreamResetReason::Unknown)
+        );
+    }
+
+    #[test]
+    fn an_id_names_the_kept_events_that_one_has_unless_it_is_of_another_life_or_of_the_future() {
+        let (observers, _) = observers();
+        let newest = EventNo { term: 3, n: 7 };
+        observers.begin(newest);
+        let begun_at = observers.observe(None, 1, &ReportSelection::All).begun_at;
+        let heard = |life, no| {
+            let id = EventId { kept: Some(StoredEventCursor { life, no }), ..begun_at };
+            observers.observe(Some(Ok(id)), 1, &ReportSelection::All).heard
+        };
+        for no in [EventNo { term: 2, n: 900 }, newest] {
+            assert_eq!(heard(1, no), Some(no));
+            assert_eq!(heard(2, no), None);
+        }
+        for no in [EventNo { term: 3, n: 8 }, EventNo { term: 4, n: 1 }] {
+            assert_eq!(heard(1, no), None, "{no:?}");
+        }
+    }
+
+    #[test]
+    fn an_observer_that_comes_back_when_its_reports_made_no_events_for_a_while_is_told() {
+        let (observers, clock) = observers();
+        let site = SiteId::default_site();
+        let of_site = ReportSelection::Site(site.clone());
+        let _stays = observers.observe(None, 1, &ReportSelection::None);
+        assert!(!observers.hear_of(&twin(), Some(&site)));
+        let last = observers.observe(None, 1, &of_site).begun_at;
+        assert!(observers.hear_of(&twin(), Some(&site)));
+        assert_eq!(observers.observe(Some(Ok(last)), 1, &of_site).reset, None);
+        for _ in 0..2 {
+            clock.advance(RESUMABLE_FOR);
+            observers.observe(None, 1, &ReportSelection::None);
+        }
+        assert!(!observers.hear_of(&twin(), Some(&site)));
+        // No event was numbered since, and another observer of the site is first.
+        let other = observers.observe(None, 1, &of_site);
+        assert_eq!(observers.observe(Some(Ok(last)), 1, &of_site).reset, Some(StreamResetReason::TooOld));
+        assert_eq!(observers.observe(Some(Ok(last)), 1, &ReportSelection::None).reset, None);
+        assert_eq!(observers.observe(Some(Ok(other.begun_at)), 1, &of_site).reset, None);
+    }
+
+    #[test]
+    fn a_follower_makes_its_own_twin_heard_and_no_other() {
+        let (observers, _) = observers();
+        let _follower = observers.followers().follow(&twin()).unwrap();
+        assert!(observers.hear_of(&twin(), None));
+        assert!(!observers.hear_of(&TwinId::new("other").unwrap(), None));
+    }
+}

@@ -1,0 +1,466 @@
+//! Gateways of a cell's sites: credentials, and the boot that each committed with its last hello.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ring::rand::SecureRandom;
+use ring::signature::{Ed25519KeyPair, KeyPair};
+use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
+use twin_consensus::{LeaderHandle, WriteGuard};
+use twin_core::ids::{GatewayId, GatewayName, SiteId};
+use twin_core::numbers::{Boot, WallTime};
+use twin_core::refusal::Refusal;
+use twin_core::used_keys::{KeyedChange, UsedIdempotencyKeys};
+use twin_storage::RowChange;
+use twin_storage::families::{Family, gateway as gateway_family};
+use twin_transports::auth::GatewayKey;
+use twin_transports::server::VerifiedHello;
+
+use super::rows::{GatewayRow, ReplacedGatewayKey};
+use crate::cell::store::Cell;
+use crate::limits::{GATEWAY_KEYS_MAX, SITE_GATEWAYS_MAX};
+use crate::refusals::newest;
+use crate::registry::directory::ConflictPolicy;
+use crate::rows::{decode, encode};
+
+/// Outboxes of a gateway that are remembered as used before.
+const RETIRED_OUTBOXES_MAX: usize = 16;
+/// Locks for read-modify-write of gateway rows, by hash.
+const LOCKS: usize = 64;
+
+/// The gateways of a cell.
+pub(crate) struct CellGateways {
+    pub(super) cell: Arc<Cell>,
+    /// New gateways come one at a time, as one may take the place of another's row. Taken before those below.
+    adding: tokio::sync::Mutex<()>,
+    writing: Vec<tokio::sync::Mutex<()>>,
+}
+
+impl CellGateways {
+    /// Creates the gateways' registry of a cell.
+    pub(crate) fn new(cell: Arc<Cell>) -> Self {
+        Self {
+            cell,
+            adding: tokio::sync::Mutex::default(),
+            writing: (0..LOCKS).map(|_| tokio::sync::Mutex::new(())).collect(),
+        }
+    }
+
+    /// The right to write the gateway's row, until this is dropped: meanwhile it is neither made, nor does it open a session.
+    pub(super) async fn lock(&self, gateway: &GatewayId) -> Result<WriteGuard<'_>, Refusal> {
+        let lock = self.lock_of(gateway).lock().await;
+        self.cell.serves(&gateway.site)?;
+        WriteGuard::new(self.cell.lead()?, lock)
+    }
+
+    /// Locks a gateway's row for changes based on rows read under `lead`: nothing is committed once that lead has ended.
+    pub(crate) async fn lock_under(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<WriteGuard<'_>, Refusal> {
+        let lock = self.lock_of(gateway).lock().await;
+        self.cell.serves(&gateway.site)?;
+        WriteGuard::new(lead.clone(), lock)
+    }
+
+    /// Resolves once nobody writes a row who began before the call.
+    pub(crate) async fn settled(&self) {
+        for lock in &self.writing {
+            drop(lock.lock().await);
+        }
+    }
+
+    fn lock_of(&self, gateway: &GatewayId) -> &tokio::sync::Mutex<()> {
+        use std::hash::{Hash, Hasher};
+        let mut hasher = std::hash::DefaultHasher::new();
+        gateway.hash(&mut hasher);
+        &self.writing[hasher.finish() as usize % LOCKS]
+    }
+
+    /// A gateway's row, as committed and applied here.
+    pub(crate) fn get(&self, gateway: &GatewayId) -> Result<Option<GatewayRow>, Refusal> {
+        Ok(self.row(gateway)?.filter(|row| !row.removed))
+    }
+
+    /// A gateway's row as applied here, even if the gateway was removed.
+    pub(crate) fn row(&self, gateway: &GatewayId) -> Result<Option<GatewayRow>, Refusal> {
+        let key = gateway_family::key(gateway);
+        let row = self.cell.reader().get(Family::Gateway, &key).map_err(unreadable)?;
+        row.map(|row| decode("gateway", &row)).transpose().map_err(unreadable)
+    }
+
+    /// The row of a gateway that is to be changed.
+    pub(super) async fn known(&self, writing: &WriteGuard<'_>, gateway: &GatewayId) -> Result<GatewayRow, Refusal> {
+        let row = self.get(gateway).and_then(|row| row.ok_or_else(|| not_found(gateway)));
+        newest(writing, row).await
+    }
+
+    /// The gateways of a site, by name.
+    pub(crate) fn of_site(&self, site: &SiteId) -> Result<Vec<(GatewayName, GatewayRow)>, Refusal> {
+        let mut rows = self.rows_of_site(site)?;
+        rows.retain(|(_, row)| !row.removed);
+        Ok(rows)
+    }
+
+    /// The rows of a site, also those of gateways that were removed.
+    pub(crate) fn rows_of_site(&self, site: &SiteId) -> Result<Vec<(GatewayName, GatewayRow)>, Refusal> {
+        let prefix = gateway_family::prefix(site);
+        let scan = self.cell.reader().scan(Family::Gateway, &prefix, None, SITE_GATEWAYS_MAX).map_err(unreadable)?;
+        scan.rows
+            .iter()
+            .map(|(key, value)| {
+                let gateway = gateway_family::decode(key).map_err(unreadable)?;
+                Ok((gateway.name, decode("gateway", value).map_err(unreadable)?))
+            })
+            .collect()
+    }
+
+    /// Makes credentials: the seed of an Ed25519 key pair, of which only the public key is kept; or takes a certificate's key, of which
+    /// nobody here ever has more than its hash. Gives the seed, if one was made.
+    ///
+    /// What is known of the outboxes of a gateway that had the name before goes on to be known: an operator who puts the new credentials on
+    /// a disk from the drawer must not have its old numbers taken for new ones.
+    pub(crate) async fn add(
+        &self,
+        gateway: &GatewayId,
+        product_key: String,
+        (key, title): (CredentialKind, String),
+        now: WallTime,
+        random: &(dyn SecureRandom + Sync),
+        once: Option<KeyedChange>,
+    ) -> Result<Option<[u8; 32]>, Refusal> {
+        let _adding = self.adding.lock().await;
+        let writing = self.lock(gateway).await?;
+        let (before, keys, evicted) = newest(&writing, self.room_for(gateway, once)).await?;
+        let mut changes: Vec<RowChange> = evicted.into_iter().collect();
+        let (secret, key) = new_key(key, random)?;
+        let mut row = match before {
+            // A deletion of the twins of the one before ends with this: they are its own.
+            Some(before) => GatewayRow {
+                created_at: now,
+                product_key,
+                removed: false,
+                ending: None,
+                keys,
+                loses_twins: false,
+                title,
+                ..before
+            },
+            None => GatewayRow {
+                created_at: now,
+                product_key,
+                public_key: [0; 32],
+                outbox: None,
+                boot: Boot::default(),
+                boot_nonce: [0; 16],
+                retired: Vec::new(),
+                ending: None,
+                removed: false,
+                by_certificate: false,
+                keys,
+                loses_twins: false,
+                title,
+            },
+        };
+        row.set_key(key);
+        changes.push(RowChange::put(Family::Gateway, gateway_family::key(gateway), encode(&row)));
+        writing.commit(changes).await?;
+        Ok(secret)
+    }
+
+    /// Finds what a new gateway starts from: its predecessor's row, the idempotency keys used by then, and the row that is dropped to make room.
+    fn room_for(&self, gateway: &GatewayId, once: Option<KeyedChange>) -> Result<RoomForGateway, Refusal> {
+        let before = self.row(gateway)?;
+        let rows = self.rows_of_site(&gateway.site)?;
+        // The request is to the site, not to one gateway: with another name it is another request, as it is with tokens.
+        if let Some(once) = &once
+            && let Some((other, _)) = rows.iter().find(|(name, row)| *name != gateway.name && row.keys.holds(&once.key))
+        {
+            let used_for = format!("a credential request for gateway {other} of site {}", gateway.site);
+            return Err(Refusal::KeyReused { key: once.key.to_string(), used_for });
+        }
+        let mut keys = before.as_ref().map(|row| row.keys.clone()).unwrap_or_default();
+        self.spend(gateway, &mut keys, once)?;
+        if before.as_ref().is_some_and(|row| !row.removed) {
+            return Err(Refusal::GatewayExists { site: gateway.site.clone(), name: gateway.name.clone() });
+        }
+        if before.is_some() || rows.len() < SITE_GATEWAYS_MAX {
+            return Ok((before, keys, None));
+        }
+        let mut removed = rows.into_iter().filter(|(_, row)| row.removed).peekable();
+        if removed.peek().is_none() {
+            return Err(Refusal::Invalid { message: format!("a site can have at most {SITE_GATEWAYS_MAX} gateways") });
+        }
+        // Of one whose twins are being deleted the row says so.
+        let Some((name, _)) = removed.find(|(_, row)| !row.loses_twins) else {
+            let what =
+                "the site is at its gateway limit until the twins of removed gateways have been deleted".to_owned();
+            return Err(Refusal::Busy { what, retry_after_ms: RETRY_UNAVAILABLE_MS });
+        };
+        let evicted = gateway_family::key(&GatewayId { site: gateway.site.clone(), name });
+        Ok((before, keys, Some(RowChange::delete(Family::Gateway, evicted))))
+    }
+
+    /// Makes or takes a new key. The one before works for `overlap` from now, and one before that no longer. Gives the new secret, if
+    /// one was made, and the row.
+    pub(crate) async fn rotate(
+        &self,
+        gateway: &GatewayId,
+        key: CredentialKind,
+        overlap: Duration,
+        now: WallTime,
+        random: &(dyn SecureRandom + Sync),
+        once: Option<KeyedChange>,
+    ) -> Result<(Option<[u8; 32]>, GatewayRow), Refusal> {
+        let writing = self.lock(gateway).await?;
+        let mut row = self.known(&writing, gateway).await?;
+        newest(&writing, self.spend(gateway, &mut row.keys, once)).await?;
+        let (secret, key) = new_key(key, random)?;
+        let before = row.key();
+        row.set_key(key);
+        let until = now.plus(overlap);
+        // A certificate that was renewed for its key is the same key: nothing of it ends.
+        row.ending = (!overlap.is_zero() && before != key).then(|| ReplacedGatewayKey::new(before, until));
+        put(&writing, gateway, &row).await?;
+        Ok((secret, row))
+    }
+
+    /// Puts the key of a change that makes credentials among those that are used, to be committed with them.
+    ///
+    /// **Invariant:** a key makes credentials of a gateway once, also where the gateway was removed since: the secret of the first time
+    /// is stored nowhere and cannot be shown again, and second ones would put an end to the first, which may be in use.
+    fn spend(
+        &self,
+        gateway: &GatewayId,
+        keys: &mut UsedIdempotencyKeys,
+        once: Option<KeyedChange>,
+    ) -> Result<(), Refusal> {
+        let Some(once) = once else { return Ok(()) };
+        let time = self.cell.time()?;
+        let GatewayId { site, name } = gateway;
+        let of = format!("credential requests for gateway {name} of site {site}");
+        if keys.find(&once, time, GATEWAY_KEYS_MAX, &of)?.is_some() {
+            return Err(Refusal::KeySpent {
+                key: once.key.to_string(),
+                what: format!("credentials of gateway {name} of site {site}"),
+                instead: format!(
+                    "request new credentials with a new idempotency key: POST \
+                     /api/v1/sites/{site}/gateways/{name}/keys, or POST /api/v1/sites/{site}/gateways if the gateway \
+                     has been removed"
+                ),
+            });
+        }
+        keys.remember(once, true, time, GATEWAY_KEYS_MAX);
+        Ok(())
+    }
+
+    /// Ends the key before the current one, if it still works. Gives the row.
+    pub(crate) async fn end_old_key(&self, gateway: &GatewayId) -> Result<GatewayRow, Refusal> {
+        let writing = self.lock(gateway).await?;
+        let mut row = self.known(&writing, gateway).await?;
+        if row.ending.take().is_some() {
+            put(&writing, gateway, &row).await?;
+        } else {
+            writing.confirm().await?;
+        }
+        Ok(row)
+    }
+
+    /// Gives a gateway another title. Gives the row.
+    pub(crate) async fn set_title(&self, gateway: &GatewayId, title: String) -> Result<GatewayRow, Refusal> {
+        let writing = self.lock(gateway).await?;
+        let row = GatewayRow { title, ..self.known(&writing, gateway).await? };
+        put(&writing, gateway, &row).await?;
+        Ok(row)
+    }
+
+    /// Commits outbox and boot of a hello.
+    ///
+    /// A boot number that was committed before belongs to one run of the gateway, which is known by its nonce. Any other run
+    /// with that number, or a lower one, comes from a disk that was rolled back: it would number new reports with numbers that
+    /// the twins have seen, and they would be taken for duplicates. So it must start a new outbox.
+    ///
+    /// `in_use` says from where a session with another outbox is open, and is asked before anything is committed: where the policy lets
+    /// no second one in, a stranger's hello must not retire the outbox of the gateway that is there. The guard is kept until the
+    /// session stands in the table, so that of two strangers the second sees the first.
+    pub(crate) async fn hello(
+        &self,
+        hello: &VerifiedHello,
+        policy: ConflictPolicy,
+        in_use: impl FnOnce() -> Option<String>,
+    ) -> Result<CommittedHello<'_>, (Refusal, Option<String>)> {
+        let plain = |refusal| (refusal, None);
+        let writing = self.lock(&hello.gateway).await.map_err(plain)?;
+        let row = self.known(&writing, &hello.gateway).await.map_err(plain)?;
+        let verdict = judge(&row, hello);
+        let standing = match verdict {
+            // Its own outbox, in its own order: the same gateway, whose older link may be dead.
+            HelloKind::Reconnect | HelloKind::NewBoot => None,
+            HelloKind::NewOutbox | HelloKind::Stale { .. } => in_use(),
+        };
+        if policy == ConflictPolicy::DenyNew && standing.is_some() {
+            writing.confirm().await.map_err(plain)?;
+            return Err((Refusal::CredentialInUse { gateway: hello.gateway.to_string() }, standing));
+        }
+        let follows_outage = verdict != HelloKind::NewOutbox || hello.follows_outage;
+        match commit_hello(&writing, hello, row, verdict).await {
+            Ok(()) => Ok(CommittedHello { standing, follows_outage, _writing: writing }),
+            Err(refusal) => Err((refusal, standing)),
+        }
+    }
+}
+
+async fn commit_hello(
+    writing: &WriteGuard<'_>,
+    hello: &VerifiedHello,
+    mut row: GatewayRow,
+    verdict: HelloKind,
+) -> Result<(), Refusal> {
+    match verdict {
+        HelloKind::Reconnect => writing.confirm().await,
+        HelloKind::Stale { committed } => {
+            writing.confirm().await?;
+            Err(Refusal::StaleBoot { boot: hello.boot, committed })
+        }
+        HelloKind::NewBoot => {
+            row.boot = hello.boot;
+            row.boot_nonce = hello.boot_nonce;
+            put(writing, &hello.gateway, &row).await
+        }
+        HelloKind::NewOutbox => {
+            row.retired.extend(row.outbox.replace(hello.outbox));
+            let excess = row.retired.len().saturating_sub(RETIRED_OUTBOXES_MAX);
+            row.retired.drain(..excess);
+            row.boot = hello.boot;
+            row.boot_nonce = hello.boot_nonce;
+            put(writing, &hello.gateway, &row).await
+        }
+    }
+}
+
+pub(super) async fn put(writing: &WriteGuard<'_>, gateway: &GatewayId, row: &GatewayRow) -> Result<(), Refusal> {
+    writing.commit(vec![RowChange::put(Family::Gateway, gateway_family::key(gateway), encode(row))]).await
+}
+
+/// A hello that is committed. To be kept until its session is in the table.
+pub(crate) struct CommittedHello<'a> {
+    /// The origin of an open session of another outbox, which is about to be closed.
+    pub standing: Option<String>,
+    /// The gateway's outbox has had a session before, or has had to wait for its first.
+    pub follows_outage: bool,
+    _writing: WriteGuard<'a>,
+}
+
+/// The row before it, the used keys, and the row that goes.
+type RoomForGateway = (Option<GatewayRow>, UsedIdempotencyKeys, Option<RowChange>);
+
+pub(super) fn not_found(gateway: &GatewayId) -> Refusal {
+    Refusal::GatewayNotFound { site: gateway.site.clone(), name: gateway.name.clone() }
+}
+
+/// The kind of credentials that a gateway is to authenticate with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CredentialKind {
+    /// A secret that is made.
+    Secret,
+    /// A certificate of its owner's, by the SHA-256 of its public key.
+    Certificate([u8; 32]),
+}
+
+/// The seed of a key pair, if one is made, and the key to keep.
+fn new_key(new: CredentialKind, random: &dyn SecureRandom) -> Result<(Option<[u8; 32]>, GatewayKey), Refusal> {
+    if let CredentialKind::Certificate(sha256) = new {
+        return Ok((None, GatewayKey::Certificate(sha256)));
+    }
+    let mut secret = [0; 32];
+    random.fill(&mut secret).map_err(|_| no_entropy())?;
+    let pair = Ed25519KeyPair::from_seed_unchecked(&secret).map_err(|_| no_entropy())?;
+    let public_key = pair.public_key().as_ref().try_into().map_err(|_| no_entropy())?;
+    Ok((Some(secret), GatewayKey::Secret(public_key)))
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum HelloKind {
+    Reconnect,
+    NewBoot,
+    NewOutbox,
+    Stale { committed: Boot },
+}
+
+fn judge(row: &GatewayRow, hello: &VerifiedHello) -> HelloKind {
+    if row.outbox != Some(hello.outbox) {
+        return if row.retired.contains(&hello.outbox) {
+            HelloKind::Stale { committed: row.boot }
+        } else {
+            HelloKind::NewOutbox
+        };
+    }
+    match hello.boot.cmp(&row.boot) {
+        std::cmp::Ordering::Greater => HelloKind::NewBoot,
+        std::cmp::Ordering::Equal if hello.boot_nonce == row.boot_nonce => HelloKind::Reconnect,
+        _ => HelloKind::Stale { committed: row.boot },
+    }
+}
+
+pub(super) fn unreadable(error: impl std::fmt::Display) -> Refusal {
+    tracing::error!(%error, "failed to read gateway record");
+    Refusal::Unavailable { message: format!("failed to read the gateway's record: {error}"), retry_after_ms: 10_000 }
+}
+
+fn no_entropy() -> Refusal {
+    Refusal::Unavailable { message: "the system random number generator failed".into(), retry_after_ms: 1000 }
+}
+
+#[cfg(test)]
+mod tests {
+    use twin_core::numbers::OutboxId;
+    use twin_transports::link::LinkRoute;
+
+    use super::*;
+
+    fn row() -> GatewayRow {
+        GatewayRow {
+            created_at: WallTime::default(),
+            product_key: "p".into(),
+            public_key: [0; 32],
+            outbox: Some(OutboxId([1; 16])),
+            boot: Boot::new(5),
+            boot_nonce: [5; 16],
+            retired: vec![OutboxId([9; 16])],
+            ending: None,
+            removed: false,
+            by_certificate: false,
+            keys: UsedIdempotencyKeys::default(),
+            loses_twins: false,
+            title: String::new(),
+        }
+    }
+
+    fn hello(outbox: u8, boot: u64, nonce: u8) -> VerifiedHello {
+        VerifiedHello {
+            gateway: GatewayId { site: SiteId::default_site(), name: GatewayName::new("g").unwrap() },
+            outbox: OutboxId([outbox; 16]),
+            boot: Boot::new(boot),
+            boot_nonce: [nonce; 16],
+            agent: String::new(),
+            peer: String::new(),
+            way: LinkRoute::Direct,
+            lan: None,
+            follows_outage: false,
+            key: GatewayKey::Secret([0; 32]),
+            ends_at: None,
+        }
+    }
+
+    #[test]
+    fn a_rolled_back_disk_cannot_pass_for_a_new_boot() {
+        let stale = HelloKind::Stale { committed: Boot::new(5) };
+        assert_eq!(judge(&row(), &hello(1, 4, 4)), stale, "rolled back by two boots");
+        assert_eq!(judge(&row(), &hello(1, 5, 6)), stale, "rolled back by one boot: same number, other run");
+        assert_eq!(judge(&row(), &hello(9, 77, 1)), stale, "an outbox from the drawer");
+    }
+
+    #[test]
+    fn reconnects_and_new_boots_and_new_outboxes_are_let_in() {
+        assert_eq!(judge(&row(), &hello(1, 5, 5)), HelloKind::Reconnect);
+        assert_eq!(judge(&row(), &hello(1, 6, 6)), HelloKind::NewBoot);
+        assert_eq!(judge(&row(), &hello(2, 1, 1)), HelloKind::NewOutbox);
+    }
+}

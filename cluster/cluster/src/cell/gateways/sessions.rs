@@ -1,0 +1,526 @@
+//! Open gateway sessions of this node, and what their gateways last said of themselves.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+use twin_core::clock::Clock;
+use twin_core::command::LatestAttachment;
+use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::limits::TAKEOVER_AFTER;
+use twin_core::numbers::{OutboxId, Version, WallTime};
+use twin_core::op::Op;
+use twin_transports::auth::GatewayKey;
+use twin_transports::frames::device::Call;
+use twin_transports::frames::session::Heartbeat;
+use twin_transports::frames::survey::Survey;
+use twin_transports::frames::uplink::{HolderAsked, Uplink};
+use twin_transports::link::LinkRoute;
+use twin_transports::server::{CallPayloadLimits, Downlink, VerifiedHello};
+
+use super::outage::{Holder, OutageRecovery};
+use super::summary::{GatewayStatus, GatewaysSummary};
+use crate::cell::events::ConnectedGateways;
+use crate::cell::events::event_ring::GatewayChange;
+use crate::limits::SESSION_DELETIONS_MAX;
+use crate::registry::directory::MQTT_GATEWAY;
+
+/// A gateway's session.
+pub(crate) struct GatewaySession {
+    /// Unique for the node's run.
+    pub number: u64,
+    /// The hello with which the gateway introduced itself.
+    pub hello: VerifiedHello,
+    /// Time at which the session was opened.
+    pub opened_at: WallTime,
+    /// When the session opened, by the node's monotonic clock.
+    opened: Duration,
+    recovery: OutageRecovery,
+    downlink: Arc<dyn Downlink>,
+    /// The twins that were deleted while this session served them, until the gateway asks. `None`: more than [`SESSION_DELETIONS_MAX`].
+    deleted: Mutex<Option<Vec<TwinId>>>,
+}
+
+/// The last known state of a gateway, kept after its session ends.
+#[derive(Clone, Default)]
+pub(crate) struct LastGatewayState {
+    /// When.
+    pub at: WallTime,
+    /// The end of the gateway's last session, by the node's monotonic clock.
+    ended: Duration,
+    /// The gateway's last heartbeat.
+    pub status: Option<GatewayStatus>,
+    /// The gateway left, as it has reported to a later life of the cluster, and has not stayed since.
+    pub left_as_stale: bool,
+}
+
+#[derive(Default)]
+struct SessionTable {
+    open: HashMap<GatewayId, GatewaySession>,
+    /// An entry for each gateway with credentials, so bounded by their number and removed with them.
+    heard: HashMap<GatewayId, LastGatewayState>,
+    /// Gateways whose session was opened with a key that is not the current one. Of those with a session only.
+    on_old_keys: HashSet<GatewayId>,
+    last_number: u64,
+    /// Rises whenever all sessions end as another node serves.
+    generation: u64,
+}
+
+impl SessionTable {
+    /// Takes a gateway's session out.
+    fn end(&mut self, gateway: &GatewayId, now: Duration) -> Option<GatewaySession> {
+        self.on_old_keys.remove(gateway);
+        let session = self.open.remove(gateway)?;
+        self.heard.entry(gateway.clone()).or_default().ended = now;
+        Some(session)
+    }
+}
+
+/// Hears of gateways that come, go or take another way, in this order. Called under the table's lock.
+type OnGatewayChange = Box<dyn Fn(GatewayChange) + Send + Sync>;
+
+/// The table of sessions.
+pub(crate) struct GatewaySessions {
+    table: RwLock<SessionTable>,
+    /// The number of twins created in each site for which a gateway has asked.
+    creations: Mutex<HashMap<SiteId, u64>>,
+    on_change: OnceLock<OnGatewayChange>,
+    clock: Arc<dyn Clock>,
+}
+
+impl GatewaySessions {
+    /// Creates an empty table of sessions.
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { table: RwLock::default(), creations: Mutex::default(), on_change: OnceLock::new(), clock }
+    }
+
+    /// Sets the listener for changes of sessions.
+    pub(crate) fn on_change(&self, hear: impl Fn(GatewayChange) + Send + Sync + 'static) {
+        // Set once, when the node starts.
+        let _ = self.on_change.set(Box::new(hear));
+    }
+
+    fn changed(&self, gateway: &GatewayId, way: Option<LinkRoute>) {
+        if let Some(hear) = self.on_change.get() {
+            hear(GatewayChange { gateway: gateway.clone(), at: self.clock.wall(), way });
+        }
+    }
+
+    /// Number for a new session.
+    pub(crate) fn next_number(&self) -> u64 {
+        let mut table = self.table.write();
+        table.last_number += 1;
+        table.last_number
+    }
+
+    /// The table's generation. Read it before the lead is proven under which a session is opened.
+    pub(crate) fn generation(&self) -> u64 {
+        self.table.read().generation
+    }
+
+    /// Puts a session in place. An older one of the same gateway is closed as replaced. One that began in an earlier generation ends at once.
+    /// `follows_outage`: the gateway's outbox has had a session before, or has had to wait for its first.
+    pub(crate) fn open(
+        &self,
+        (number, generation): (u64, u64),
+        hello: VerifiedHello,
+        downlink: Arc<dyn Downlink>,
+        follows_outage: bool,
+        now: WallTime,
+    ) {
+        let (gateway, outbox, peer) = (hello.gateway.clone(), hello.outbox, hello.peer.clone());
+        let before = {
+            let mut table = self.table.write();
+            if table.generation != generation {
+                drop(table);
+                return downlink.hand_on(None);
+            }
+            table.heard.entry(gateway.clone()).or_default().at = now;
+            if table.open.get(&gateway).is_some_and(|session| session.number > number) {
+                // A newer session was quicker.
+                Some((downlink, true))
+            } else {
+                table.on_old_keys.remove(&gateway);
+                let (way, opened) = (hello.way.clone(), self.clock.monotonic());
+                let ended = table.heard.get(&gateway).map(|heard| heard.ended).unwrap_or_default();
+                let ended = if table.open.contains_key(&gateway) { opened } else { ended };
+                let recovery = OutageRecovery::new(opened, follows_outage.then_some(ended));
+                let deleted = Mutex::new(Some(Vec::new()));
+                let old = table.open.insert(
+                    gateway.clone(),
+                    GatewaySession { number, hello, opened_at: now, opened, recovery, downlink, deleted },
+                );
+                if old.as_ref().is_none_or(|old| old.hello.way != way) {
+                    self.changed(&gateway, Some(way));
+                }
+                old.map(|old| (old.downlink, old.hello.outbox == outbox))
+            }
+        };
+        match before {
+            Some((before, true)) => before.close("replaced", "the gateway opened a newer session"),
+            Some((before, false)) => {
+                before.close(
+                    "replaced",
+                    &format!("another gateway connected from {peer} with this gateway's credentials"),
+                );
+            }
+            None => {}
+        }
+    }
+
+    /// Ends all sessions, as another node serves gateways from now on: at `next`, where that is known.
+    pub(crate) fn hand_on(&self, next: Option<&str>) {
+        let open = {
+            let mut table = self.table.write();
+            table.on_old_keys.clear();
+            table.generation += 1;
+            std::mem::take(&mut table.open)
+        };
+        for session in open.into_values() {
+            session.downlink.hand_on(next);
+        }
+    }
+
+    /// Ends the sessions of a site that another cell has now, which is served at `next`, where that is known. Says whose.
+    pub(crate) fn hand_on_site(&self, site: &SiteId, next: Option<&str>) -> Vec<GatewayId> {
+        let ended: Vec<(GatewayId, GatewaySession)> = {
+            let mut table = self.table.write();
+            table.heard.retain(|gateway, _| gateway.site != *site);
+            let gateways: Vec<GatewayId> = table.open.keys().filter(|gateway| gateway.site == *site).cloned().collect();
+            let take = |gateway: GatewayId| {
+                table.on_old_keys.remove(&gateway);
+                table.open.remove(&gateway).map(|session| (gateway, session))
+            };
+            gateways.into_iter().filter_map(take).collect()
+        };
+        let hand_on = |(gateway, session): (GatewayId, GatewaySession)| {
+            session.downlink.hand_on(next);
+            gateway
+        };
+        ended.into_iter().map(hand_on).collect()
+    }
+
+    /// Removes a session, but never a newer one of the same gateway. Says whether it was the current one.
+    pub(crate) fn close(&self, gateway: &GatewayId, number: u64, now: WallTime) -> bool {
+        let mut table = self.table.write();
+        let current = table.open.get(gateway).is_some_and(|session| session.number == number);
+        if current {
+            table.end(gateway, self.clock.monotonic());
+            table.heard.entry(gateway.clone()).or_default().at = now;
+            self.changed(gateway, None);
+        }
+        current
+    }
+
+    /// Describes from where a gateway has a session with another outbox than this one, and through which gateway.
+    pub(crate) fn other_outbox(&self, gateway: &GatewayId, outbox: OutboxId) -> Option<String> {
+        let table = self.table.read();
+        table.open.get(gateway).filter(|session| session.hello.outbox != outbox).map(|session| {
+            match &session.hello.way {
+                LinkRoute::Via(through) => format!("{} through gateway {through}", session.hello.peer),
+                LinkRoute::Direct | LinkRoute::Tcp => session.hello.peer.clone(),
+            }
+        })
+    }
+
+    /// Sends a gateway a notice, if it is connected; see [`Downlink::notice`].
+    pub(crate) fn notice(&self, gateway: &GatewayId, code: &'static str, message: &str) {
+        if let Some(session) = self.table.read().open.get(gateway) {
+            session.downlink.notice(code, message);
+        }
+    }
+
+    /// Sends a gateway the state of its site's uplink, if it is connected.
+    pub(crate) fn tell_uplink(&self, gateway: &GatewayId, uplink: Uplink) {
+        if let Some(session) = self.table.read().open.get(gateway) {
+            session.downlink.uplink(uplink);
+        }
+    }
+
+    /// The gateway stops: others are not to go through it any more.
+    pub(crate) fn leaves_lan(&self, gateway: &GatewayId) {
+        if let Some(session) = self.table.write().open.get_mut(gateway) {
+            session.hello.lan = None;
+        }
+    }
+
+    /// Asks a gateway whether it still holds the uplink. Gives its usual round trip in microseconds; `None`: it has no link of its own.
+    pub(crate) fn ask_holder(&self, gateway: &GatewayId, asked: HolderAsked) -> Option<u32> {
+        let table = self.table.read();
+        let session = table.open.get(gateway).filter(|session| !matches!(session.hello.way, LinkRoute::Via(_)))?;
+        session.downlink.ask_holder(asked);
+        let status = table.heard.get(gateway).and_then(|heard| heard.status);
+        Some(status.and_then(|status| status.health.round_trip_us).unwrap_or(0))
+    }
+
+    /// Gateways that have a link of their own to this node, by site.
+    pub(crate) fn with_own_links(&self) -> HashMap<SiteId, Vec<GatewayName>> {
+        let mut by_site: HashMap<SiteId, Vec<GatewayName>> = HashMap::new();
+        for (gateway, session) in &self.table.read().open {
+            if !matches!(session.hello.way, LinkRoute::Via(_)) {
+                by_site.entry(gateway.site.clone()).or_default().push(gateway.name.clone());
+            }
+        }
+        by_site
+    }
+
+    /// Asks a gateway how far some nodes are. `false`: it was not asked.
+    pub(crate) fn survey(&self, gateway: &GatewayId, survey: Survey) -> bool {
+        self.table.read().open.get(gateway).is_some_and(|session| session.downlink.survey(survey))
+    }
+
+    /// Counts these gateways as if their sessions had just ended: their site came from another cell, and they are on their way here.
+    pub(crate) fn expect(&self, gateways: impl IntoIterator<Item = GatewayId>) {
+        let mut table = self.table.write();
+        for gateway in gateways {
+            table.heard.entry(gateway).or_default().ended = self.clock.monotonic();
+        }
+    }
+
+    /// Returns whether a gateway has a session, and since when by the monotonic clock; `None`: this node has never seen it.
+    pub(crate) fn connection(&self, gateway: &GatewayId) -> (bool, Option<Duration>) {
+        self.look(gateway, |session, heard| {
+            (session.is_some(), session.map(|session| session.opened).or(heard.map(|heard| heard.ended)))
+        })
+    }
+
+    /// Has the gateway had no session for [`TAKEOVER_AFTER`]? What was before `since` counts for nothing.
+    fn is_gone(&self, gateway: &GatewayId, since: Duration) -> bool {
+        let table = self.table.read();
+        let ended = table.heard.get(gateway).map_or(since, |heard| heard.ended.max(since));
+        !table.open.contains_key(gateway) && self.clock.monotonic().saturating_sub(ended) >= TAKEOVER_AFTER
+    }
+
+    /// Has the gateway had no link of its own for so long that nobody waits for it as a holder? One that goes through another has none. The
+    /// node has led `since` then.
+    pub(crate) fn has_lost_link(&self, gateway: &GatewayId, since: Duration) -> bool {
+        let is_carried =
+            self.look(gateway, |session, _| session.map(|session| matches!(session.hello.way, LinkRoute::Via(_))));
+        is_carried.unwrap_or_else(|| self.is_gone(gateway, since))
+    }
+
+    /// Ends a gateway's session if the key that it was opened with no longer works. Says whether it did.
+    pub(crate) fn end_unless(&self, gateway: &GatewayId, takes: impl FnOnce(&GatewayKey) -> bool) -> bool {
+        let ended = {
+            let mut table = self.table.write();
+            match table.open.get(gateway) {
+                Some(session) if !takes(&session.hello.key) => {
+                    self.changed(gateway, None);
+                    table.end(gateway, self.clock.monotonic())
+                }
+                _ => None,
+            }
+        };
+        if let Some(session) = &ended {
+            session
+                .downlink
+                .close("revoked", "this session's key is no longer valid: the gateway has newer credentials");
+        }
+        ended.is_some()
+    }
+
+    /// Ends the sessions whose certificates have ended by now. Says whose.
+    pub(crate) fn end_expired(&self, now: WallTime) -> Vec<GatewayId> {
+        let has_ended = |session: &GatewaySession| session.hello.ends_at.is_some_and(|ends_at| ends_at <= now);
+        // Once a second, while others read too; there is almost never one.
+        if !self.table.read().open.values().any(has_ended) {
+            return Vec::new();
+        }
+        let ended: Vec<(GatewayId, GatewaySession)> = {
+            let mut table = self.table.write();
+            let expired =
+                table.open.iter().filter(|(_, session)| has_ended(session)).map(|(gateway, _)| gateway.clone());
+            let expired: Vec<GatewayId> = expired.collect();
+            let end = |gateway: GatewayId| {
+                let session = table.end(&gateway, self.clock.monotonic())?;
+                self.changed(&gateway, None);
+                table.heard.entry(gateway.clone()).or_default().at = now;
+                Some((gateway, session))
+            };
+            expired.into_iter().filter_map(end).collect()
+        };
+        let close = |(gateway, session): (GatewayId, GatewaySession)| {
+            session.downlink.close("certificate-expired", "the gateway's certificate has expired: renew it");
+            gateway
+        };
+        ended.into_iter().map(close).collect()
+    }
+
+    /// The gateway's session, if it has one, is on a key that will end.
+    pub(crate) fn watch_key(&self, gateway: &GatewayId) {
+        let mut table = self.table.write();
+        if table.open.contains_key(gateway) {
+            table.on_old_keys.insert(gateway.clone());
+        }
+    }
+
+    /// Gateways whose sessions may be on keys that end.
+    pub(crate) fn on_old_keys(&self) -> Vec<GatewayId> {
+        self.table.read().on_old_keys.iter().cloned().collect()
+    }
+
+    /// Ends a gateway's session because its credentials are gone.
+    pub(crate) fn revoke(&self, gateway: &GatewayId) {
+        let session = {
+            let mut table = self.table.write();
+            table.heard.remove(gateway);
+            table.on_old_keys.remove(gateway);
+            let session = table.open.remove(gateway);
+            if session.is_some() {
+                self.changed(gateway, None);
+            }
+            session
+        };
+        if let Some(session) = session {
+            session.downlink.close("revoked", "the gateway's credentials were removed");
+        }
+    }
+
+    /// A heartbeat arrived on a session.
+    pub(crate) fn heartbeat(&self, gateway: &GatewayId, number: u64, heartbeat: &Heartbeat, now: WallTime) {
+        let mut table = self.table.write();
+        if let Some(session) = table.open.get_mut(gateway).filter(|session| session.number == number) {
+            session.recovery.heartbeat(self.clock.monotonic(), heartbeat.backlog_messages);
+            let status = Some(GatewayStatus {
+                uptime_ms: heartbeat.uptime_ms,
+                backlog_messages: heartbeat.backlog_messages,
+                backlog_bytes: heartbeat.backlog_bytes,
+                backlog_bytes_max: heartbeat.backlog_bytes_max,
+                dead_letters: heartbeat.dead_letters,
+                devices: heartbeat.devices,
+                health: heartbeat.health,
+            });
+            let heard = table.heard.entry(gateway.clone()).or_default();
+            (heard.at, heard.status, heard.left_as_stale) = (now, status, false);
+        }
+    }
+
+    /// A gateway left, as it has reported to a later life of the cluster. `true`: that was not known.
+    pub(crate) fn left_as_stale(&self, gateway: &GatewayId) -> bool {
+        let mut table = self.table.write();
+        // None of one whose credentials are gone.
+        table.heard.get_mut(gateway).is_some_and(|heard| !std::mem::replace(&mut heard.left_as_stale, true))
+    }
+
+    /// Payloads of method calls that the devices of this gateway take; `None`: it is not connected.
+    pub(crate) fn call_payloads(&self, gateway: &GatewayId) -> Option<CallPayloadLimits> {
+        self.table.read().open.get(gateway).map(|session| session.downlink.call_payloads())
+    }
+
+    /// Sends a method call down; `false` if the gateway is not connected or its queue of calls is full.
+    pub(crate) fn call(&self, gateway: &GatewayId, call: Call) -> bool {
+        self.table.read().open.get(gateway).is_some_and(|session| session.downlink.call(call))
+    }
+
+    /// Has the gateway a session in which it serves this device, to which it is attached?
+    pub(crate) fn serves(&self, gateway: &GatewayId, twin: &TwinId) -> bool {
+        self.table.read().open.get(gateway).is_some_and(|session| session.downlink.serves(twin))
+    }
+
+    /// Takes the deletions that the gateway's session has collected. `None`: they were too many, or there is no session.
+    pub(crate) fn take_deleted(&self, gateway: &GatewayId) -> Option<Vec<TwinId>> {
+        self.table.read().open.get(gateway).and_then(|session| session.deleted.lock().replace(Vec::new()))
+    }
+
+    /// The number of twins created in a site since the first such call.
+    pub(crate) fn creations(&self, site: &SiteId) -> u64 {
+        *self.creations.lock().entry(site.clone()).or_default()
+    }
+
+    /// Reads a gateway's session and what was last heard of it.
+    pub(crate) fn look<T>(
+        &self,
+        gateway: &GatewayId,
+        read: impl FnOnce(Option<&GatewaySession>, Option<&LastGatewayState>) -> T,
+    ) -> T {
+        let table = self.table.read();
+        read(table.open.get(gateway), table.heard.get(gateway))
+    }
+
+    /// Sums up the status reported by all gateways with sessions.
+    pub(crate) fn summary(&self) -> GatewaysSummary {
+        let table = self.table.read();
+        let mut summary = GatewaysSummary::default();
+        for (gateway, session) in &table.open {
+            let by_certificate = matches!(session.hello.key, GatewayKey::Certificate(_));
+            summary.add(by_certificate, table.heard.get(gateway).and_then(|heard| heard.status));
+        }
+        summary
+    }
+
+    /// Open sessions.
+    pub(crate) fn count(&self) -> usize {
+        self.table.read().open.len()
+    }
+}
+
+impl ConnectedGateways for GatewaySessions {
+    fn is_away(&self, gateway: &GatewayId, twin: &TwinId, since: Duration) -> bool {
+        let serves = self.look(gateway, |session, _| session.map(|session| session.downlink.serves(twin)));
+        serves.map_or_else(|| self.is_gone(gateway, since), |serves| !serves)
+    }
+
+    fn awaits_backlog(&self, holder: &GatewayId, taker: &GatewayId, since: Duration) -> bool {
+        // MQTT devices have no backlog, and a device's own connection proves that it has moved.
+        if [holder, taker].iter().any(|gateway| gateway.name.as_str() == MQTT_GATEWAY) {
+            return false;
+        }
+        let holder = self.look(holder, |session, heard| match session {
+            Some(session) => Holder::Connected(session.recovery),
+            None => heard.map_or(Holder::Unseen, |heard| Holder::OfflineSince(heard.ended)),
+        });
+        let taker = self.look(taker, |session, _| session.map(|session| session.recovery));
+        taker.is_some_and(|taker| taker.waits_for(holder, since, self.clock.monotonic()))
+    }
+
+    fn desired_became(&self, gateway: &GatewayId, twin: &TwinId, version: Version, ops: &[Op]) {
+        if let Some(session) = self.table.read().open.get(gateway) {
+            session.downlink.desired_became(twin, version, ops);
+        }
+    }
+
+    fn roamed(&self, gateway: &GatewayId, twin: &TwinId, held: LatestAttachment) {
+        if let Some(session) = self.table.read().open.get(gateway) {
+            session.downlink.roamed(twin, held);
+        }
+    }
+
+    fn deleted(&self, gateway: &GatewayId, twin: &TwinId) {
+        if let Some(session) = self.table.read().open.get(gateway) {
+            session.downlink.deleted(twin);
+            let mut deleted = session.deleted.lock();
+            match deleted.as_mut() {
+                Some(twins) if twins.len() < SESSION_DELETIONS_MAX => twins.push(twin.clone()),
+                _ => *deleted = None,
+            }
+        }
+    }
+
+    fn created(&self, site: &SiteId) {
+        if let Some(count) = self.creations.lock().get_mut(site) {
+            *count += 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twin_core::clock::ManualClock;
+    use twin_core::ids::GatewayName;
+
+    use super::*;
+
+    #[test]
+    fn gateways_whose_site_has_just_come_are_waited_for() {
+        let clock = Arc::new(ManualClock::default());
+        let sessions = GatewaySessions::new(clock.clone());
+        let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("gw-1").unwrap() };
+        clock.advance(TAKEOVER_AFTER * 10);
+        assert!(sessions.is_gone(&gateway, Duration::ZERO), "nobody heard of it");
+        sessions.expect([gateway.clone()]);
+        assert!(!sessions.is_gone(&gateway, Duration::ZERO));
+        clock.advance(TAKEOVER_AFTER);
+        assert!(sessions.is_gone(&gateway, Duration::ZERO), "it did not come");
+    }
+}

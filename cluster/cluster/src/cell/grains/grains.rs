@@ -1,0 +1,419 @@
+//! The table of active grains: which twins are active, what waits for them, and which go when there is no room.
+//!
+//! Using a grain writes down when, and moves nothing: an order of use would cost every command some cache lines of its neighbours.
+//! Where there is no room, a hand goes round the table and of the next few grains the one goes that was not used for longest.
+//!
+//! **Invariants**
+//! - A grain leaves the table only when no command is being carried out on it or waits for it and its last commit is applied, so that the
+//!   next activation reads all of it; or it could not be loaded; or the whole table is thrown away with its leadership.
+//! - No command overtakes another: a grain's lock (its seat) is taken in place only while no command waits, under the lock of the table's
+//!   shard. Of commands that waited a worker may still be carrying out the last (`ActiveGrain::waiting`).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
+use parking_lot::Mutex;
+use ractor::{ActorRef, ActorRuntime, SpawnErr};
+use tokio::runtime::Handle;
+use tracing::Span;
+use twin_consensus::CommitPermit;
+use twin_consensus::refusals::owner_changed;
+use twin_core::clock::Clock;
+use twin_core::command::TwinCommand;
+use twin_core::grain::{Grain, GrainGuard, LockedCommands, QueuedCommand, ReplyHandle, SEATED_MAX, TurnBatch};
+use twin_core::ids::TwinId;
+use twin_core::refusal::Refusal;
+
+use super::activation_queue::ActivationQueue;
+use super::activator::PendingGrain;
+use super::owner::GrainOwner;
+use super::supervisor::ActivatorSupervisor;
+use crate::cell::counters::ClusterCounters;
+use crate::cell::twin_hash::twin_hash;
+use crate::limits::{ACTIVATORS, GRAIN_SHARDS, RETRY_BUSY_MS, ROOM_CANDIDATES};
+
+/// The admission permit and span that the commands of a batch share.
+pub(crate) struct BatchContext {
+    /// The permit, held until the commands are answered.
+    pub admission: CommitPermit,
+    /// The span that they are part of, if they are traced.
+    pub span: Span,
+}
+
+struct ActiveGrain {
+    grain: Grain,
+    used_at: Duration,
+    /// Commands that wait, in their order. `Some`: the grain is with its activator, which may still be carrying out the last of them.
+    /// Boxed, as of most grains there are none.
+    waiting: Option<Box<QueuedCommands>>,
+}
+
+/// Commands in the order in which they came.
+#[derive(Default)]
+struct QueuedCommands {
+    asks: VecDeque<QueuedCommand<CommitPermit>>,
+}
+
+/// The result of trying to lock a grain.
+enum TryLockOutcome {
+    Taken(GrainGuard),
+    /// Another batch has it, or this one does.
+    Held,
+    /// The twin is not active, or commands wait already.
+    Behind,
+}
+
+/// Grains for which the first command waits, by their activators.
+type PendingGrains = [Vec<PendingGrain>; ACTIVATORS];
+
+/// A part of the table.
+#[derive(Default)]
+struct GrainShard {
+    grains: IndexMap<TwinId, ActiveGrain, RandomState>,
+    /// The position at which the last search for a grain to evict stopped.
+    hand: usize,
+}
+
+/// The active grains of one owner.
+pub(crate) struct GrainTable<O: GrainOwner> {
+    shards: Vec<Mutex<GrainShard>>,
+    active: AtomicUsize,
+    shard_grains_max: usize,
+    /// The activators' queues, each with its share of the twins.
+    queues: [Arc<ActivationQueue<O>>; ACTIVATORS],
+    supervisor: ActorRef<()>,
+    clock: Arc<dyn Clock>,
+    counters: Arc<ClusterCounters>,
+}
+
+impl<O: GrainOwner> GrainTable<O> {
+    /// An empty table for at most `grains_max` grains (spread over the shards, each with its share), and its activators on the runtime.
+    pub(crate) fn new(
+        grains_max: usize,
+        clock: Arc<dyn Clock>,
+        counters: Arc<ClusterCounters>,
+        runtime: &Handle,
+    ) -> Result<Self, SpawnErr> {
+        let _runtime = runtime.enter();
+        let queues: [Arc<ActivationQueue<O>>; ACTIVATORS] = Default::default();
+        let (supervisor, _) = ActorRuntime::spawn_instant(None, ActivatorSupervisor::default(), queues.to_vec())?;
+        Ok(Self {
+            shards: (0..GRAIN_SHARDS).map(|_| Mutex::default()).collect(),
+            active: AtomicUsize::new(0),
+            shard_grains_max: grains_max.div_ceil(GRAIN_SHARDS).max(1),
+            queues,
+            supervisor,
+            clock,
+            counters,
+        })
+    }
+
+    /// The clock of the grains and their owner.
+    pub(crate) fn clock(&self) -> &dyn Clock {
+        &*self.clock
+    }
+
+    /// Grains in memory now.
+    pub(crate) fn active(&self) -> usize {
+        self.active.load(Ordering::Relaxed)
+    }
+
+    fn shard(&self, twin: &TwinId) -> &Mutex<GrainShard> {
+        &self.shards[twin_hash(twin) as usize % GRAIN_SHARDS]
+    }
+
+    #[cfg(test)]
+    pub(super) fn queue_of(&self, twin: &TwinId) -> Arc<ActivationQueue<O>> {
+        self.queues[twin_hash(twin) as usize / GRAIN_SHARDS % ACTIVATORS].clone()
+    }
+
+    /// Gives commands to their twins' grains, which are activated if they are not. Where a grain is free the command is carried
+    /// out in place, otherwise it waits for its activator; commands for one twin are carried out in the order of the calls.
+    /// `is_current` says whether `owner` still is the owner; it is asked under the shard's lock, so that no grain of an old
+    /// owner can enter the table after it was thrown away.
+    pub(crate) fn submit(
+        &self,
+        owner: &Arc<O>,
+        is_current: impl Fn() -> bool,
+        commands: impl Iterator<Item = (TwinId, TwinCommand, ReplyHandle)>,
+        BatchContext { admission, span }: BatchContext,
+    ) {
+        let now = self.clock.monotonic();
+        let mut turns = TurnBatch::new(owner, self.clock.wall());
+        let mut seated = LockedCommands::new();
+        let mut pending = PendingGrains::default();
+        let mut count = 0;
+        for (twin, command, reply) in commands {
+            count += 1;
+            let hash = twin_hash(&twin) as usize;
+            let shard = &self.shards[hash % GRAIN_SHARDS];
+            // The grain is locked under the shard's lock: this is what orders the commands of one twin, and what keeps the grain in the
+            // table.
+            let mut tried = shard.lock().try_sit(&twin, now, &is_current);
+            if matches!(tried, TryLockOutcome::Held) && !(seated.is_empty() && turns.is_empty()) {
+                // It may be this batch that has the grain.
+                turns.take_seated(&mut seated, &admission, &span);
+                turns.give();
+                tried = shard.lock().try_sit(&twin, now, &is_current);
+            }
+            if let TryLockOutcome::Taken(seat) = tried {
+                seated.push((seat, command, reply));
+                if seated.len() == SEATED_MAX {
+                    turns.take_seated(&mut seated, &admission, &span);
+                }
+                continue;
+            }
+            let ask = QueuedCommand { command, reply, admission: admission.clone(), span: span.clone() };
+            let mut shard = shard.lock();
+            // Answers leave outside the lock.
+            match self.activated(&mut shard, owner, &is_current, &twin, now) {
+                Ok(active) => pending[hash / GRAIN_SHARDS % ACTIVATORS].extend(active.wait(twin, ask)),
+                Err(refusal) => {
+                    drop(shard);
+                    ask.reply.send(Err(refusal));
+                }
+            }
+        }
+        turns.take_seated(&mut seated, &admission, &span);
+        drop(turns);
+        self.activate(owner, pending);
+        self.counters.commands.fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Locks the grains of distinct twins without waiting: all of them, or none. The error lists the twins that must be loaded first, and is
+    /// empty if grains are only in use.
+    pub(crate) fn try_lock_all<'a>(
+        &self,
+        twins: impl Iterator<Item = &'a TwinId>,
+        is_current: impl Fn() -> bool,
+    ) -> Result<Vec<GrainGuard>, Vec<TwinId>> {
+        let now = self.clock.monotonic();
+        let (mut seats, mut unloaded, mut has_all) = (Vec::new(), Vec::new(), true);
+        for twin in twins {
+            let mut shard = self.shard(twin).lock();
+            if let TryLockOutcome::Taken(seat) = shard.try_sit(twin, now, &is_current) {
+                seats.push(seat);
+                continue;
+            }
+            has_all = false;
+            if shard.grains.get(twin).is_none_or(|active| active.grain.is_broken()) {
+                unloaded.push(twin.clone());
+            }
+        }
+        if !has_all {
+            return Err(unloaded);
+        }
+        self.counters.commands.fetch_add(seats.len() as u64, Ordering::Relaxed);
+        Ok(seats)
+    }
+
+    /// Gives grains for which commands wait to their activators.
+    fn activate(&self, owner: &Arc<O>, pending: PendingGrains) {
+        for (queue, grains) in self.queues.iter().zip(pending) {
+            if !grains.is_empty() {
+                queue.push(owner.clone(), grains);
+            }
+        }
+    }
+
+    /// The twin's grain, which is put into the table if it is not there.
+    fn activated<'a>(
+        &self,
+        shard: &'a mut GrainShard,
+        owner: &O,
+        is_current: impl Fn() -> bool,
+        twin: &TwinId,
+        now: Duration,
+    ) -> Result<&'a mut ActiveGrain, Refusal> {
+        if !is_current() {
+            return Err(owner_changed());
+        }
+        if shard.grains.get(twin).is_none_or(|active| active.grain.is_broken()) {
+            self.put_new(shard, owner, twin)?;
+        }
+        let active = shard.grains.get_mut(twin).ok_or_else(owner_changed)?;
+        active.used_at = now;
+        Ok(active)
+    }
+
+    /// Puts a new grain for the twin into the table.
+    fn put_new(&self, shard: &mut GrainShard, owner: &O, twin: &TwinId) -> Result<(), Refusal> {
+        // A grain whose step panicked is broken but still listed: it is replaced, once all that it did before is applied and
+        // the next one will read it, and nobody waits for it any more.
+        if let Some(broken) = shard.grains.get(twin) {
+            if !is_quiet(broken, owner) {
+                return Err(owner_changed());
+            }
+            shard.grains.swap_remove(twin);
+            self.active.fetch_sub(1, Ordering::Relaxed);
+        }
+        if shard.grains.len() >= self.shard_grains_max && !self.make_room(shard, owner) {
+            let what = "too many twins are in use at once".into();
+            return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
+        }
+        ClusterCounters::count(&self.counters.activations);
+        self.active.fetch_add(1, Ordering::Relaxed);
+        let active = ActiveGrain { grain: Grain::default(), used_at: Duration::ZERO, waiting: None };
+        shard.grains.insert(twin.clone(), active);
+        Ok(())
+    }
+
+    /// Takes the commands that wait for a grain. None, if the grain is not in the table any more: then they were answered.
+    pub(super) fn take_waiting(
+        &self,
+        PendingGrain { twin, grain }: &PendingGrain,
+    ) -> VecDeque<QueuedCommand<CommitPermit>> {
+        let mut shard = self.shard(twin).lock();
+        let active = shard.grains.get_mut(twin).filter(|active| active.grain.is(grain));
+        active
+            .and_then(|active| active.waiting.as_mut())
+            .map(|waiting| std::mem::take(&mut waiting.asks))
+            .unwrap_or_default()
+    }
+
+    /// Do commands wait for a grain again? If not, it is no longer with its activator.
+    pub(super) fn still_waits(&self, PendingGrain { twin, grain }: &PendingGrain) -> bool {
+        let mut shard = self.shard(twin).lock();
+        let Some(active) = shard.grains.get_mut(twin).filter(|active| active.grain.is(grain)) else { return false };
+        let waits = active.waiting.as_ref().is_some_and(|waiting| !waiting.asks.is_empty());
+        if !waits {
+            active.waiting = None;
+        }
+        waits
+    }
+
+    /// Gives a grain up: what waits for it is refused, and it goes if it was not loaded. One that was stays, as what it did may not be
+    /// applied yet.
+    pub(super) fn fail(&self, PendingGrain { twin, grain }: &PendingGrain, refusal: &Refusal) {
+        // Not under the shard's lock: the batch that has the grain may wait for that.
+        let is_loaded = grain.is_loaded();
+        let mut shard = self.shard(twin).lock();
+        let Some(active) = shard.grains.get_mut(twin).filter(|active| active.grain.is(grain)) else { return };
+        let waiting = active.waiting.take();
+        if !is_loaded {
+            shard.grains.swap_remove(twin);
+            self.active.fetch_sub(1, Ordering::Relaxed);
+        }
+        drop(shard);
+        for ask in waiting.into_iter().flat_map(|waiting| waiting.asks) {
+            ask.reply.send(Err(refusal.clone()));
+        }
+    }
+
+    /// Has the twin's grain leave the table. `false`: it is in use, or something of it is not applied.
+    pub(crate) fn passivate(&self, owner: &O, twin: &TwinId) -> bool {
+        let mut shard = self.shard(twin).lock();
+        let Some(active) = shard.grains.get(twin) else { return true };
+        let is_quiet = is_quiet(active, owner);
+        let gone = if is_quiet { shard.grains.swap_remove(twin) } else { None };
+        drop(shard);
+        if gone.is_some() {
+            self.count_passivated();
+        }
+        is_quiet
+    }
+
+    /// Passivates a grain of the shard that is quiet and was not used for long.
+    fn make_room(&self, shard: &mut GrainShard, owner: &O) -> bool {
+        let GrainShard { grains, hand } = shard;
+        let mut looked_at = 0;
+        while looked_at < grains.len() {
+            let candidates = ROOM_CANDIDATES.min(grains.len() - looked_at);
+            looked_at += candidates;
+            let mut oldest: Option<(usize, Duration)> = None;
+            for _ in 0..candidates {
+                *hand = if *hand + 1 < grains.len() { *hand + 1 } else { 0 };
+                if let Some((_, active)) = grains.get_index(*hand)
+                    && oldest.is_none_or(|(_, used_at)| active.used_at < used_at)
+                    && is_quiet(active, owner)
+                {
+                    oldest = Some((*hand, active.used_at));
+                }
+            }
+            if oldest.and_then(|(at, _)| grains.swap_remove_index(at)).is_some() {
+                self.count_passivated();
+                return true;
+            }
+        }
+        false
+    }
+
+    fn count_passivated(&self) {
+        self.active.fetch_sub(1, Ordering::Relaxed);
+        ClusterCounters::count(&self.counters.passivations);
+    }
+
+    /// Passivates grains that had no command for `idle_after`.
+    pub(crate) fn passivate_idle(&self, owner: &O, idle_after: Duration) {
+        let Some(before) = self.clock.monotonic().checked_sub(idle_after) else { return };
+        for shard in &self.shards {
+            // Freed outside the lock.
+            let mut gone = Vec::new();
+            let mut shard = shard.lock();
+            let grains = &mut shard.grains;
+            // Backwards: what takes the place of one that goes was looked at before.
+            for at in (0..grains.len()).rev() {
+                let is_idle =
+                    |(_, active): (&TwinId, &ActiveGrain)| active.used_at <= before && is_quiet(active, owner);
+                if grains.get_index(at).is_some_and(is_idle) {
+                    gone.extend(grains.swap_remove_index(at));
+                    self.count_passivated();
+                }
+            }
+            if grains.len() < grains.capacity() / 4 {
+                grains.shrink_to(2 * grains.len());
+            }
+            drop(shard);
+        }
+    }
+
+    /// Throws every grain away, with whatever waits for it.
+    pub(crate) fn throw_away(&self) {
+        for shard in &self.shards {
+            let grains = std::mem::take(&mut shard.lock().grains);
+            self.active.fetch_sub(grains.len(), Ordering::Relaxed);
+        }
+    }
+}
+
+impl<O: GrainOwner> Drop for GrainTable<O> {
+    fn drop(&mut self) {
+        self.supervisor.stop(None);
+    }
+}
+
+impl GrainShard {
+    fn try_sit(&mut self, twin: &TwinId, now: Duration, is_current: impl Fn() -> bool) -> TryLockOutcome {
+        let Some(active) = self.grains.get_mut(twin).filter(|active| active.waiting.is_none() && is_current()) else {
+            return TryLockOutcome::Behind;
+        };
+        active.used_at = now;
+        active.grain.try_sit().map_or(TryLockOutcome::Held, TryLockOutcome::Taken)
+    }
+}
+
+impl ActiveGrain {
+    /// The command waits. If it is the first, the grain must be given to its activator.
+    fn wait(&mut self, twin: TwinId, ask: QueuedCommand<CommitPermit>) -> Option<PendingGrain> {
+        let is_first = self.waiting.is_none();
+        self.waiting.get_or_insert_default().asks.push_back(ask);
+        is_first.then(|| PendingGrain { twin, grain: self.grain.clone() })
+    }
+}
+
+/// The span that the command is part of, if that is traced: a sampled batch or request, which carries a trace context. The
+/// session's own span is always there, and following every message of it would cost more than the message.
+pub(crate) fn sampled_span() -> Span {
+    let current = Span::current();
+    let sampled = current.metadata().is_some_and(|metadata| metadata.fields().field("traceparent").is_some());
+    if sampled { current } else { Span::none() }
+}
+
+/// Is the grain idle, with no command waiting or under way and all its commits applied?
+fn is_quiet(active: &ActiveGrain, owner: &impl GrainOwner) -> bool {
+    active.waiting.is_none() && active.grain.is_applied(|ticket| owner.is_applied(ticket))
+}

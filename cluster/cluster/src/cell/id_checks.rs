@@ -1,0 +1,177 @@
+//! Asks cells whether an id belongs to another site, before a caller who is limited to one site creates its twin.
+//!
+//! Within a cell the twin's own turn checks for a reservation. A reservation in another cell is checked before the id is claimed, and the
+//! sites' lists before the command of a site's token is submitted. A cell that does not answer fails the request.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use twin_consensus::LeaderHandle;
+use twin_consensus::refusals::owner_changed;
+use twin_core::command::TwinCommand;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+
+use super::claims::{FreedIdFloors, is_being_granted};
+use super::handle::CellHandle;
+use crate::limits::RETRY_CELL_MS;
+use crate::node::{MemberRequest, NodeHandle};
+use crate::registry::directory::Directory;
+
+/// A request to a cell's leader about twin ids, each with the site that wants it.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum IdCheck {
+    /// Is the id reserved for another site? To the cell that holds the id.
+    Reserved,
+    /// Is the id on another site's list?
+    Listed,
+}
+
+/// For each id: does it belong to another site?
+type IdCheckResults = Vec<Result<bool, Refusal>>;
+
+/// Answers a check, as the leader of `cell`.
+pub(crate) async fn answer_id_check(
+    node: &NodeHandle,
+    cell: CellId,
+    check: IdCheck,
+    wanted: Vec<(TwinId, SiteId)>,
+) -> Result<IdCheckResults, Refusal> {
+    let part = node.cell(cell).ok_or_else(owner_changed)?;
+    part.store.confirm_committed().await?;
+    let directory = part.directory.clone();
+    let one = move |(twin, site): &(TwinId, SiteId)| match check {
+        IdCheck::Reserved => is_reserved(&directory, twin, site),
+        IdCheck::Listed => directory.is_listed_elsewhere(twin, site),
+    };
+    tokio::task::spawn_blocking(move || wanted.iter().map(one).collect()).await.map_err(|_| owner_changed())
+}
+
+fn is_reserved(directory: &Directory, twin: &TwinId, site: &SiteId) -> Result<bool, Refusal> {
+    match directory.home(twin)? {
+        Some(home) if home.site == *site => Ok(false),
+        // Refused here and not by the claim: the twin could be deleted between the two.
+        Some(home) => Err(Refusal::OtherSite { site: home.site }),
+        None => {
+            let is_reserved = directory.is_reserved_against(twin, site, None)?;
+            // The row may be missing because its site is moving.
+            directory.closed_to(twin, None).map_or(Ok(is_reserved), Err)
+        }
+    }
+}
+
+/// Asks a cell's leader. One of an earlier release answers [`Refusal::Invalid`].
+async fn ask(
+    local: &CellHandle,
+    cell: CellId,
+    check: IdCheck,
+    wanted: Vec<(TwinId, SiteId)>,
+) -> Result<IdCheckResults, Refusal> {
+    let count = wanted.len();
+    let results = if local.node().role_in(cell).is_active() {
+        answer_id_check(local.node(), cell, check, wanted).await?
+    } else {
+        local.node().ask_leader(cell, &MemberRequest::CheckIds(cell, check, wanted)).await?
+    };
+    if results.len() == count { Ok(results) } else { Err(owner_changed()) }
+}
+
+/// Refuses a command of a site's token that would create a twin whose id is on another site's list, and not on its own.
+pub(super) async fn check_lists(local: &CellHandle, twin: &TwinId, site: &SiteId) -> Result<(), Refusal> {
+    if local.directory.home(twin)?.is_some() || local.sites().is_listed(site, twin) {
+        return Ok(());
+    }
+    let cells = local.registry().cell_ids()?;
+    let listed = try_join_all(cells.into_iter().map(|cell| is_listed_in(local, cell, twin, site))).await?;
+    // As in `TwinCommand::refusal_of_reserved_id`, the holder is not named.
+    if listed.contains(&true) { Err(Refusal::OtherSite { site: site.clone() }) } else { Ok(()) }
+}
+
+/// Asks one cell whether an id is on the list of a site other than `site`. The refusal names the cell.
+async fn is_listed_in(local: &CellHandle, cell: CellId, twin: &TwinId, site: &SiteId) -> Result<bool, Refusal> {
+    let asked = Box::pin(ask(local, cell, IdCheck::Listed, vec![(twin.clone(), site.clone())]));
+    // A cell that already seems down may only be cut off from this node, and is asked through the others.
+    let results = if local.node().is_cell_down(cell) {
+        Some(asked.await)
+    } else {
+        local.node().unless_cell_is_down(cell, asked).await
+    };
+    if let Some(Ok(mut results)) = results
+        && let Some(Ok(is_listed)) = results.pop()
+    {
+        return Ok(is_listed);
+    }
+    let name = local.registry().name_of_cell(cell)?;
+    Err(Refusal::Unavailable {
+        message: format!(
+            "cell (Raft group) {name} could not check whether twin id {twin} is in use; nothing was changed"
+        ),
+        retry_after_ms: RETRY_CELL_MS,
+    })
+}
+
+/// Why an id is not claimed.
+pub(super) enum Unclaimable {
+    Reserved,
+    Refused(Refusal),
+}
+
+impl Unclaimable {
+    /// The answer to a command that waited for the claim.
+    pub(super) fn refusal(&self, twin: &TwinId, command: &TwinCommand) -> Refusal {
+        match self {
+            Self::Refused(refusal) => refusal.clone(),
+            Self::Reserved if command.creates_for_site().is_some() => command.refusal_of_reserved_id(twin),
+            // A command of the back office that waited behind the refused one succeeds on a retry.
+            Self::Reserved => is_being_granted(twin),
+        }
+    }
+}
+
+/// Removes from `wanted` the ids that a caller limited to one site may not claim, and gives them.
+pub(super) async fn take_unclaimable(
+    local: &CellHandle,
+    wanted: &mut Vec<(TwinId, SiteId)>,
+) -> BTreeMap<TwinId, Unclaimable> {
+    let mut by_holder: BTreeMap<CellId, Vec<(TwinId, SiteId)>> = BTreeMap::new();
+    let mut refused = BTreeMap::new();
+    for (twin, site) in wanted.iter().filter(|(twin, _)| local.waiting_for_claims.is_for_one_site(twin)) {
+        match local.registry().cell_of_twin(twin) {
+            Ok(holder) => by_holder.entry(holder).or_default().push((twin.clone(), site.clone())),
+            Err(refusal) => drop(refused.insert(twin.clone(), Unclaimable::Refused(refusal))),
+        }
+    }
+    for (holder, ids) in by_holder {
+        let results = match ask(local, holder, IdCheck::Reserved, ids.clone()).await {
+            Ok(results) => results,
+            // An earlier release keeps no reservations, and new devices must not wait for the end of an upgrade.
+            Err(Refusal::Invalid { .. }) => continue,
+            Err(refusal) => vec![Err(refusal); ids.len()],
+        };
+        for ((twin, _), result) in ids.into_iter().zip(results) {
+            let why = result
+                .map_or_else(|refusal| Some(Unclaimable::Refused(refusal)), |is| is.then_some(Unclaimable::Reserved));
+            refused.extend(why.map(|why| (twin, why)));
+        }
+    }
+    wanted.retain(|(twin, _)| !refused.contains_key(twin));
+    refused
+}
+
+/// Deletes the reservations of ids that this cell frees. Only the back office, or the site that has the reservation, gets that far.
+pub(super) async fn release_freed(
+    local: &CellHandle,
+    lead: &LeaderHandle,
+    ids: &[(TwinId, Option<u64>)],
+    freed: &FreedIdFloors,
+) -> Result<(), Refusal> {
+    let mut reserved = Vec::new();
+    for ((twin, _), _) in ids.iter().zip(freed).filter(|(_, floor)| floor.is_ok()) {
+        if local.directory.credential_row(twin, None)?.is_some() {
+            reserved.push(twin.clone());
+        }
+    }
+    local.sites().forget_credentials(lead, &reserved).await
+}

@@ -1,0 +1,85 @@
+//! Listing twins by site, page by page, from committed rows: it activates no grain.
+
+use twin_core::document::TwinDocument;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_query::value_bytes;
+use twin_storage::families::{Family, site_twin};
+
+use crate::cell::grains::load_many;
+use crate::cell::store::Cell;
+use crate::limits::{LIST_LOADED_TWINS, LIST_PAGE_BYTES, PAGE_TWINS_MAX};
+
+/// Selects the twins to list.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TwinQuery {
+    /// Selects the twins of this site; `None`: of all sites.
+    pub site: Option<SiteId>,
+    /// Cursor of the page before.
+    pub after: Option<String>,
+    /// Most twins of the page.
+    pub limit: usize,
+}
+
+/// A page of twins, ordered by site and id.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TwinPage {
+    /// The twins.
+    pub twins: Vec<TwinDocument>,
+    /// Cursor of the next page; `None`: this was the last.
+    pub next: Option<String>,
+}
+
+/// A page of twins. The state is what was committed when the page was begun or later; twins made or deleted while pages are
+/// turned may or may not be seen.
+pub(crate) fn page(cell: &Cell, query: &TwinQuery) -> Result<TwinPage, Refusal> {
+    let limit = query.limit.clamp(1, PAGE_TWINS_MAX);
+    let after = query.after.as_deref().map(|cursor| parse_cursor(cursor, query.site.as_ref())).transpose()?;
+    let prefix = query.site.as_ref().map_or_else(bytes::Bytes::new, site_twin::prefix);
+    let after = after.map(|(site, twin)| site_twin::key(&site, &twin));
+    let scan =
+        cell.reader().scan(Family::SiteTwin, &prefix, after.as_deref(), limit).map_err(|error| unreadable(&error))?;
+    let listed: Vec<(SiteId, TwinId)> = scan
+        .rows
+        .iter()
+        .map(|(key, _)| site_twin::decode(key).map_err(|error| unreadable(&error)))
+        .collect::<Result<_, _>>()?;
+    let (mut twins, mut bytes) = (Vec::<TwinDocument>::with_capacity(limit), 0);
+    for some in listed.chunks(LIST_LOADED_TWINS) {
+        let ids: Vec<TwinId> = some.iter().map(|(_, twin)| twin.clone()).collect();
+        for twin in load_many(cell.reader(), &ids)? {
+            if let Some(last) = twins.last().filter(|_| bytes >= LIST_PAGE_BYTES) {
+                return Ok(TwinPage { next: Some(format!("{}/{}", last.site, last.id)), twins });
+            }
+            // A damaged twin was logged, and is a problem of its site.
+            let Ok(twin) = twin else { continue };
+            let document = match twin.document() {
+                Ok(document) => document,
+                // Deleted since the scan: left out.
+                Err(Refusal::NotFound { .. }) => continue,
+                Err(refusal) => return Err(refusal),
+            };
+            let TwinDocument { tags, desired, reported, convergence, .. } = &document;
+            bytes += [tags, desired, reported, convergence].into_iter().map(value_bytes).sum::<usize>();
+            twins.push(document);
+        }
+    }
+    let last = listed.last();
+    let next = last.filter(|_| scan.more).map(|(site, twin)| format!("{site}/{twin}"));
+    Ok(TwinPage { twins, next })
+}
+
+fn parse_cursor(cursor: &str, site: Option<&SiteId>) -> Result<(SiteId, TwinId), Refusal> {
+    cursor
+        .split_once('/')
+        .and_then(|(site, twin)| Some((SiteId::new(site).ok()?, TwinId::new(twin).ok()?)))
+        .filter(|(of, _)| site.is_none_or(|site| site == of))
+        .ok_or_else(|| Refusal::Invalid {
+            message: format!("invalid cursor {cursor:?}: use the `next` value of the previous page"),
+        })
+}
+
+fn unreadable(error: &dyn std::fmt::Display) -> Refusal {
+    tracing::error!(%error, "failed to read the twin index");
+    Refusal::Unavailable { message: format!("failed to read the twin index: {error}"), retry_after_ms: 10_000 }
+}

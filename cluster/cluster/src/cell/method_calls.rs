@@ -1,0 +1,252 @@
+//! A method call from its opening to its end.
+
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use twin_core::command::{CommandAnswer, MethodCallOutcome, TwinCommand};
+use twin_core::grain::ReplyHandle;
+use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::numbers::CallNo;
+use twin_core::once::{CallAnswer, IdempotentChange};
+use twin_core::payload::Payload;
+use twin_core::refusal::Refusal;
+use twin_core::used_keys::KeyedChange;
+use twin_transports::frames::device::{Call, CallOutcome};
+
+use super::handle::CellHandle;
+use crate::cell::counters::ClusterCounters;
+use crate::cell::gateways::{CallerRole, IdempotentCallAnswer, IdempotentCallResult, MethodAnswer};
+
+/// A method call to a device.
+#[derive(Clone, Debug)]
+pub struct MethodCall {
+    /// The method's name.
+    pub method: String,
+    /// The payload for the method's handler.
+    pub payload: Payload,
+    /// How long the device has to answer.
+    pub timeout: Duration,
+    /// Cancelled once the call is on its way to the device, from when on a caller needs nothing to make it again.
+    pub sent: CancellationToken,
+    /// The only site whose devices the caller may reach; `None`: all.
+    pub site_limit: Option<SiteId>,
+}
+
+impl MethodCall {
+    fn timeout_ms(&self) -> u64 {
+        self.timeout.as_millis() as u64
+    }
+
+    fn command(&self) -> TwinCommand {
+        let (method, payload) = (self.method.clone(), self.payload.clone());
+        TwinCommand::CallMethod { method, payload, timeout_ms: self.timeout_ms() }
+    }
+}
+
+impl CellHandle {
+    /// Calls a method of a device, at most once. The call's number is committed before it is sent; nothing sends it again.
+    pub async fn call_method(&self, twin: &TwinId, call: MethodCall) -> Result<MethodAnswer, Refusal> {
+        ClusterCounters::count(&self.counters.method_calls);
+        match self.call(twin, self.confine(call.command(), call.site_limit.as_ref())?, call.payload.len()).await? {
+            CommandAnswer::CallOpened { call: number, gateway } => self.send(twin, call, number, gateway).await.0,
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Calls a method of a box whose name no caller can give, as it begins with a control character. `order` is released once the call is sent.
+    pub(crate) async fn call_reserved_method(
+        &self,
+        twin: &TwinId,
+        owner: &GatewayId,
+        call: MethodCall,
+        order: tokio::sync::MutexGuard<'_, ()>,
+    ) -> Result<MethodAnswer, Refusal> {
+        let method = call.method.trim_start_matches(char::is_control).to_owned();
+        let open = MethodCall { method, ..call.clone() }.command();
+        let (number, gateway) = match self.call(twin, open, call.payload.len()).await? {
+            CommandAnswer::CallOpened { call, gateway } => (call, gateway),
+            other => return Err(unexpected(&other)),
+        };
+        if gateway != *owner {
+            let close = TwinCommand::CloseCall { call: number, end: MethodCallOutcome::NotDone };
+            self.submit(twin, close, 0, ReplyHandle::once(|_| ()));
+            return Err(Refusal::NotConnected {
+                message: format!(
+                    "the twin of gateway {owner} is attached to a different gateway, so the call was not sent; check that twin-agent is \
+                     running on {owner}"
+                ),
+            });
+        }
+        let sent = call.sent.clone();
+        let mut sending = std::pin::pin!(self.send(twin, call, number, gateway));
+        tokio::select! {
+            biased;
+            ended = &mut sending => return ended.0,
+            () = sent.cancelled() => drop(order),
+        }
+        sending.await.0
+    }
+
+    /// Calls a method with an idempotency key: however often it is requested, there is one call. A repeat waits for a call that is under way, and
+    /// otherwise learns how it ended, as far as that is known; it is never sent again. A call that reached no device is not remembered.
+    ///
+    /// The call goes on when its caller goes, since the repeat will ask for its answer; and with a key the answer is committed
+    /// before it is given, so that every repeat hears the same.
+    pub async fn call_method_once(
+        &self,
+        twin: &TwinId,
+        call: MethodCall,
+        once: KeyedChange,
+    ) -> Result<IdempotentCallAnswer, Refusal> {
+        if call.site_limit.is_some() {
+            // Joining a call that is under way asks no twin, which alone checks the site.
+            self.call(twin, self.confine(TwinCommand::ReadAlarms, call.site_limit.as_ref())?, 0).await?;
+        }
+        let (mut outcome, joined) = match self.methods.join(twin, &once)? {
+            CallerRole::UnderWay(outcome) => (outcome, true),
+            CallerRole::First(place) => {
+                let outcome = place.outcome();
+                let (this, twin) = (self.clone(), twin.clone());
+                self.node.tasks.spawn(async move {
+                    let ended = this.run_keyed_call(&twin, call, once).await;
+                    place.complete(ended);
+                });
+                (outcome, false)
+            }
+        };
+        let ended = outcome.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
+        // The task ends without an outcome only if it panicked.
+        let answer = ended.unwrap_or(Err(Refusal::OutcomeUnknown))?;
+        Ok(IdempotentCallAnswer { replayed: answer.replayed || joined, ..answer })
+    }
+
+    async fn run_keyed_call(&self, twin: &TwinId, call: MethodCall, once: KeyedChange) -> IdempotentCallResult {
+        ClusterCounters::count(&self.counters.method_calls);
+        let KeyedChange { key, fingerprint } = once;
+        let open = TwinCommand::Once(Box::new(IdempotentChange { key, fingerprint, change: call.command() }));
+        match self.call(twin, self.confine(open, call.site_limit.as_ref())?, call.payload.len()).await? {
+            CommandAnswer::CallOpened { call: number, gateway } => {
+                let (answer, mut closing) = tokio::select! {
+                    ended = self.send(twin, call, number, gateway) => ended,
+                    // Nobody hears of its end any more, and the record stays without one, which says so.
+                    () = self.node.stop.cancelled() => return Err(Refusal::OutcomeUnknown),
+                };
+                closing.closed().await;
+                let MethodAnswer { status, payload } = answer?;
+                let answer = CallAnswer { status, payload, is_cut: false };
+                Ok(IdempotentCallAnswer { call: number, replayed: false, answer })
+            }
+            CommandAnswer::CallKnown { call, answer: Some(answer) } => {
+                Ok(IdempotentCallAnswer { call, replayed: true, answer })
+            }
+            // It is not under way here: the node that knew its end has stopped or no longer leads.
+            CommandAnswer::CallKnown { answer: None, .. } => Err(Refusal::OutcomeUnknown),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Sends an open call and waits for its end. What is given besides closes it, now or when it is dropped.
+    async fn send(
+        &self,
+        twin: &TwinId,
+        call: MethodCall,
+        number: CallNo,
+        gateway: GatewayId,
+    ) -> (Result<MethodAnswer, Refusal>, OpenCallGuard) {
+        // From here the call is open in the twin: it is closed whatever happens, even if this future is dropped.
+        let mut closing = OpenCallGuard {
+            cell: self.clone(),
+            twin: twin.clone(),
+            call: number,
+            end: Some(MethodCallOutcome::NotDone),
+        };
+        let answer = self.deliver(twin, call, number, gateway, &mut closing).await;
+        (answer, closing)
+    }
+
+    async fn deliver(
+        &self,
+        twin: &TwinId,
+        call: MethodCall,
+        number: CallNo,
+        gateway: GatewayId,
+        closing: &mut OpenCallGuard,
+    ) -> Result<MethodAnswer, Refusal> {
+        let timeout_ms = call.timeout_ms();
+        let MethodCall { method, mut payload, timeout, sent, .. } = call;
+        let owner = self.owner_order(&gateway.site)?;
+        if let Some(takes) = self.sessions.call_payloads(&gateway) {
+            if !takes.any_json {
+                let value = payload.to_value();
+                payload = value.map_err(|error| Refusal::Invalid { message: error.to_string() })?.into();
+            }
+            payload.check_within("method call", takes.bytes_max)?;
+        }
+        let answer = self.methods.register(twin, number, gateway.clone())?;
+        let down = Call { twin: twin.clone(), owner, call: number, method: method.clone(), payload, timeout_ms };
+        if !self.sessions.call(&gateway, down) {
+            return Err(Refusal::NotConnected {
+                message: format!("its gateway {gateway} is offline, or has too many method calls pending"),
+            });
+        }
+        closing.end = Some(MethodCallOutcome::Unknown);
+        sent.cancel();
+        match tokio::time::timeout(timeout, answer).await {
+            Ok(Ok(CallOutcome::Answered { status, payload })) => {
+                closing.end = Some(MethodCallOutcome::Answered { status, payload: payload.clone() });
+                Ok(MethodAnswer { status, payload })
+            }
+            Ok(Ok(CallOutcome::NoSuchMethod)) => {
+                closing.end = Some(MethodCallOutcome::NotDone);
+                Err(Refusal::MethodNotFound { method })
+            }
+            Ok(Ok(CallOutcome::NotHere)) => {
+                closing.end = Some(MethodCallOutcome::NotDone);
+                Err(Refusal::NotConnected { message: format!("gateway {gateway} no longer serves the device") })
+            }
+            Ok(Err(_)) => Err(Refusal::OutcomeUnknown),
+            Err(_) => Err(Refusal::TimedOut { timeout_ms }),
+        }
+    }
+}
+
+fn unexpected(answer: &CommandAnswer) -> Refusal {
+    Refusal::Invalid { message: format!("internal error: the twin returned {answer:?} for a method call") }
+}
+
+/// Closes an open call when the caller is done with it or gone.
+struct OpenCallGuard {
+    cell: CellHandle,
+    twin: TwinId,
+    call: CallNo,
+    /// `None`: it is closed.
+    end: Option<MethodCallOutcome>,
+}
+
+impl OpenCallGuard {
+    /// Closes the call now, and waits until that is committed.
+    async fn closed(&mut self) {
+        let Some(end) = self.end.take() else { return };
+        self.cell.methods.forget(&self.twin, self.call);
+        let bytes = if let MethodCallOutcome::Answered { payload, .. } = &end { payload.len() } else { 0 };
+        let close = TwinCommand::CloseCall { call: self.call, end };
+        if let Err(refusal) = self.cell.call(&self.twin, close, bytes).await {
+            // What the device did it did: its answer is given all the same, and a repeat will hear that it is unknown.
+            tracing::warn!(twin = %self.twin, call = %self.call, %refusal, "failed to commit method call outcome");
+        }
+    }
+}
+
+impl Drop for OpenCallGuard {
+    fn drop(&mut self) {
+        let Some(end) = self.end.take() else { return };
+        self.cell.methods.forget(&self.twin, self.call);
+        // Nobody waits for it: an open call that is not closed now is stale, and goes when the twin is loaded next.
+        self.cell.store.submit(
+            &self.twin,
+            TwinCommand::CloseCall { call: self.call, end },
+            0,
+            ReplyHandle::once(|_| ()),
+        );
+    }
+}

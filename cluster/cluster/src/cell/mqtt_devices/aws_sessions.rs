@@ -1,0 +1,54 @@
+//! Sessions of AWS's clients that outlive their connections. They are in the cell of the certificate's site.
+
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::SiteId;
+use twin_core::refusal::Refusal;
+
+use super::registration::MqttDevices;
+use crate::cell::CellHandle;
+use crate::registry::directory::aws_sessions::AwsSession;
+
+impl MqttDevices {
+    /// The session of a client, by its certificate's site, the SHA-256 of the certificate's public key and the client id, as committed before the call;
+    /// `None`: there is none, or it has ended.
+    pub async fn aws_session(
+        &self,
+        site: &SiteId,
+        sha256: &[u8; 32],
+        client_id: &str,
+    ) -> Result<Option<AwsSession>, Refusal> {
+        let part = self.cell.node().led_cell_of_site(site).ok_or_else(owner_changed)?;
+        part.committed_before().await?;
+        let _inside = part.mqtt_devices().enter_site(site)?;
+        Ok(part.directory.aws_clients().aws_session(sha256, client_id)?.filter(|session| session.site == *site))
+    }
+
+    /// Keeps a client's session in the place of what it had. `false`: there is no room for it, and nothing was changed.
+    pub async fn keep_aws_session(
+        &self,
+        sha256: &[u8; 32],
+        client_id: &str,
+        session: &AwsSession,
+    ) -> Result<bool, Refusal> {
+        let part = self.cell.node().led_cell_of_site(&session.site).ok_or_else(owner_changed)?;
+        let _inside = part.mqtt_devices().enter_site(&session.site)?;
+        part.directory.aws_clients().keep_aws_session(sha256, client_id, session).await
+    }
+
+    /// Removes a client's session, if it has one.
+    pub async fn forget_aws_session(&self, site: &SiteId, sha256: &[u8; 32], client_id: &str) -> Result<(), Refusal> {
+        let part = self.cell.node().led_cell_of_site(site).ok_or_else(owner_changed)?;
+        let _inside = part.mqtt_devices().enter_site(site)?;
+        part.directory.aws_clients().forget_aws_session(sha256, client_id).await
+    }
+
+    /// Removes the sessions that have ended, in the cells that this node leads.
+    pub async fn sweep_aws_sessions(&self) -> Result<(), Refusal> {
+        let mut parts: Vec<CellHandle> = self.cell.node.further_cells.lock().values().cloned().collect();
+        parts.push(self.cell.node().first_cell());
+        for part in parts.iter().filter(|part| part.role().is_active()) {
+            part.directory.aws_clients().sweep_aws_sessions().await?;
+        }
+        Ok(())
+    }
+}

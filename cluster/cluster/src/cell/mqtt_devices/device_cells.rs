@@ -1,0 +1,249 @@
+//! All cells, as devices that speak MQTT see them. A node has one listener for the devices of every cell: each device is served where the cell is led
+//! that has its site.
+
+use std::hash::{Hash as _, Hasher as _};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use tokio::time::{Instant, sleep_until};
+use twin_consensus::peers::{ClusterMember, DeviceConnectionInfo};
+use twin_core::command::TwinCommand;
+use twin_core::credentials::DeviceCredentials;
+use twin_core::grain::ReplyHandle;
+use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::numbers::{CellId, OwnerClock};
+use twin_core::refusal::Refusal;
+use twin_core::will::Will;
+use twin_transports::credit::NodeLoad;
+use twin_transports::frames::device::CallResult;
+use twin_transports::frames::session::Heartbeat;
+use twin_transports::link;
+use twin_transports::server::{
+    Downlink, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, TwinWatcher, VerifiedHello, WatchGuard,
+};
+
+use crate::FIRST_CELL;
+use crate::cell::CellHandle;
+use crate::cell::session_backend::GatewayBackend;
+use crate::limits::DEVICE_LEADER_LOOK_INTERVAL;
+use crate::node::NodeHandle;
+use crate::node::routing::NodeRole;
+
+/// The cells to which this node's MQTT devices belong. Cheap to clone.
+#[derive(Clone)]
+pub struct DeviceCells {
+    own: CellHandle,
+    /// Everything is for the cell of the handle.
+    is_of_one: bool,
+}
+
+impl DeviceCells {
+    /// Covers all cells of a node.
+    pub fn new(node: &NodeHandle) -> Self {
+        Self { own: node.first_cell(), is_of_one: false }
+    }
+
+    /// This node's part of the cell that has a twin; `None`: that of the handle.
+    fn of_twin(&self, twin: &TwinId) -> Option<CellHandle> {
+        if self.is_of_one || !self.own.registry().has_further_cells() {
+            return None;
+        }
+        self.own.node().cell(self.own.registry().cell_of_twin(twin).ok()?)
+    }
+
+    /// This node's replica of the site's cell, if there are several cells and it has one.
+    fn of_site(&self, site: &SiteId) -> Option<CellHandle> {
+        if self.is_of_one || !self.own.registry().has_further_cells() {
+            return None;
+        }
+        self.own.node().cell(self.own.registry().cell_of_site(site).ok()??)
+    }
+
+    /// The backend of a cell; `None`: of the handle's own.
+    fn backend(&self, cell: Option<CellHandle>) -> GatewayBackend {
+        GatewayBackend { cell: cell.unwrap_or_else(|| self.own.clone()) }
+    }
+
+    /// Credentials that let a device in, as committed and applied here. Refused while its site is between two cells, where a row that
+    /// locks it out may be missing.
+    pub fn credentials(&self, device: &TwinId) -> Result<DeviceCredentials, Refusal> {
+        let part = self.of_twin(device);
+        let part = part.as_ref().unwrap_or(&self.own);
+        let check_open = || part.directory.closed_to(device, None).map_or(Ok(()), Err);
+        check_open()?;
+        let credentials = part.mqtt_devices().device_credentials(device)?;
+        check_open().map(|()| credentials)
+    }
+
+    /// The site of a client of AWS's device shadows: see [`crate::MqttDevices::site_of_aws_client`].
+    pub fn site_of_aws_client(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
+        let site = self.own.registry().registered_site_of_certificate(sha256)?;
+        let part = site.and_then(|site| self.of_site(&site));
+        part.as_ref().unwrap_or(&self.own).mqtt_devices().site_of_aws_client(sha256)
+    }
+
+    /// May that client read and change this thing?
+    pub fn may_touch(&self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
+        let site = self.own.registry().registered_site_of_certificate(sha256)?;
+        let part = site.and_then(|site| self.of_site(&site));
+        part.as_ref().unwrap_or(&self.own).mqtt_devices().may_touch(sha256, thing)
+    }
+
+    /// The only thing that a client's certificate names; `None` if it names none or several, or covers its whole site.
+    pub fn only_thing(&self, sha256: &[u8; 32]) -> Result<Option<TwinId>, Refusal> {
+        let site = self.own.registry().registered_site_of_certificate(sha256)?;
+        let part = site.and_then(|site| self.of_site(&site));
+        part.as_ref().unwrap_or(&self.own).directory.aws_clients().only_thing(sha256)
+    }
+
+    /// The will that is kept of a device, as committed and applied here.
+    pub fn will(&self, device: &TwinId) -> Result<Option<Will>, Refusal> {
+        self.of_twin(device).as_ref().unwrap_or(&self.own).mqtt_devices().will(device)
+    }
+
+    /// This node's parts of the cells that it leads.
+    fn led_here(&self) -> Vec<CellHandle> {
+        let parts = self.own.node().replicas().into_iter().map(|(_, part)| part);
+        parts.filter(|part| part.led_term().is_some()).collect()
+    }
+
+    /// A number that changes whenever this node begins to lead a cell, or ends, or gets wills from another; `None`: it leads none.
+    pub fn lead(&self) -> Option<u64> {
+        let lead = |part: &CellHandle| (part.id(), part.led_term(), part.arrivals_of_wills.load(Ordering::Relaxed));
+        let led: Vec<_> = self.led_here().iter().map(lead).collect();
+        let mut hasher = std::hash::DefaultHasher::new();
+        led.hash(&mut hasher);
+        (!led.is_empty()).then(|| hasher.finish())
+    }
+
+    /// Wills that devices of the cells led here left while another node led them, or this one under an earlier lead. Each comes with the
+    /// present lead of its cell.
+    pub async fn wills_left(&self) -> Result<Vec<(TwinId, Will, OwnerClock)>, Refusal> {
+        let mut left = Vec::new();
+        for part in self.led_here() {
+            let (owner, mut after) = (part.directory.time()?.owner, None);
+            loop {
+                let page = part.mqtt_devices().wills_left(after).await?;
+                left.extend(page.wills.into_iter().map(|(device, will)| (device, will, owner)));
+                after = page.next;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(left)
+    }
+
+    /// The cell that serves a device.
+    pub fn cell_of_device(&self, device: &TwinId) -> CellId {
+        self.own.registry().cell_of_twin(device).unwrap_or(FIRST_CELL)
+    }
+
+    /// The cell that serves a client of AWS's device shadows.
+    pub fn cell_of_certificate(&self, sha256: &[u8; 32]) -> CellId {
+        let site = self.own.registry().registered_site_of_certificate(sha256).ok().flatten();
+        site.and_then(|site| self.own.registry().cell_of_site(&site).ok()?).unwrap_or(FIRST_CELL)
+    }
+
+    /// Resolves once everything can be read here of a cell that was committed before the call, and of the registry. Refused where another node may lead
+    /// the cell by now.
+    pub async fn committed_before(&self, cell: CellId) -> Result<(), Refusal> {
+        let part = self.own.node().cell(cell).ok_or_else(twin_consensus::refusals::owner_changed)?;
+        part.committed_before().await?;
+        self.own.registry().wait_until_current().await
+    }
+
+    /// Refuses for a moment where the site of a client of AWS's device shadows is not in this cell, or is on its way.
+    pub fn check_client_is_in(&self, cell: CellId, sha256: &[u8; 32]) -> Result<(), Refusal> {
+        let Some(site) = self.own.registry().registered_site_of_certificate(sha256)? else { return Ok(()) };
+        let part = self.own.node().cell(cell).ok_or_else(twin_consensus::refusals::owner_changed)?;
+        part.mqtt_devices().enter_site(&site).map(drop)
+    }
+
+    /// Opens a connection to what serves devices on the node that leads a cell, on behalf of one. The future resolves when another node leads it, or none.
+    pub async fn open_device(
+        &self,
+        cell: CellId,
+        client: DeviceConnectionInfo,
+    ) -> io::Result<(Box<dyn link::ByteStream>, impl Future<Output = ()> + Send + use<>)> {
+        let not_led = || {
+            io::Error::new(
+                io::ErrorKind::NotConnected,
+                "cannot forward the MQTT connection: the leader of the nodes that store the device's twin is unknown",
+            )
+        };
+        let Some(leader) = leader(self.own.node(), cell) else { return Err(not_led()) };
+        let peers = self.own.node.peers.as_ref().ok_or_else(not_led)?;
+        let stream = peers.open_device(leader.replica, client).await?;
+        let node = self.own.node().clone();
+        let changed = async move {
+            // This node may have no part in the cell, and then hears of a new leader by asking.
+            while self::leader(&node, cell).is_some_and(|now| now.node == leader.node) {
+                sleep_until(Instant::now() + DEVICE_LEADER_LOOK_INTERVAL).await;
+            }
+        };
+        Ok((stream, changed))
+    }
+}
+
+/// The other node that leads a cell, if one is known to.
+fn leader(node: &NodeHandle, cell: CellId) -> Option<ClusterMember> {
+    match node.role_in(cell) {
+        NodeRole::Standby { active } => active,
+        NodeRole::Active | NodeRole::TakingOver => None,
+    }
+}
+
+impl SessionBackend for DeviceCells {
+    fn serving(&self, site: &SiteId) -> Option<Arc<Self>> {
+        let own = self.of_site(site)?;
+        Some(Arc::new(Self { own, is_of_one: true }))
+    }
+
+    async fn credential(&self, gateway: &GatewayId) -> Result<Option<GatewayCredential>, Refusal> {
+        self.backend(self.of_site(&gateway.site)).credential(gateway).await
+    }
+
+    fn device_message_refused(&self, gateway: &GatewayId, device: &str, how: &str) {
+        self.backend(None).device_message_refused(gateway, device, how);
+    }
+
+    async fn open_session(&self, hello: VerifiedHello, downlink: Arc<dyn Downlink>) -> Result<SessionGrant, Refusal> {
+        self.backend(self.of_site(&hello.gateway.site)).open_session(hello, downlink).await
+    }
+
+    fn close_session(&self, gateway: &GatewayId, session: u64) {
+        self.backend(self.of_site(&gateway.site)).close_session(gateway, session);
+    }
+
+    fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
+        self.backend(self.of_twin(twin)).submit(twin, command, bytes, reply);
+    }
+
+    fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
+        self.backend(self.of_twin(twin)).submit_urgent(twin, command, bytes, reply);
+    }
+
+    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
+        for SubmittedMessage { twin, command, bytes, reply } in batch {
+            self.submit(&twin, command, bytes, reply);
+        }
+    }
+
+    fn watch(&self, twin: &TwinId, watcher: Arc<dyn TwinWatcher>) -> Option<WatchGuard> {
+        self.backend(self.of_twin(twin)).watch(twin, watcher)
+    }
+
+    fn call_answered(&self, gateway: &GatewayId, result: CallResult) {
+        self.backend(self.of_site(&gateway.site)).call_answered(gateway, result);
+    }
+
+    fn load(&self) -> NodeLoad {
+        self.backend(None).load()
+    }
+
+    fn heartbeat(&self, gateway: &GatewayId, session: u64, heartbeat: Heartbeat) {
+        self.backend(self.of_site(&gateway.site)).heartbeat(gateway, session, heartbeat);
+    }
+}

@@ -1,0 +1,403 @@
+//! The cluster as gateway sessions see it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep_until};
+use twin_consensus::refusals::owner_changed;
+use twin_core::command::TwinCommand;
+use twin_core::grain::ReplyHandle;
+use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::numbers::{OwnerOrder, WallTime};
+use twin_core::refusal::Refusal;
+use twin_transports::credit::NodeLoad;
+use twin_transports::frames::device::CallResult;
+use twin_transports::frames::fleet::{Enrol, EnrolAnswer};
+use twin_transports::frames::session::Heartbeat;
+use twin_transports::frames::survey::SurveyAnswer;
+use twin_transports::frames::uplink::{Claim, HolderAnswer, Release};
+use twin_transports::link::LinkRoute;
+use twin_transports::server::{
+    Downlink, FeatureReply, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, TwinWatcher,
+    VerifiedHello, WatchGuard,
+};
+
+use crate::FIRST_CELL;
+use crate::cell::events::SecurityEvent;
+use crate::cell::gateways::GatewayRow;
+use crate::cell::{CellHandle, SubmittedCommand};
+use crate::limits::{GATEWAY_ELECTION_LOOK_INTERVAL, GATEWAY_ELECTION_WAIT};
+use crate::node::MemberRequest;
+use crate::node::routing::NodeRole;
+use crate::registry::directory::{EnrolmentPolicy, gateway_address};
+use crate::registry::fleet::Fleet;
+
+/// A cell as the [`SessionBackend`] of gateways. Cheap to clone.
+#[derive(Clone)]
+pub struct GatewayBackend {
+    pub(crate) cell: CellHandle,
+}
+
+impl CellHandle {
+    /// The cell as the backend of gateway sessions.
+    pub fn gateway_backend(&self) -> GatewayBackend {
+        GatewayBackend { cell: self.clone() }
+    }
+}
+
+impl GatewayBackend {
+    fn enrolment(&self, site: &SiteId) -> EnrolmentPolicy {
+        self.cell.directory.open_site(site).map(|row| row.enrolment).unwrap_or_default()
+    }
+
+    /// May the first attach of a device, or the first update of its shadow, register it?
+    fn enrols(&self, site: &SiteId, twin: &TwinId) -> bool {
+        match self.enrolment(site) {
+            EnrolmentPolicy::Open => true,
+            EnrolmentPolicy::List => self.cell.sites().is_listed(site, twin),
+            EnrolmentPolicy::Registered => false,
+        }
+    }
+
+    /// **Both sides hear of it:** the newer one by its refusal or by a notice, the older one by a notice or by how its session ends.
+    fn conflict(&self, hello: &VerifiedHello, standing: String, denied: bool) {
+        let gateway = &hello.gateway;
+        tracing::warn!(%gateway, peer = hello.peer, standing, denied, "two gateways are using the same credentials");
+        if denied {
+            let message = format!(
+                "another gateway connected from {} with the credentials of {gateway} and was refused; if it is not \
+                 yours, rotate the credentials",
+                hello.peer
+            );
+            self.cell.sessions.notice(gateway, CREDENTIAL_CONFLICT, &message);
+        }
+        let (gateway, peer) = (gateway.clone(), hello.peer.clone());
+        let standing = match &hello.way {
+            LinkRoute::Via(through) => format!("{standing}; the newer session connected through gateway {through}"),
+            LinkRoute::Direct | LinkRoute::Tcp => standing,
+        };
+        self.cell.notify(SecurityEvent::CredentialConflict { gateway, peer, standing, denied });
+    }
+
+    /// An attach that finds no twin, and may not make one, is a device that nobody knows; and another site's device is not this
+    /// gateway's to attach.
+    fn audit_refusal(&self, twin: TwinId, gateway: GatewayId, reply: ReplyHandle) -> ReplyHandle {
+        let this = self.clone();
+        ReplyHandle::once(move |answer| {
+            if let Err(refusal @ (Refusal::NotFound { .. } | Refusal::OtherSite { .. })) = &answer {
+                let how = refusal.to_string();
+                this.cell.notify(SecurityEvent::DeviceRefused { gateway, twin, how });
+            }
+            reply.send(answer);
+        })
+    }
+
+    fn submit_as(&self, twin: &TwinId, mut command: TwinCommand, bytes: usize, mut reply: ReplyHandle, urgent: bool) {
+        if let Err(refusal) = self.cell.check_box_twin(twin, &command) {
+            if let (TwinCommand::Attach { sender, .. }, Refusal::OtherSite { .. }) = (command, &refusal) {
+                let (gateway, twin, how) = (
+                    sender.gateway,
+                    twin.clone(),
+                    "the twin represents another gateway, so this gateway cannot serve it as a device".to_owned(),
+                );
+                self.cell.notify(SecurityEvent::DeviceRefused { gateway, twin, how });
+            }
+            return reply.send(Err(refusal));
+        }
+        if let TwinCommand::Attach { sender, may_create, .. } = &mut command {
+            let inside = match self.cell.gates.enter(&sender.gateway.site) {
+                Ok(inside) => inside,
+                Err(refusal) => return reply.send(Err(refusal)),
+            };
+            // As the site is now, not as it was when the session was opened.
+            *may_create = self.enrols(&sender.gateway.site, twin) || matches!(self.cell.box_of(twin), Ok(Some(_)));
+            if *may_create {
+                reply = inside.until_answered(reply);
+            }
+            reply = self.audit_refusal(twin.clone(), sender.gateway.clone(), reply);
+        }
+        if let TwinCommand::ChangeBoth { site, may_create: may_create @ true, .. } = command.bare_mut() {
+            match self.cell.gates.enter(site).ok().filter(|_| self.enrols(site, twin)) {
+                Some(inside) => reply = inside.until_answered(reply),
+                // A twin that there is may be changed all the same.
+                None => *may_create = false,
+            }
+        }
+        if urgent {
+            self.cell.dispatch(twin, SubmittedCommand { command, bytes, reply, urgent: true });
+        } else {
+            self.cell.dispatch(twin, SubmittedCommand { command, bytes, reply, urgent: false });
+        }
+    }
+}
+
+/// The code of the notice about two gateways with the same credentials.
+const CREDENTIAL_CONFLICT: &str = "credential-conflict";
+
+impl GatewayBackend {
+    /// Credential that a gateway of this cell must prove.
+    pub(crate) async fn credential_row(&self, gateway: &GatewayId) -> Result<Option<GatewayRow>, Refusal> {
+        // A leader that is cut off does not know of new ones.
+        self.cell.store.lead()?.proven().await?;
+        if self.cell.registry().has_further_cells() {
+            // Where the site is on its way, the cell may not have its gateways yet, or no more: that refuses no credential.
+            self.cell.directory.site(&gateway.site).map_err(|refusal| match refusal {
+                // Gateways take a busy node for overloaded, and let their pauses grow to half a minute.
+                Refusal::Busy { retry_after_ms, .. } => Refusal::Unavailable {
+                    message: format!("site {} is moving to this cell (Raft group)", gateway.site),
+                    retry_after_ms,
+                },
+                other => other,
+            })?;
+        }
+        self.cell.gateways.get(gateway)
+    }
+
+    /// Credential that a gateway must prove, from whichever node leads its cell. During an election the gateway waits here for the next leader:
+    /// a question to the one that is gone would last until the link to it ends.
+    async fn credential_in_any_cell(&self, gateway: &GatewayId) -> Result<Option<GatewayRow>, Refusal> {
+        let until = Instant::now() + GATEWAY_ELECTION_WAIT;
+        loop {
+            let cell = self.cell.registry().cell_of_site(&gateway.site)?.unwrap_or(FIRST_CELL);
+            let role = self.cell.node().role_in(cell);
+            let asked = async {
+                match (&role, self.cell.node().cell(cell)) {
+                    (NodeRole::Active, Some(part)) => part.gateway_backend().credential_row(gateway).await,
+                    (NodeRole::Standby { active: Some(leader) }, _) => {
+                        self.cell.node().ask_node(leader.replica, &MemberRequest::Credential(gateway.clone())).await
+                    }
+                    _ => {
+                        sleep_until(until).await;
+                        Err(owner_changed())
+                    }
+                }
+            };
+            let role_changed = async {
+                while self.cell.node().role_in(cell) == role {
+                    sleep_until(Instant::now() + GATEWAY_ELECTION_LOOK_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                row = asked => return row,
+                () = role_changed => if Instant::now() >= until { return Err(owner_changed()) },
+            }
+        }
+    }
+
+    /// The position of this owner of the site's twins.
+    pub(crate) async fn proven_owner(&self, site: &SiteId) -> Result<OwnerOrder, Refusal> {
+        self.cell.directory.proven(|| self.cell.owner_order(site)).await
+    }
+
+    /// Ends the session of a gateway whose site another node serves as soon as it is open, with the address of that node. `None`: it is served
+    /// here.
+    ///
+    /// The gateway has proven who it is: where a site is served is no stranger's business. And a session that is welcomed tells it of all nodes.
+    async fn redirect(&self, gateway: &GatewayId, downlink: &dyn Downlink) -> Result<Option<SessionGrant>, Refusal> {
+        let site = &gateway.site;
+        let cell = if self.cell.registry().has_further_cells() {
+            self.cell.registry().cell_of_site(site)?.unwrap_or(FIRST_CELL)
+        } else {
+            self.cell.id
+        };
+        let NodeRole::Standby { active: Some(leader) } = self.cell.node().role_in(cell) else { return Ok(None) };
+        if cell == self.cell.id && !self.cell.registry().has_further_cells() {
+            return Ok(None);
+        }
+        let node = self.cell.node();
+        let (question, notice) = (
+            MemberRequest::Owner(site.clone()),
+            MemberRequest::Redirected(gateway.clone(), node.membership.own.replica),
+        );
+        // The leader gets the notice before the gateway arrives. An earlier release refuses it, which does no harm.
+        let (owner, _noted) =
+            tokio::join!(node.ask_leader::<OwnerOrder>(cell, &question), node.ask_leader::<()>(cell, &notice));
+        let owner = owner?;
+        downlink.hand_on(gateway_address(leader).as_deref());
+        Ok(Some(SessionGrant { session: self.cell.sessions.next_number(), owner, enrolment_open: false }))
+    }
+}
+
+impl SessionBackend for GatewayBackend {
+    fn serving(&self, site: &SiteId) -> Option<Arc<Self>> {
+        if !self.cell.registry().has_further_cells() {
+            return None;
+        }
+        self.cell
+            .node()
+            .led_cell_of_site(site)
+            .filter(|cell| cell.id != self.cell.id)
+            .map(|cell| Arc::new(Self { cell }))
+    }
+
+    async fn credential(&self, gateway: &GatewayId) -> Result<Option<GatewayCredential>, Refusal> {
+        let row = if self.cell.registry().has_further_cells() {
+            self.credential_in_any_cell(gateway).await?
+        } else {
+            self.credential_row(gateway).await?
+        };
+        Ok(row.map(|row| row.credential(self.cell.node.clock.wall())))
+    }
+
+    async fn enrol(&self, request: Enrol, peer: SocketAddr) -> Result<EnrolAnswer, Refusal> {
+        self.cell.feature::<Fleet>().forward_enrolment(request, peer.ip().to_string()).await
+    }
+
+    fn credential_refused(&self, gateway: &GatewayId, peer: SocketAddr, how: &str) {
+        let (gateway, peer, how) = (gateway.clone(), peer.ip().to_string(), how.to_owned());
+        self.cell.notify(SecurityEvent::CredentialRefused { gateway, peer, how });
+    }
+
+    fn certificate_distrusted(&self, peer: SocketAddr, how: &str) {
+        self.cell.notify(SecurityEvent::CertificateDistrusted { peer: peer.ip().to_string(), how: how.to_owned() });
+    }
+
+    fn messages_refused(&self, gateway: &GatewayId, count: u64, how: &str) {
+        let (gateway, how) = (gateway.clone(), how.to_owned());
+        self.cell.notify(SecurityEvent::MessagesRefused { gateway, count, how });
+    }
+
+    fn device_message_refused(&self, gateway: &GatewayId, device: &str, how: &str) {
+        let (gateway, device, how) = (gateway.clone(), device.to_owned(), how.to_owned());
+        self.cell.notify(SecurityEvent::DeviceMessageRefused { gateway, device, how });
+    }
+
+    async fn open_session(&self, hello: VerifiedHello, downlink: Arc<dyn Downlink>) -> Result<SessionGrant, Refusal> {
+        let gateway = hello.gateway.clone();
+        if let Some(grant) = self.redirect(&gateway, &*downlink).await? {
+            return Ok(grant);
+        }
+        self.cell.auto_placement().note_arrival(&gateway);
+        let generation = self.cell.sessions.generation();
+        let owner = self.cell.directory.proven(|| self.cell.owner_order(&gateway.site)).await?;
+        let policy = self.cell.directory.site(&gateway.site)?.map(|row| row.conflict).unwrap_or_default();
+        let in_use = || self.cell.sessions.other_outbox(&gateway, hello.outbox);
+        let welcomed = match self.cell.gateways.hello(&hello, policy, in_use).await {
+            Ok(welcomed) => welcomed,
+            Err((refusal, standing)) => {
+                if let Some(standing) = standing {
+                    self.conflict(&hello, standing, true);
+                }
+                return Err(refusal);
+            }
+        };
+        if let Some(standing) = welcomed.standing.clone() {
+            let message = format!(
+                "an existing session from {standing} with these credentials was closed; if it was not yours, rotate the credentials"
+            );
+            downlink.notice(CREDENTIAL_CONFLICT, &message);
+            self.conflict(&hello, standing, false);
+        }
+        let number = self.cell.sessions.next_number();
+        let (key, takes_part) = (hello.key, hello.lan.is_some());
+        // Calls that went down an older session will not be answered on this one.
+        self.cell.methods.link_lost(&gateway);
+        self.cell.sessions.open(
+            (number, generation),
+            hello,
+            downlink,
+            welcomed.follows_outage,
+            self.cell.node.clock.wall(),
+        );
+        drop(welcomed);
+        // The credentials may have been removed or their key may have ended while the hello was committed: that request looked
+        // for a session before this one was open, so it is this side that must look again.
+        let row = self.cell.gateways.get(&gateway)?;
+        if row.as_ref().is_some_and(|row| row.key() != key) {
+            self.cell.sessions.watch_key(&gateway);
+        }
+        if !row.is_some_and(|row| row.takes(&key, self.cell.node.clock.wall())) {
+            self.cell.sessions.revoke(&gateway);
+            return Err(Refusal::GatewayNotFound { site: gateway.site, name: gateway.name });
+        }
+        if takes_part {
+            self.neighbour_connected(&gateway);
+        }
+        Ok(SessionGrant {
+            session: number,
+            owner,
+            enrolment_open: self.enrolment(&gateway.site) == EnrolmentPolicy::Open,
+        })
+    }
+
+    fn wall_time(&self) -> Option<WallTime> {
+        Some(self.cell.node.clock.wall())
+    }
+
+    fn gateway_addresses(&self) -> Vec<String> {
+        self.cell.node.registry.node_table().gateway_addresses()
+    }
+
+    fn close_session(&self, gateway: &GatewayId, session: u64) {
+        if self.cell.sessions.close(gateway, session, self.cell.node.clock.wall()) {
+            self.cell.methods.link_lost(gateway);
+        }
+    }
+
+    fn left_as_stale(&self, gateway: &GatewayId) {
+        if self.cell.sessions.left_as_stale(gateway) {
+            tracing::warn!(
+                %gateway,
+                "gateway refuses to report to this cluster, because it has previously connected to a restored copy of it (a newer \
+                 lineage), such as a test restore of a backup; run `twinctl doctor` for the remedy"
+            );
+        }
+    }
+
+    fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
+        self.submit_as(twin, command, bytes, reply, false);
+    }
+
+    fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
+        self.submit_as(twin, command, bytes, reply, true);
+    }
+
+    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
+        self.cell.store.submit_all(batch);
+    }
+
+    fn watch(&self, twin: &TwinId, watcher: Arc<dyn TwinWatcher>) -> Option<WatchGuard> {
+        Some(Box::new(self.cell.observers.watchers().watch(twin, watcher)?))
+    }
+
+    fn ask_feature(&self, gateway: &GatewayId, feature: &str, body: Bytes, reply: FeatureReply) {
+        let Some(hooks) = self.cell.node.options.features.iter().find(|hooks| hooks.request_name == feature) else {
+            return reply(Err(Refusal::Invalid {
+                message: "this node does not support the feature that the gateway requested: upgrade the node"
+                    .to_owned(),
+            }));
+        };
+        let cell = self.cell.feature_context();
+        let answer = (hooks.answer_gateway)(cell.clone(), gateway.clone(), body);
+        drop(cell.spawn(async move { reply(answer.await) }));
+    }
+
+    fn call_answered(&self, gateway: &GatewayId, result: CallResult) {
+        self.cell.methods.answered(gateway, &result.twin, result.call, result.outcome);
+    }
+
+    fn uplink_claimed(&self, gateway: &GatewayId, claim: Claim) {
+        self.handle_claim(gateway, claim);
+    }
+
+    fn uplink_released(&self, gateway: &GatewayId, release: Release) {
+        self.handle_release(gateway, release);
+    }
+
+    fn holder_answered(&self, gateway: &GatewayId, answer: HolderAnswer) {
+        self.cell.uplinks.answered(gateway, Some(answer));
+    }
+
+    fn survey_answered(&self, gateway: &GatewayId, answer: SurveyAnswer) {
+        self.cell.auto_placement().take_survey(gateway, &answer);
+    }
+
+    fn load(&self) -> NodeLoad {
+        self.cell.store.load()
+    }
+
+    fn heartbeat(&self, gateway: &GatewayId, session: u64, heartbeat: Heartbeat) {
+        self.cell.sessions.heartbeat(gateway, session, &heartbeat, self.cell.node.clock.wall());
+    }
+}

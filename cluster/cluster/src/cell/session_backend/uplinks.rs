@@ -1,0 +1,273 @@
+//! A site's shared uplink: gateways claim it, and are told which one holds it.
+//!
+//! **Invariant:** a holder's epoch is committed before any gateway hears of it, so each epoch has one holder, whichever node leads.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until, timeout};
+use twin_core::ids::{GatewayId, GatewayName, SiteId};
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_transports::frames::uplink::{Claim, HolderAnswer, HolderAsked, Neighbour, Release, Uplink};
+use twin_transports::limits::NEIGHBOURS_MAX;
+use twin_transports::link::LinkRoute;
+use twin_transports::uplink::claiming::YOUNG_FOR;
+use twin_transports::uplink::granting::{
+    ClaimDecision, ContestedClaim, GrantReason, HOLDER_ANSWER_TIMEOUT, rule, rule_by_answer,
+};
+
+use super::backend::GatewayBackend;
+use crate::cell::sites::GatewayView;
+use crate::limits::NEIGHBOURS_TOLD_AFTER;
+use crate::registry::directory::SiteRow;
+
+/// Why nobody holds an uplink whose holder has stopped, and then why the next one does.
+const HOLDER_LEFT: &str = "holder-left";
+
+/// How the gateways of a site reach the nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UplinkView {
+    /// Whether one gateway holds the uplink for all.
+    pub one: bool,
+    /// The gateway that holds the uplink whenever it can.
+    pub pinned: Option<GatewayName>,
+    /// The gateway that holds the uplink.
+    pub holder: Option<GatewayName>,
+    /// Rises with each change of the holder.
+    pub epoch: u64,
+    /// Time of the uplink's last change; `None`: never.
+    pub since: Option<WallTime>,
+    /// Why.
+    pub why: Option<String>,
+    /// Links that the site has to this node.
+    pub connections: usize,
+    /// The reason why the pinned gateway does not hold the uplink.
+    pub pinned_lacks: Option<UnmetUplinkRequirement>,
+}
+
+/// A requirement for holding a site's uplink that a gateway does not meet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnmetUplinkRequirement {
+    /// A session.
+    Session,
+    /// An address in the LAN, where others reach it.
+    LanAddress,
+    /// At least as many neighbours that reach the gateway as reach the holder.
+    Neighbours,
+}
+
+impl UplinkView {
+    /// `is_reached_by_fewer`: was a claim refused to the pinned gateway, as fewer neighbours reach it than the holder?
+    pub(crate) fn new(
+        row: &SiteRow,
+        gateways: &[GatewayView],
+        is_reached_by_fewer: impl FnOnce(&GatewayName) -> bool,
+    ) -> Self {
+        let uplink = &row.uplink;
+        let has_own = |gateway: &&GatewayView| matches!(gateway.way, Some(LinkRoute::Direct | LinkRoute::Tcp));
+        Self {
+            one: uplink.one,
+            pinned: uplink.pinned.clone(),
+            holder: uplink.holder.clone(),
+            epoch: uplink.epoch,
+            since: (uplink.epoch > 0).then_some(uplink.since),
+            why: (uplink.epoch > 0).then(|| uplink.why.clone()),
+            connections: gateways.iter().filter(has_own).count(),
+            pinned_lacks: uplink.pinned.as_ref().and_then(|pinned| {
+                let gateway = gateways.iter().find(|gateway| gateway.name == *pinned && gateway.connected);
+                match gateway {
+                    None => Some(UnmetUplinkRequirement::Session),
+                    Some(gateway) if !gateway.is_on_lan => Some(UnmetUplinkRequirement::LanAddress),
+                    Some(_) => {
+                        let is_kept_out = uplink.holder.as_ref() != Some(pinned) && is_reached_by_fewer(pinned);
+                        is_kept_out.then_some(UnmetUplinkRequirement::Neighbours)
+                    }
+                }
+            }),
+        }
+    }
+}
+
+impl GatewayBackend {
+    /// How the uplink is, with the gateways in the order in which they claim it: the pinned one, the holder, the others by chance. Of a large
+    /// site the first are named. Gives all that take part, too.
+    fn uplink(&self, site: &SiteId) -> Result<(Uplink, Vec<GatewayName>), Refusal> {
+        let row = self.cell.directory.open_site(site)?;
+        let mut uplink = row.uplink.to_frame();
+        let mut neighbours = Vec::new();
+        let mut all_young = true;
+        for (name, _) in self.cell.gateways.of_site(site)? {
+            let gateway = GatewayId { site: site.clone(), name };
+            let place = |name: &GatewayName| {
+                (Reverse(uplink.pinned.as_ref() == Some(name)), Reverse(uplink.holder.as_ref() == Some(name)))
+            };
+            let found = self.cell.sessions.look(&gateway, |session, heard| {
+                let hello = &session?.hello;
+                let neighbour = Neighbour { name: gateway.name.clone(), address: hello.lan.clone()? };
+                let status = heard.and_then(|heard| heard.status);
+                let is_young = status.is_some_and(|status| Duration::from_millis(status.uptime_ms) < YOUNG_FOR);
+                Some((is_young, (place(&gateway.name), hello.boot_nonce, neighbour)))
+            });
+            if let Some((is_young, neighbour)) = found {
+                all_young &= is_young;
+                neighbours.push(neighbour);
+            }
+        }
+        uplink.all_young = all_young;
+        neighbours.sort_by_key(|(place, by_chance, _)| (*place, *by_chance));
+        let taking_part = neighbours.iter().map(|(.., neighbour)| neighbour.name.clone()).collect();
+        uplink.neighbours = neighbours.into_iter().take(NEIGHBOURS_MAX).map(|(.., neighbour)| neighbour).collect();
+        Ok((uplink, taking_part))
+    }
+
+    /// Sends the uplink's state to all gateways of the site that take part.
+    pub(crate) fn broadcast_uplink(&self, site: &SiteId) {
+        match self.uplink(site) {
+            Ok((uplink, taking_part)) => {
+                for name in taking_part {
+                    let gateway = GatewayId { site: site.clone(), name };
+                    self.cell.sessions.tell_uplink(&gateway, uplink.clone());
+                }
+            }
+            Err(refusal) => {
+                tracing::debug!(%site, %refusal, "failed to tell a site's gateways which of them is their proxy to the cluster");
+            }
+        }
+    }
+
+    /// A gateway that takes part has a new session: it hears at once how the uplink is, the others soon.
+    pub(crate) fn neighbour_connected(&self, gateway: &GatewayId) {
+        if let Ok((uplink, _)) = self.uplink(&gateway.site) {
+            self.cell.sessions.tell_uplink(gateway, uplink);
+        }
+        let (this, site) = (self.clone(), gateway.site.clone());
+        if !self.cell.uplinks.begin_telling(&site) {
+            return;
+        }
+        self.cell.node.tasks.spawn(async move {
+            tokio::select! {
+                () = this.cell.node.stop.cancelled() => {}
+                () = sleep_until(Instant::now() + NEIGHBOURS_TOLD_AFTER) => {}
+            }
+            this.cell.uplinks.end_telling(&site);
+            this.broadcast_uplink(&site);
+        });
+    }
+
+    /// Answers a claim, whatever comes of it.
+    pub(crate) fn handle_claim(&self, gateway: &GatewayId, claim: Claim) {
+        let (this, gateway) = (self.clone(), gateway.clone());
+        self.cell.node.tasks.spawn(async move {
+            // Who comes meanwhile hears what became of this one, and claims again if need be.
+            let Some(_claiming) = this.cell.uplinks.claim(&gateway.site) else { return };
+            match this.grant(&gateway, claim).await {
+                Ok(true) => this.broadcast_uplink(&gateway.site),
+                Ok(false) => {
+                    if let Ok((uplink, _)) = this.uplink(&gateway.site) {
+                        this.cell.sessions.tell_uplink(&gateway, uplink);
+                    }
+                }
+                Err(refusal) => {
+                    tracing::info!(%gateway, %refusal, "failed to make a gateway its site's proxy to the cluster");
+                }
+            }
+        });
+    }
+
+    /// Grants a claim, or does not.
+    async fn grant(&self, gateway: &GatewayId, claim: Claim) -> Result<bool, Refusal> {
+        let site = &gateway.site;
+        let row = self.cell.directory.open_site(site)?;
+        // The claim itself shows that the gateway reaches the node.
+        let has_own = |way: &LinkRoute| matches!(way, LinkRoute::Direct | LinkRoute::Tcp);
+        let may = self.cell.sessions.look(gateway, |session, _| {
+            session.is_some_and(|session| session.hello.lan.is_some() && has_own(&session.hello.way))
+        });
+        if !may {
+            return Ok(false);
+        }
+        let time = self.cell.directory.time()?;
+        let is_pinned = row.uplink.pinned.as_ref() == Some(&gateway.name);
+        let mut ruling = rule(&row.uplink.to_frame(), &gateway.name, &claim);
+        if let (ClaimDecision::AskHolder, Some(holder)) = (ruling, row.uplink.holder) {
+            if !self.cell.uplinks.may_change(site, is_pinned, time.now) {
+                tracing::info!(%gateway, "the site's proxy gateway has changed too often; keeping the current proxy for now");
+                return Ok(false);
+            }
+            let holder = GatewayId { site: site.clone(), name: holder };
+            let answer = self.ask_holder(&holder, claim.epoch).await;
+            let contest = ContestedClaim {
+                answer,
+                holder_is_lost: self.cell.sessions.has_lost_link(&holder, time.begun),
+                is_pinned,
+                others: self.uplink(site)?.1.len().saturating_sub(1),
+                leading_for: time.now.saturating_sub(time.begun),
+            };
+            ruling = rule_by_answer(&claim, contest);
+            if is_pinned {
+                self.cell.uplinks.pin_ruled(gateway, answer.is_some() && ruling == ClaimDecision::Refused);
+            }
+        }
+        let ClaimDecision::Granted(why) = ruling else { return Ok(false) };
+        let holder = Some(gateway.name.clone());
+        let is_successor = why == GrantReason::Free && row.uplink.why == HOLDER_LEFT;
+        let shown = if is_successor { HOLDER_LEFT } else { why.as_str() };
+        let passed = self.cell.directory.pass_uplink(site, claim.epoch, holder, shown).await?;
+        if passed {
+            tracing::info!(%gateway, epoch = claim.epoch + 1, why = shown, "gateway is now the proxy that connects its site to the cluster");
+            // Nobody holds it only where the operator wanted that, or the holder has stopped.
+            if why != GrantReason::Free {
+                self.cell.uplinks.changed(site, is_pinned, time.now);
+            }
+        }
+        Ok(passed)
+    }
+
+    /// Does the holder still answer? It has some round trips more where they are long.
+    async fn ask_holder(&self, holder: &GatewayId, epoch: u64) -> Option<HolderAnswer> {
+        let answered = self.cell.uplinks.asked(holder);
+        let answer = match self.cell.sessions.ask_holder(holder, HolderAsked { epoch }) {
+            Some(round_trip_us) => {
+                let patience = HOLDER_ANSWER_TIMEOUT + 2 * Duration::from_micros(round_trip_us.into());
+                timeout(patience, answered).await.ok().and_then(Result::ok)
+            }
+            None => None,
+        };
+        self.cell.uplinks.answered(holder, None);
+        answer.filter(|answer| answer.epoch == epoch)
+    }
+
+    /// A gateway stops, and says so if it holds the uplink: the next one need not ask for it.
+    pub(crate) fn handle_release(&self, gateway: &GatewayId, release: Release) {
+        let (this, gateway) = (self.clone(), gateway.clone());
+        self.cell.sessions.leaves_lan(&gateway);
+        self.cell.node.tasks.spawn(async move {
+            // The answer to the first one is that to all that come meanwhile.
+            let Some(_releasing) = this.cell.uplinks.release(&gateway) else { return };
+            let freed = this.free(&gateway, Some(release.epoch), HOLDER_LEFT).await;
+            match freed.and_then(|()| this.uplink(&gateway.site)) {
+                Ok((uplink, _)) => this.cell.sessions.tell_uplink(&gateway, uplink),
+                Err(refusal) => {
+                    tracing::info!(%gateway, %refusal, "failed to end a gateway's role as its site's proxy to the cluster");
+                }
+            }
+        });
+    }
+
+    /// A gateway is gone for good: nobody waits for it as a holder.
+    pub(crate) async fn free_uplink(&self, gateway: &GatewayId) -> Result<(), Refusal> {
+        self.free(gateway, None, "holder-removed").await
+    }
+
+    /// Frees the uplink if this gateway holds it, and, if `epoch` is given, only in that epoch.
+    async fn free(&self, gateway: &GatewayId, epoch: Option<u64>, why: &str) -> Result<(), Refusal> {
+        let Some(row) = self.cell.directory.site(&gateway.site)? else { return Ok(()) };
+        let is_held = row.uplink.holder.as_ref() == Some(&gateway.name);
+        let epoch = epoch.unwrap_or(row.uplink.epoch);
+        if is_held && self.cell.directory.pass_uplink(&gateway.site, epoch, None, why).await? {
+            self.broadcast_uplink(&gateway.site);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,196 @@
+//! Deletions that take their time: of a site with all that hangs on it, and of the twins of a gateway that was removed.
+//!
+//! What is to go is marked in a committed row. One task deletes it, under one lead, and takes the mark away last.
+//!
+//! **Invariant:** what is marked is on its way out until the mark is gone, whichever node is killed in between: every step finds what is
+//! left, does it, and may be done twice, and each new leader goes on with what it finds marked. What is read under a lead is deleted under
+//! that lead or not at all: another leader may have finished the deletion, and what was deleted may have been made again.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
+use twin_consensus::refusals::owner_changed;
+use twin_consensus::{LeaderEpoch, LeaderHandle};
+use twin_core::ids::{GatewayId, SiteId};
+use twin_core::refusal::Refusal;
+
+use super::sites::Sites;
+use crate::registry::directory::ClosedGateGuard;
+
+/// The subject of a pending removal.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum RemovalTarget {
+    /// A site, and all that hangs on it.
+    Site(SiteId),
+    /// The twins that a removed gateway was the last to serve.
+    TwinsOf(GatewayId),
+}
+
+/// The deletions that this node carries out.
+#[derive(Debug, Default)]
+pub(crate) struct RunningDeletions {
+    under_way: Mutex<HashMap<RemovalTarget, RemovalTask>>,
+    /// Gateways' twins are deleted for one gateway at a time: each deletion reads all twins of a site.
+    pub(crate) gateway_turn: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug)]
+struct RemovalTask {
+    /// The lead under which the task deletes.
+    epoch: LeaderEpoch,
+    is_done: watch::Receiver<bool>,
+}
+
+/// Takes the task of this lead out of the table, and none of a later one.
+fn forget(under_way: &mut HashMap<RemovalTarget, RemovalTask>, marked: &RemovalTarget, epoch: LeaderEpoch) {
+    if under_way.get(marked).is_some_and(|task| task.epoch == epoch) {
+        under_way.remove(marked);
+    }
+}
+
+/// A deletion, which goes on also where no caller waits for it.
+#[derive(Clone, Debug)]
+pub struct DeletionHandle {
+    /// `None`: it was done at once.
+    is_done: Option<watch::Receiver<bool>>,
+}
+
+impl DeletionHandle {
+    /// Creates a removal that is done already.
+    pub(crate) fn of_nothing() -> Self {
+        Self { is_done: None }
+    }
+
+    /// Waits until the removal is complete.
+    ///
+    /// # Errors
+    /// This node no longer leads, or stops: the next leader goes on with the deletion.
+    pub async fn done(self) -> Result<(), Refusal> {
+        let Some(mut is_done) = self.is_done else { return Ok(()) };
+        is_done.wait_for(|done| *done).await.map(drop).map_err(|_| owner_changed())
+    }
+}
+
+impl Sites {
+    /// The task that deletes what is marked; started if there is none.
+    pub(crate) fn delete_marked(&self, lead: &LeaderHandle, marked: RemovalTarget) -> DeletionHandle {
+        let mut under_way = self.cell.removals.under_way.lock();
+        // One of an earlier lead ends by itself.
+        if let Some(task) = under_way.get(&marked).filter(|task| task.epoch >= lead.epoch) {
+            return DeletionHandle { is_done: Some(task.is_done.clone()) };
+        }
+        let (done, is_done) = watch::channel(false);
+        under_way.insert(marked.clone(), RemovalTask { epoch: lead.epoch, is_done: is_done.clone() });
+        drop(under_way);
+        let (this, lead) = (self.clone(), lead.clone());
+        self.cell.node.tasks.spawn(async move {
+            tokio::select! {
+                () = this.cell.stop.cancelled() => {}
+                () = this.cell.directory.is_over(&lead) => {}
+                () = this.delete_all(&lead, &marked) => {
+                    tracing::info!(?marked, "finished deleting a site or a gateway's twins");
+                    done.send_replace(true);
+                    return;
+                }
+            }
+            // What is left stays marked.
+            forget(&mut this.cell.removals.under_way.lock(), &marked, lead.epoch);
+        });
+        DeletionHandle { is_done: Some(is_done) }
+    }
+
+    /// Resolves when nothing is left and the task is no longer in the table.
+    async fn delete_all(&self, lead: &LeaderHandle, marked: &RemovalTarget) {
+        let mut refused_before = false;
+        loop {
+            let deleted = match marked {
+                RemovalTarget::Site(site) => self.delete_site(lead, site).await,
+                RemovalTarget::TwinsOf(gateway) => self.delete_twins_of(lead, gateway).await,
+            };
+            let refusal = {
+                let mut under_way = self.cell.removals.under_way.lock();
+                // Under the lock: another request may have made it again, and marked it, and found this task still in the table.
+                match deleted.and_then(|()| self.is_marked(marked)) {
+                    Ok(false) => return forget(&mut under_way, marked, lead.epoch),
+                    Ok(true) => owner_changed(),
+                    Err(refusal) => refusal,
+                }
+            };
+            if !std::mem::replace(&mut refused_before, true) {
+                tracing::warn!(?marked, %refusal, "deletion of a site or of a gateway's twins cannot make progress; retrying");
+            }
+            self.cell.pause(refusal.retry_after().unwrap_or(Duration::from_millis(RETRY_UNAVAILABLE_MS))).await;
+        }
+    }
+
+    fn is_marked(&self, marked: &RemovalTarget) -> Result<bool, Refusal> {
+        match marked {
+            RemovalTarget::Site(site) => Ok(self.cell.directory.placed(site)?.is_some_and(|row| row.deleting)),
+            RemovalTarget::TwinsOf(gateway) => self.cell.gateways.loses_twins(gateway),
+        }
+    }
+
+    /// Resumes the deletions of the previous leader each time that this node begins to lead.
+    pub(crate) async fn resume_deletions_when_leading(self) {
+        let mut leads = self.cell.directory.readiness();
+        loop {
+            if *leads.borrow_and_update() {
+                self.resume_removals().await;
+            }
+            // Each change wakes this task, also where a lead that ended was followed by another one at once.
+            tokio::select! {
+                () = self.cell.stop.cancelled() => return,
+                changed = leads.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    /// Goes on with all that is marked.
+    async fn resume_removals(&self) {
+        while let Ok(lead) = self.cell.directory.lead() {
+            match self.all_marked().await {
+                Ok(all) => {
+                    for marked in all {
+                        tracing::info!(?marked, "resuming the interrupted deletion of a site or of a gateway's twins");
+                        self.delete_marked(&lead, marked);
+                    }
+                    return;
+                }
+                Err(refusal) => {
+                    tracing::warn!(%refusal, "failed to read the pending deletions of sites and gateways; retrying");
+                }
+            }
+            if !self.cell.pause(Duration::from_millis(RETRY_UNAVAILABLE_MS)).await {
+                return;
+            }
+        }
+    }
+
+    async fn all_marked(&self) -> Result<Vec<RemovalTarget>, Refusal> {
+        let this = self.clone();
+        let read = move || {
+            let sites = this.cell.directory.sites_being_deleted()?.into_iter().map(RemovalTarget::Site);
+            let gateways = this.cell.gateways.all_that_lose_twins()?;
+            Ok(sites.chain(gateways.into_iter().map(RemovalTarget::TwinsOf)).collect())
+        };
+        tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+
+    /// Settles a mark of which it is unknown whether it was committed. Keeps the site's gate closed, if one is given, until that is known,
+    /// and then goes on with what is marked. The caller does not wait for it: that may take until this node leads again.
+    pub(crate) fn settle_mark(&self, closed: Option<ClosedGateGuard>) {
+        let this = self.clone();
+        self.cell.node.tasks.spawn(async move {
+            while this.cell.directory.confirm().await.is_err() {
+                if !this.cell.pause(Duration::from_millis(RETRY_UNAVAILABLE_MS)).await {
+                    return;
+                }
+            }
+            drop(closed);
+            this.resume_removals().await;
+        });
+    }
+}

@@ -1,0 +1,137 @@
+//! The last step in deleting a site of a further cell, which has a row in that cell and one in the registry.
+//!
+//! The cell deletes all that hangs on the site, as the first one does. Then it releases the site: the first cell takes over what outlives twins, and
+//! the registry deletes its row. The cell's own row, marked as being deleted, goes last, so each new leader of the cell finishes the deletion.
+//!
+//! **Invariant:** ids of a deleted site belong to the first cell, which has their floors and credentials before the registry's row goes. So versions do
+//! not go back, and a device that was locked out stays out.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use twin_consensus::LeaderHandle;
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
+use twin_storage::families::home_slot::HomeSlot;
+use twin_storage::families::{Family, cluster as cluster_family};
+
+use super::sites::Sites;
+use crate::FIRST_CELL;
+use crate::cell::store::HomeSlotRow;
+use crate::node::MemberRequest;
+use crate::registry::directory::certificates::{CredentialRows, DeviceCertificateRow};
+use crate::rows::encode;
+
+/// A message of a further cell that releases a site.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct SiteRelease {
+    site: SiteId,
+    cell: CellId,
+    /// Epoch of the site, which tells it from a later one of its id.
+    epoch: u64,
+    legacy: SiteLeftovers,
+}
+
+/// State that outlives the twins of a site.
+#[derive(Clone, Serialize, Deserialize)]
+enum SiteLeftovers {
+    /// Credentials of some of the site's devices.
+    Credentials(CredentialRows),
+    /// The cell's home slots, by number. Sent last: the site is gone with them.
+    Slots(Vec<(u16, HomeSlotRow)>),
+}
+
+impl Sites {
+    /// Deletes both rows of a further cell's site on which nothing hangs any more. Done twice it changes nothing.
+    pub(crate) async fn release_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
+        let directory = &self.cell.directory;
+        let Some(row) = directory.placed(site)? else { return Ok(()) };
+        let release = |legacy| SiteRelease { site: site.clone(), cell: self.cell.id, epoch: row.epoch, legacy };
+        directory.aws_clients().revoke_aws_certificates(lead, site).await?;
+        let (mut after, mut devices) = (None, Vec::new());
+        loop {
+            let (credentials, next) = self.credentials_without_twins(site, after).await?;
+            if !credentials.is_empty() {
+                devices.push(credentials.iter().map(|(device, _)| device.clone()).collect::<Vec<_>>());
+                self.send_release(release(SiteLeftovers::Credentials(credentials))).await?;
+            }
+            if next.is_none() {
+                break;
+            }
+            after = next;
+        }
+        let slots = self.cell.store.home_slots().into_iter().map(|(slot, row)| (slot.get(), row)).collect();
+        self.send_release(release(SiteLeftovers::Slots(slots))).await?;
+        for devices in devices {
+            self.forget_credentials(lead, &devices).await?;
+        }
+        directory.erase_released_site(lead, site).await
+    }
+
+    /// A page of the credentials of devices whose ids the site has claimed and that have no twin, and the key behind which the next page begins.
+    pub(crate) async fn credentials_without_twins(
+        &self,
+        site: &SiteId,
+        after: Option<Bytes>,
+    ) -> Result<(CredentialRows, Option<Bytes>), Refusal> {
+        let (directory, site) = (self.cell.directory.clone(), site.clone());
+        let read = move || directory.credentials_without_twins(&site, after.as_deref());
+        tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+
+    /// Deletes credentials that another cell has taken over.
+    pub(crate) async fn forget_credentials(&self, lead: &LeaderHandle, devices: &[TwinId]) -> Result<(), Refusal> {
+        let mut rows = Vec::new();
+        for device in devices {
+            if self.cell.directory.home(device)?.is_none() {
+                rows.push(RowChange::delete(Family::Cluster, cluster_family::device_certificate(device)));
+            }
+        }
+        if !rows.is_empty() {
+            lead.commit_rows(rows).await?;
+        }
+        self.cell.store.passivate(lead, devices).await
+    }
+
+    async fn send_release(&self, release: SiteRelease) -> Result<(), Refusal> {
+        match self.cell.node().cell(FIRST_CELL).filter(|first| first.role().is_active()) {
+            Some(first) => first.sites().take_release(release).await,
+            None => self.cell.node().ask_leader(FIRST_CELL, &MemberRequest::Release(release)).await,
+        }
+    }
+
+    /// Takes over what a further cell releases, as the leader of the first cell. A message that comes after the site has gone changes nothing.
+    pub(crate) async fn take_release(
+        &self,
+        SiteRelease { site, cell, epoch, legacy }: SiteRelease,
+    ) -> Result<(), Refusal> {
+        let registry = &self.cell.directory;
+        let _one_at_a_time = self.cell.moving_sites.lock(&site).await;
+        let lead = registry.lead()?;
+        lead.confirmed().await?;
+        registry.check_not_recovering(cell)?;
+        if !registry.placed(&site)?.is_some_and(|row| row.cell == cell && row.epoch <= epoch) {
+            return Ok(());
+        }
+        match legacy {
+            SiteLeftovers::Credentials(credentials) => {
+                let put = |(device, row): &(TwinId, DeviceCertificateRow)| {
+                    RowChange::put(Family::Cluster, cluster_family::device_certificate(device), encode(row))
+                };
+                lead.commit_rows(credentials.iter().map(put).collect()).await?;
+                let devices: Vec<TwinId> = credentials.into_iter().map(|(device, _)| device).collect();
+                self.cell.store.passivate(&lead, &devices).await
+            }
+            SiteLeftovers::Slots(slots) => {
+                let slots = slots.into_iter().filter_map(|(slot, row)| Some((HomeSlot::new(slot)?, row)));
+                let slots: Vec<(HomeSlot, HomeSlotRow)> = slots.collect();
+                if !slots.is_empty() {
+                    self.cell.store.raise_slots(&lead, &slots).await?;
+                }
+                registry.erase_site(&lead, &site).await
+            }
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Deleting a site, and all that hangs on it.
+//!
+//! An empty site goes in one entry, under its closed [gate](crate::registry::directory::SiteGates). A site with twins or gateways goes in steps: its row
+//! is marked as being deleted, which no command takes back and which keeps everything new out; then its gateways lose their credentials and
+//! sessions, then its twins are deleted, each by its grain as if it were the only one, so that its home slot's floor rises with it, then
+//! all other rows that it owns; and the row goes last. A site of a further cell always goes in steps, as it is [released](super::site_release) first.
+//! So does every site once features write rows for sites.
+//!
+//! See [`super::deletions`] for who does that.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+use twin_consensus::LeaderHandle;
+use twin_consensus::limits::{ENTRY_ROWS_MAX, RETRY_UNAVAILABLE_MS};
+use twin_consensus::refusals::owner_changed;
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::grain::{AnswerReceiver, ReplyHandle};
+use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_storage::families::{Family, RowOwner, RowType, site_twin};
+use twin_storage::{ClusterFeature, RowChange};
+use twin_transports::server::SubmittedMessage;
+
+use super::deletions::{DeletionHandle, RemovalTarget};
+use super::sites::Sites;
+use crate::FIRST_CELL;
+use crate::limits::{REMOVAL_TWINS_AT_ONCE_MAX, SITE_HANGING_SHOWN_MAX};
+use crate::refusals::unreadable;
+use crate::registry::directory::SiteChange;
+
+impl Sites {
+    /// Begins to delete a site. Without `cascade` a site on which something hangs is refused; with it, all of that goes as well.
+    /// Asked again while it is being deleted, it joins in.
+    pub async fn remove_site(&self, site: &SiteId, cascade: bool) -> Result<DeletionHandle, Refusal> {
+        if *site == SiteId::default_site() {
+            return Err(Refusal::SiteNeeded { site: site.clone() });
+        }
+        // A task: a caller that goes away must not open the gate while the outcome of an entry is unknown.
+        let (this, site) = (self.clone(), site.clone());
+        let begun = self.cell.node.tasks.spawn(async move { this.begin_removal(&site, cascade).await });
+        begun.await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+
+    async fn begin_removal(&self, site: &SiteId, cascade: bool) -> Result<DeletionHandle, Refusal> {
+        let directory = &self.cell.directory;
+        let lead = directory.lead()?;
+        lead.confirmed().await?;
+        let is_further = self.cell.id != FIRST_CELL;
+        if is_further
+            && directory.site(site)?.is_none()
+            && self.cell.registry().cell_of_site(site)? == Some(self.cell.id)
+        {
+            // The request that placed the site here ended before the cell made it.
+            directory.put_site(site, SiteChange::default(), None).await?;
+        }
+        let known = || directory.site(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() });
+        if !known()?.deleting {
+            let closed = self.cell.gates.close(site).await;
+            let begun = async {
+                // Another one may have been quicker.
+                if known()?.deleting {
+                    return Ok(true);
+                }
+                if cascade {
+                    return directory.mark_deleting(&lead, site).await.map(|()| true);
+                }
+                lead.confirmed().await?;
+                if let Some(hanging) = self.describe_contents(site).await? {
+                    return Err(Refusal::SiteNotEmpty { site: site.clone(), hanging });
+                }
+                if is_further || self.features_write_site_rows() {
+                    return directory.mark_deleting(&lead, site).await.map(|()| true);
+                }
+                // Refuse a moving site before anything of it is erased.
+                directory.sealed.check(site)?;
+                directory.check_stays(site)?;
+                // Of those that were removed.
+                for (name, _) in self.cell.gateways.rows_of_site(site)? {
+                    self.cell.gateways.erase(&lead, &GatewayId { site: site.clone(), name }).await?;
+                }
+                self.erase_site_rows(&lead, site).await?;
+                self.forget_in_memory(site);
+                directory.erase_site(&lead, site).await.map(|()| false)
+            };
+            let begun = begun.await;
+            if matches!(begun, Err(Refusal::Unavailable { .. })) {
+                // Whether the entry was committed is unknown until the next term's barrier: until then nobody may go in.
+                self.settle_mark(Some(closed));
+            }
+            if !begun? {
+                return Ok(DeletionHandle::of_nothing());
+            }
+        }
+        Ok(self.delete_marked(&lead, RemovalTarget::Site(site.clone())))
+    }
+
+    /// Whether a feature in use may write rows of a site without twins. Only the deletion mark stops such writes, not the gate.
+    fn features_write_site_rows(&self) -> bool {
+        let is_in_use = |row_type: &RowType| {
+            row_type.feature.is_some_and(ClusterFeature::is_named) && self.cell.directory.may_write(row_type)
+        };
+        self.cell.store.hook().is_some_and(|hook| hook.is_active()) || site_owned_types().any(is_in_use)
+    }
+
+    /// Deletes what is left of a site that is marked, and the site.
+    pub(crate) async fn delete_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
+        // What was under way in a term before is applied, or never will be.
+        lead.confirmed().await?;
+        if !self.cell.directory.placed(site)?.is_some_and(|row| row.deleting) {
+            // The leader before this one was done with it.
+            return Ok(());
+        }
+        for (name, _) in self.cell.gateways.rows_of_site(site)? {
+            let gateway = GatewayId { site: site.clone(), name };
+            self.cell.gateways.erase(lead, &gateway).await?;
+            self.end_session(&gateway);
+        }
+        loop {
+            let twins = self.twins_of(site, REMOVAL_TWINS_AT_ONCE_MAX).await?;
+            if twins.is_empty() {
+                break;
+            }
+            let count = twins.len();
+            if self.delete_twins(lead, twins, &Precondition::None).await? == 0 {
+                // All of them deleted by others is possible, but not again and again.
+                return Err(Refusal::Unavailable {
+                    message: format!(
+                        "the site's deletion was interrupted, because another request deleted {count} of its twins at the same time"
+                    ),
+                    retry_after_ms: RETRY_UNAVAILABLE_MS,
+                });
+            }
+        }
+        self.cell.feature_context().settle_features(site).await;
+        lead.confirmed().await?;
+        self.erase_site_rows(lead, site).await?;
+        self.cell.store.hook().inspect(|hook| hook.site_erased(site));
+        self.forget_in_memory(site);
+        if self.cell.id != FIRST_CELL {
+            return self.release_site(lead, site).await;
+        }
+        self.cell.directory.erase_site(lead, site).await
+    }
+
+    /// Keeps the leader's in-memory state of a site from passing to a later site with its id.
+    fn forget_in_memory(&self, site: &SiteId) {
+        self.cell.uplinks.forget(site);
+        self.cell.nearness.forget(site);
+        self.cell.observers.site_departed(site, true);
+    }
+
+    /// Deletes the rows of all types that a site owns. Idempotent.
+    async fn erase_site_rows(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
+        for row_type in site_owned_types() {
+            // A scan from the start would walk over all that was deleted since the last checkpoint.
+            let mut after = None;
+            loop {
+                let page = self.cell.directory.read_site_rows(row_type, site, after, ENTRY_ROWS_MAX).await?;
+                if !page.rows.is_empty() {
+                    let rows = page.rows.into_iter().map(|(key, _)| RowChange::delete(row_type.family, key));
+                    self.commit_with_retry(lead, rows.collect()).await?;
+                }
+                after = page.next;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the site's first `limit` twins by id.
+    async fn twins_of(&self, site: &SiteId, limit: usize) -> Result<Vec<TwinId>, Refusal> {
+        let (cell, prefix) = (self.cell.store.clone(), site_twin::prefix(site));
+        let listed = tokio::task::spawn_blocking(move || {
+            let scan = cell.reader().scan(Family::SiteTwin, &prefix, None, limit);
+            let scan = scan.map_err(|error| unreadable("a site's twins", error))?;
+            let twin = |key: &[u8]| site_twin::decode(key).map_err(|error| unreadable("a site's twin", error));
+            scan.rows.iter().map(|(key, _)| Ok(twin(key)?.1)).collect()
+        });
+        listed.await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+
+    /// Deletes those twins of which the condition is true, all at once, and waits: no more than these are under way, so that other traffic
+    /// keeps its latency. Says how many.
+    pub(crate) async fn delete_twins(
+        &self,
+        lead: &LeaderHandle,
+        twins: Vec<TwinId>,
+        precondition: &Precondition,
+    ) -> Result<usize, Refusal> {
+        let (sender, mut answers) = mpsc::unbounded_channel();
+        let sender: Arc<dyn AnswerReceiver> = Arc::new(AnswerSender(sender));
+        let mut deleted = 0;
+        let batch = twins.into_iter().zip(0..).map(|(twin, index)| SubmittedMessage {
+            twin,
+            command: TwinCommand::Delete { precondition: precondition.clone() },
+            bytes: 0,
+            reply: ReplyHandle::shared(Arc::clone(&sender), index),
+        });
+        self.cell.store.submit_all_under(lead, batch.collect());
+        drop(sender);
+        let mut refused = None;
+        while let Some(answer) = answers.recv().await {
+            match answer {
+                Ok(_) => deleted += 1,
+                // Another request deleted it, or it is not to be deleted.
+                Err(Refusal::NotFound { .. } | Refusal::PreconditionFailed { .. }) => {}
+                Err(refusal) => refused = Some(refusal),
+            }
+        }
+        refused.map_or(Ok(deleted), Err)
+    }
+
+    /// Describes the gateways and twins that a site still has; `None` if it is empty.
+    async fn describe_contents(&self, site: &SiteId) -> Result<Option<String>, Refusal> {
+        let gateways = self.cell.gateways.of_site(site)?.len();
+        let twins = self.twins_of(site, SITE_HANGING_SHOWN_MAX).await?.len();
+        let or_more = if twins == SITE_HANGING_SHOWN_MAX { " or more" } else { "" };
+        let hanging = [
+            (twins > 0).then(|| format!("twins ({twins}{or_more})")),
+            (gateways > 0).then(|| format!("gateways ({gateways})")),
+        ];
+        let hanging: Vec<String> = hanging.into_iter().flatten().collect();
+        Ok((!hanging.is_empty()).then(|| hanging.join(" and ")))
+    }
+}
+
+fn site_owned_types() -> impl Iterator<Item = &'static RowType> {
+    RowType::ALL.iter().filter(|row_type| matches!(row_type.owner, RowOwner::Site(_)))
+}
+
+struct AnswerSender(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);
+
+impl AnswerReceiver for AnswerSender {
+    fn answer(&self, _: u32, answer: Result<CommandAnswer, Refusal>) {
+        // The asker waits for all of them.
+        let _ = self.0.send(answer);
+    }
+}

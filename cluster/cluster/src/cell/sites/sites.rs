@@ -1,0 +1,383 @@
+//! Sites and their gateways, as operators see and change them.
+
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::{GatewayId, GatewayName, SiteId};
+use twin_core::numbers::{CellId, WallTime};
+use twin_core::refusal::Refusal;
+use twin_core::used_keys::KeyedChange;
+use twin_transports::link::LinkRoute;
+
+use crate::cell::CellHandle;
+use crate::cell::gateways::{CredentialKind, GatewayRow, GatewayStatus};
+use crate::cell::session_backend::UplinkView;
+use crate::limits::PAGE_GATEWAYS_MAX;
+use crate::node::routing::NodeRole;
+use crate::registry::directory::moves::MoveStep;
+use crate::registry::directory::{ConflictPolicy, EnrolmentPolicy, SiteChange, SiteChangeOutcome, SiteRow};
+
+/// A site, as operators see it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SiteView {
+    /// The site's id.
+    pub id: SiteId,
+    /// Title for people; empty: they call it by its id.
+    pub title: String,
+    /// The rule for which devices may have a twin in the site.
+    pub enrolment: EnrolmentPolicy,
+    /// The cell that stores the site's twins.
+    pub cell: CellId,
+    /// The site's placement, if there are several cells.
+    pub place: Option<PlacementView>,
+    /// Rises with each move of the site.
+    pub epoch: u64,
+    /// Higher than that of every deleted site that had this id.
+    pub incarnation: u64,
+    /// The policy for two gateways with the same credentials.
+    pub conflict: ConflictPolicy,
+    /// Offline gateways and devices, and faults of boxes, open alarms without any rule.
+    pub has_system_alarms: bool,
+    /// The site is being deleted, with all that belongs to it.
+    pub deleting: bool,
+    /// The way in which the site's gateways reach the nodes.
+    pub uplink: UplinkView,
+    /// The site's gateways, ordered by name.
+    pub gateways: Vec<GatewayView>,
+}
+
+/// A site's placement: its cell, the node that serves it, and any move under way.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PlacementView {
+    /// Name of the site's cell.
+    pub cell: String,
+    /// The node that leads that cell, if one does.
+    pub node: Option<String>,
+    /// Time at which the site came to the cell; `None`: it was made there.
+    pub since: Option<WallTime>,
+    /// Name of the cell to which it is on its way, or that it is leaving no more.
+    pub moving: Option<String>,
+    /// The reason why the site is in its cell, or why its latest move was cancelled.
+    pub reason: Option<String>,
+    /// Authority that placed the site in the cell.
+    pub by: crate::PlacedBy,
+}
+
+/// A page of sites, ordered by id.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SitePage {
+    /// The sites: fewer than asked for where they have many gateways.
+    pub sites: Vec<SiteView>,
+    /// The next page begins behind this site; `None`: this was the last.
+    pub next: Option<SiteId>,
+}
+
+/// A gateway, as operators see it.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts about a gateway")]
+pub struct GatewayView {
+    /// The gateway's name.
+    pub name: GatewayName,
+    /// Title for people; empty: they call it by its name.
+    pub title: String,
+    /// Time at which the gateway's credentials were made.
+    pub created_at: WallTime,
+    /// Whether the gateway has a session now.
+    pub connected: bool,
+    /// The gateway has had a session at some time.
+    pub has_connected: bool,
+    /// Address that the gateway connects from.
+    pub peer: Option<String>,
+    /// The route of the gateway's session.
+    pub way: Option<LinkRoute>,
+    /// The node knows where others of its LAN reach it.
+    pub is_on_lan: bool,
+    /// The software that the gateway runs.
+    pub agent: Option<String>,
+    /// Time at which the gateway's session was opened.
+    pub connected_at: Option<WallTime>,
+    /// Time until which the gateway's previous key works, if it does.
+    pub old_key_until: Option<WallTime>,
+    /// Time at which the gateway was last heard, in this run of the node.
+    pub last_seen: Option<WallTime>,
+    /// The gateway's last heartbeat.
+    pub status: Option<GatewayStatus>,
+    /// The gateway stays away, as it has reported to a later life of this cluster.
+    pub left_as_stale: bool,
+    /// The address of the cell's leader, if the gateway reaches other nodes and keeps failing to reach that one.
+    pub unreachable_address: Option<String>,
+    /// SHA-256 of its certificate's public key, in hexadecimal; `None`: it proves itself by a secret.
+    pub certificate_sha256: Option<String>,
+    /// When the certificate ends that it showed for its session, if it did and that has an end.
+    pub certificate_ends_at: Option<WallTime>,
+}
+
+/// New credentials. A secret is shown once and stored nowhere.
+#[derive(Clone, PartialEq, Eq)]
+pub struct NewGateway {
+    /// The site.
+    pub site: SiteId,
+    /// The name.
+    pub name: GatewayName,
+    /// The product key.
+    pub product_key: String,
+    /// Seed of the gateway's Ed25519 key pair; `None`: it has a certificate.
+    pub secret: Option<[u8; 32]>,
+}
+
+/// The sites of one cell. Cheap to clone.
+#[derive(Clone)]
+pub struct Sites {
+    pub(crate) cell: CellHandle,
+}
+
+impl CellHandle {
+    /// The cell's sites.
+    pub fn sites(&self) -> Sites {
+        Sites { cell: self.clone() }
+    }
+}
+
+impl Sites {
+    /// Creates a site or changes it; says whether it is new.
+    pub async fn put_site(&self, site: &SiteId, change: impl Into<SiteChange>) -> Result<bool, Refusal> {
+        Ok(self.put_site_once(site, change, None).await?.created)
+    }
+
+    /// Creates or changes a site, with an optional idempotency key.
+    pub async fn put_site_once(
+        &self,
+        site: &SiteId,
+        change: impl Into<SiteChange>,
+        once: Option<KeyedChange>,
+    ) -> Result<SiteChangeOutcome, Refusal> {
+        let change: SiteChange = change.into();
+        if let Some(Some(name)) = &change.pinned {
+            let gateway = GatewayId { site: site.clone(), name: name.clone() };
+            let not_found = || Refusal::GatewayNotFound { site: site.clone(), name: name.clone() };
+            let find = || self.cell.gateways.get(&gateway)?.ok_or_else(not_found);
+            self.cell.directory.proven(find).await?;
+        }
+        let tells = change.one_uplink.is_some() || change.pinned.is_some();
+        let pinned_before = self.cell.directory.site(site)?.and_then(|row| row.uplink.pinned);
+        let is_new_pin = change.pinned.as_ref().is_some_and(|pinned| pinned.is_some() && *pinned != pinned_before);
+        let made = self.cell.directory.put_site(site, change, once).await?;
+        if is_new_pin && !made.replayed {
+            self.cell.uplinks.pinned(site);
+        }
+        if tells {
+            self.cell.gateway_backend().broadcast_uplink(site);
+        }
+        Ok(made)
+    }
+
+    /// A site.
+    pub async fn site(&self, site: &SiteId) -> Result<SiteView, Refusal> {
+        self.cell.directory.confirm_committed().await?;
+        self.cell.store.confirm_committed().await?;
+        self.site_of_copy(site)
+    }
+
+    /// Returns at most `limit` sites behind `after`.
+    pub async fn sites(&self, after: Option<SiteId>, limit: usize) -> Result<SitePage, Refusal> {
+        self.cell.directory.confirm_committed().await?;
+        self.cell.store.confirm_committed().await?;
+        self.sites_of_copy(after, limit).await
+    }
+
+    /// A site, as it is applied here.
+    pub fn site_of_copy(&self, site: &SiteId) -> Result<SiteView, Refusal> {
+        let row = self.cell.directory.site(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })?;
+        self.site_view(site, &row)
+    }
+
+    /// Returns a page of this cell's sites, as applied here. Each page may be newer than the one before, and none is older.
+    pub async fn sites_of_copy(&self, after: Option<SiteId>, limit: usize) -> Result<SitePage, Refusal> {
+        let this = self.clone();
+        let read = move || this.site_page(after.as_ref(), limit);
+        tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+
+    fn site_page(&self, after: Option<&SiteId>, limit: usize) -> Result<SitePage, Refusal> {
+        let page = self.cell.directory.site_page(after, limit.max(1))?;
+        let (mut sites, mut gateways) = (Vec::new(), 0);
+        let mut looked_at = 0;
+        for (site, row) in &page.rows {
+            looked_at += 1;
+            // The registry also has rows that only say in which other cell a site is.
+            if row.cell != self.cell.id
+                || self.cell.registry().has_further_cells() && self.cell.directory.site(site).is_err()
+            {
+                continue;
+            }
+            let site = self.site_view(site, row)?;
+            gateways += site.gateways.len();
+            sites.push(site);
+            if gateways >= PAGE_GATEWAYS_MAX {
+                break;
+            }
+        }
+        let is_last = !page.more && looked_at == page.rows.len();
+        let next = page.rows.get(looked_at.saturating_sub(1)).filter(|_| !is_last).map(|(site, _)| site.clone());
+        Ok(SitePage { sites, next })
+    }
+
+    fn site_view(&self, site: &SiteId, row: &SiteRow) -> Result<SiteView, Refusal> {
+        let gateways = self.cell.gateways.of_site(site)?.into_iter();
+        let gateways: Vec<GatewayView> = gateways.map(|(name, row)| self.gateway_view(site, name, &row)).collect();
+        Ok(SiteView {
+            id: site.clone(),
+            title: row.title.clone(),
+            enrolment: row.enrolment,
+            cell: row.cell,
+            place: self.place(site)?,
+            epoch: row.epoch,
+            incarnation: row.incarnation,
+            conflict: row.conflict,
+            has_system_alarms: row.has_system_alarms,
+            deleting: row.deleting,
+            uplink: UplinkView::new(row, &gateways, |pinned| self.cell.uplinks.is_reached_by_fewer(site, pinned)),
+            gateways,
+        })
+    }
+
+    /// The placement of a site of this cell.
+    fn place(&self, site: &SiteId) -> Result<Option<PlacementView>, Refusal> {
+        if !self.cell.registry().has_further_cells() {
+            return Ok(None);
+        }
+        let node = match self.cell.role() {
+            NodeRole::Active => Some(self.cell.node().this_node().name),
+            NodeRole::Standby { active } => active.map(|active| active.name),
+            NodeRole::TakingOver => None,
+        };
+        let place =
+            PlacementView { cell: self.cell.registry().name_of_cell(self.cell.id)?, node, ..PlacementView::default() };
+        let Some(row) = self.cell.directory.latest_move(site)? else { return Ok(Some(place)) };
+        let moving = match row.step {
+            MoveStep::Copying | MoveStep::Opening => Some(self.cell.registry().name_of_cell(row.to)?),
+            MoveStep::Cancelling => Some(self.cell.registry().name_of_cell(row.from)?),
+            MoveStep::Over => None,
+        };
+        let since = Some(row.since).filter(|since| *since != WallTime::default());
+        Ok(Some(PlacementView {
+            by: row.by,
+            since,
+            moving,
+            reason: Some(row.reason).filter(|reason| !reason.is_empty()),
+            ..place
+        }))
+    }
+
+    fn gateway_view(&self, site: &SiteId, name: GatewayName, row: &GatewayRow) -> GatewayView {
+        let gateway = GatewayId { site: site.clone(), name };
+        let unreachable_address = self.cell.auto_placement().unreachable_address(&gateway);
+        self.cell.sessions.look(&gateway, |session, heard| {
+            // A former leader may remember a gateway that was deleted meanwhile, and whose name this one has taken.
+            let heard = heard.filter(|heard| session.is_some() || heard.at >= row.created_at);
+            GatewayView {
+                name: gateway.name.clone(),
+                title: row.title.clone(),
+                created_at: row.created_at,
+                connected: session.is_some(),
+                has_connected: row.outbox.is_some(),
+                peer: session.map(|session| session.hello.peer.clone()),
+                way: session.map(|session| session.hello.way.clone()),
+                is_on_lan: session.is_some_and(|session| session.hello.lan.is_some()),
+                agent: session.map(|session| session.hello.agent.clone()),
+                connected_at: session.map(|session| session.opened_at),
+                old_key_until: row.ending_now(self.cell.node.clock.wall()).map(|ending| ending.until),
+                certificate_sha256: row.key().certificate_sha256(),
+                certificate_ends_at: session.and_then(|session| session.hello.ends_at),
+                last_seen: heard.map(|heard| heard.at),
+                status: heard.and_then(|heard| heard.status),
+                left_as_stale: heard.is_some_and(|heard| heard.left_as_stale),
+                unreachable_address: unreachable_address.filter(|_| session.is_none()),
+            }
+        })
+    }
+
+    /// Makes credentials for a gateway. The secret is in the answer and nowhere else.
+    ///
+    /// With an idempotency key that made credentials of this gateway before, nothing is made: [`Refusal::KeySpent`].
+    pub async fn add_gateway(
+        &self,
+        site: &SiteId,
+        name: &GatewayName,
+        once: Option<KeyedChange>,
+    ) -> Result<NewGateway, Refusal> {
+        self.add_gateway_with(site, name, CredentialKind::Secret, String::new(), once).await
+    }
+
+    /// Adds a gateway with a secret or a certificate, and a title for people, which may be empty.
+    pub async fn add_gateway_with(
+        &self,
+        site: &SiteId,
+        name: &GatewayName,
+        key: CredentialKind,
+        title: String,
+        once: Option<KeyedChange>,
+    ) -> Result<NewGateway, Refusal> {
+        // Closing the gate waits for this commit as for all others, also where its caller has gone.
+        let inside = self.cell.gates.enter(site)?;
+        self.open_site(site).await?;
+        let product_key = self.cell.node.registry.cluster()?.product_key;
+        let gateway = GatewayId { site: site.clone(), name: name.clone() };
+        let (now, random) = (self.cell.node.clock.wall(), &*self.cell.node.options.random);
+        let secret = self.cell.gateways.add(&gateway, product_key.clone(), (key, title), now, random, once).await?;
+        drop(inside);
+        Ok(NewGateway { site: site.clone(), name: name.clone(), product_key, secret })
+    }
+
+    /// Gives a gateway a title for people; empty: none.
+    ///
+    /// # Errors
+    /// [`Refusal::SiteNotFound`], [`Refusal::GatewayNotFound`].
+    pub async fn set_gateway_title(
+        &self,
+        site: &SiteId,
+        name: &GatewayName,
+        title: String,
+    ) -> Result<GatewayView, Refusal> {
+        let row = self.cell.gateways.set_title(&self.gateway_of(site, name).await?, title).await?;
+        Ok(self.gateway_view(site, name.clone(), &row))
+    }
+
+    /// Removes a gateway's credentials and ends its session.
+    pub async fn remove_gateway(&self, site: &SiteId, name: &GatewayName) -> Result<(), Refusal> {
+        let (this, gateway) = (self.clone(), self.gateway_of(site, name).await?);
+        self.run_to_completion(async move {
+            let removed = this.cell.gateways.remove(&gateway).await;
+            if matches!(removed, Ok(()) | Err(Refusal::GatewayNotFound { .. })) {
+                this.end_session(&gateway);
+            }
+            removed?;
+            this.cell.gateway_backend().free_uplink(&gateway).await
+        })
+        .await
+    }
+
+    /// Carries out all of a change, also where its caller goes away: what follows a commit is not left out.
+    pub(crate) async fn run_to_completion<T: Send + 'static>(
+        &self,
+        change: impl Future<Output = Result<T, Refusal>> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        self.cell.node.tasks.spawn(change).await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+
+    /// A site in which something new may begin.
+    pub(crate) async fn open_site(&self, site: &SiteId) -> Result<SiteRow, Refusal> {
+        self.cell.directory.proven(|| self.cell.directory.open_site(site)).await
+    }
+
+    /// The id that a gateway of this name has. Refused where there is no such site.
+    pub(crate) async fn gateway_of(&self, site: &SiteId, name: &GatewayName) -> Result<GatewayId, Refusal> {
+        let not_found = || Refusal::SiteNotFound { site: site.clone() };
+        self.cell.directory.proven(|| self.cell.directory.site(site)?.ok_or_else(not_found)).await?;
+        Ok(GatewayId { site: site.clone(), name: name.clone() })
+    }
+
+    /// Ends the session of a gateway whose credentials are gone.
+    pub(crate) fn end_session(&self, gateway: &GatewayId) {
+        self.cell.sessions.revoke(gateway);
+        self.cell.methods.link_lost(gateway);
+    }
+}

@@ -1,0 +1,49 @@
+//! Reads of this node's own copy, whichever node leads: possible without a majority, and as old as [`CellHandle::staleness`] says.
+
+use twin_consensus::refusals::owner_changed;
+use twin_core::command::{CommandAnswer, TwinCommand};
+use twin_core::ids::TwinId;
+use twin_core::later_writes::OpenChanges;
+use twin_core::numbers::Floor;
+use twin_core::refusal::Refusal;
+use twin_core::twin::StepContext;
+
+use super::handle::CellHandle;
+use super::listing;
+use super::listing::{TwinPage, TwinQuery};
+use crate::cell::grains::load;
+
+impl CellHandle {
+    /// Runs a read command on the rows applied here.
+    ///
+    /// # Errors
+    /// [`Refusal::Invalid`] for a command that changes anything; otherwise those of the command.
+    pub async fn read_copy(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
+        if !command.is_read() {
+            return Err(Refusal::Invalid {
+                message: "a write cannot be served from a node's local replica: send it without `consistency=stale`"
+                    .to_owned(),
+            });
+        }
+        let mut loaded = load(self.store.reader(), twin).await?;
+        let now = self.node.clock.wall();
+        let context = StepContext {
+            now,
+            floor: Floor::default(),
+            observed: false,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        };
+        loaded.step(command, context).answer
+    }
+
+    /// Twins by site and id, page by page, as they are applied here.
+    ///
+    /// # Errors
+    /// As [`CellHandle::list_twins`].
+    pub async fn list_copy(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
+        query.site.iter().try_for_each(|site| self.directory.check_readable(site))?;
+        let cell = self.store.clone();
+        tokio::task::spawn_blocking(move || listing::page(&cell, &query)).await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+}

@@ -1,0 +1,485 @@
+//! A cell: the group that stores the twins of some sites, and the grains on its leader.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until};
+use twin_consensus::refusals::{out_of, owner_changed};
+use twin_consensus::{CommitCallback, CommitPermit, LeaderEpoch, LeaderHandle, LeadershipHooks};
+use twin_core::command::HookRequestClass;
+use twin_core::command::TwinCommand;
+use twin_core::event::{EventNo, TwinEvent};
+use twin_core::grain::{OwningCell as _, ReplyHandle};
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::{Floor, OwnerClock};
+use twin_core::once::OwnerTime;
+use twin_core::refusal::Refusal;
+use twin_storage::families::home_slot::HomeSlot;
+use twin_storage::families::{Family, cell as cell_family, home_slot};
+use twin_storage::{GroupReader, RowChange, StorageBudgets};
+use twin_transports::credit::NodeLoad;
+use twin_transports::server::SubmittedMessage;
+
+use super::admission::{AdmissionControl, AdmissionPermit};
+use super::committed_read::or_committed;
+use super::histories::HistoryWriteCache;
+use super::kept_events::EventRetention;
+use super::leadership::CellLeadership;
+use super::slots::{HomeSlotRow, VersionFloors};
+use crate::cell::counters::ClusterCounters;
+use crate::cell::events::replay::{EventPredicate, EventReplay, EventReplayer};
+use crate::cell::events::{EventBroadcaster, EventId, EventSubscription, ReportSelection, StreamResetReason};
+use crate::cell::grains::{BatchContext, GrainTable, sampled_span};
+use crate::feature::{CellHook, HookContext};
+use crate::limits::{GRAIN_LOOK_INTERVAL, REPLAYS_READ_MAX, RETRY_BUSY_MS};
+use crate::refusals::unreadable;
+use crate::registry::directory::{CellRow, Directory};
+use crate::rows::{decode, encode};
+
+/// A cell on this node.
+pub(crate) struct Cell {
+    me: Weak<Self>,
+    pub(super) reader: GroupReader,
+    /// Number of the running epoch; 0: none. What is checked under the locks of the grains' table.
+    epoch: AtomicU64,
+    term: AtomicU64,
+    leadership: RwLock<Option<Arc<CellLeadership>>>,
+    /// Says which sites the cell serves.
+    pub(super) directory: OnceLock<Arc<Directory>>,
+    hook_context: OnceLock<HookContext>,
+    pub(super) grains: GrainTable<CellLeadership>,
+    pub(super) floors: VersionFloors,
+    pub(super) kept_events: Arc<EventRetention>,
+    replays: EventReplayer,
+    pub(super) observers: Arc<EventBroadcaster>,
+    admission: Arc<AdmissionControl>,
+    budgets: Arc<StorageBudgets>,
+    counters: Arc<ClusterCounters>,
+    pub(super) runtime: Handle,
+    ready: tokio::sync::watch::Sender<bool>,
+}
+
+impl Cell {
+    /// A cell without a leader yet. Observers who come back find so many bytes of events.
+    pub(crate) fn new(
+        reader: GroupReader,
+        runtime: &Handle,
+        grains: GrainTable<CellLeadership>,
+        (observers, kept_events_bytes_max): (Arc<EventBroadcaster>, u64),
+        admission: Arc<AdmissionControl>,
+        budgets: Arc<StorageBudgets>,
+        counters: Arc<ClusterCounters>,
+    ) -> Arc<Self> {
+        let replays = EventReplayer {
+            reader: reader.clone(),
+            observers: observers.clone(),
+            runtime: runtime.clone(),
+            places: Arc::new(Semaphore::new(REPLAYS_READ_MAX)),
+        };
+        Arc::new_cyclic(|me| Self {
+            me: me.clone(),
+            reader,
+            epoch: AtomicU64::default(),
+            term: AtomicU64::default(),
+            leadership: RwLock::new(None),
+            directory: OnceLock::new(),
+            hook_context: OnceLock::new(),
+            grains,
+            floors: VersionFloors::default(),
+            kept_events: Arc::new(EventRetention::new(kept_events_bytes_max)),
+            replays,
+            observers,
+            admission,
+            budgets,
+            counters,
+            runtime: runtime.clone(),
+            ready: tokio::sync::watch::Sender::new(false),
+        })
+    }
+
+    /// The table of grains.
+    pub(crate) fn grains(&self) -> &GrainTable<CellLeadership> {
+        &self.grains
+    }
+
+    /// Number above which twins of this id's slot start.
+    pub(crate) fn floor(&self, twin: &TwinId) -> Floor {
+        self.floors.of(twin)
+    }
+
+    /// Has a twin of this id, and others of its slot, start above this floor as well, while this process runs.
+    pub(crate) fn raise_floor(&self, twin: &TwinId, at_least: Floor) {
+        self.floors.raise(twin, at_least, |_, _| ());
+    }
+
+    /// Directory of the cell's sites. Set once, before the cell has a leader.
+    pub(crate) fn asks(&self, directory: Arc<Directory>) {
+        let _ = self.directory.set(directory);
+    }
+
+    /// Sets what each leadership creates its hook from. Called once, before the cell has a leader.
+    pub(crate) fn set_hook_context(&self, context: HookContext) {
+        let _ = self.hook_context.set(context);
+    }
+
+    /// The hook of the present leadership.
+    pub(crate) fn hook(&self) -> Option<Arc<dyn CellHook>> {
+        self.leadership.read().as_ref()?.hook.clone()
+    }
+
+    /// Refuses while the site is between two cells.
+    pub(crate) fn serves(&self, site: &SiteId) -> Result<(), Refusal> {
+        self.directory.get().map_or(Ok(()), |directory| directory.sealed.check(site))
+    }
+
+    /// Resolves once all that was begun on these twins is applied and none of them is in memory: what is asked of them from then on is carried
+    /// out on their rows as they are now.
+    pub(crate) async fn passivate(&self, lead: &LeaderHandle, twins: &[TwinId]) -> Result<(), Refusal> {
+        for twin in twins {
+            while !self.is_passive(lead, twin)? {
+                sleep_until(Instant::now() + GRAIN_LOOK_INTERVAL).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_passive(&self, lead: &LeaderHandle, twin: &TwinId) -> Result<bool, Refusal> {
+        let leadership = self.leadership.read().clone();
+        let leadership = leadership.filter(|now| now.lead.epoch == lead.epoch).ok_or_else(owner_changed)?;
+        Ok(self.grains.passivate(&leadership, twin))
+    }
+
+    /// All home slots that were ever raised.
+    pub(crate) fn home_slots(&self) -> Vec<(HomeSlot, HomeSlotRow)> {
+        self.floors.all()
+    }
+
+    /// Raises home slots to at least these.
+    pub(crate) async fn raise_slots(
+        &self,
+        lead: &LeaderHandle,
+        at_least: &[(HomeSlot, HomeSlotRow)],
+    ) -> Result<(), Refusal> {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        self.floors.raise_all(at_least, |raised| {
+            let put = |(slot, row): (HomeSlot, HomeSlotRow)| {
+                RowChange::put(Family::HomeSlot, home_slot::key(slot), encode(&row))
+            };
+            let done = CommitCallback::call(move |raised| drop(sender.send(raised)));
+            lead.commit(raised.into_iter().map(put).collect(), Vec::new(), done)
+        });
+        receiver.await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+
+    /// Gives a command that may make a twin to its grain, unless its claim is void. `None`: it is.
+    pub(crate) fn by_claim<T>(&self, twin: &TwinId, number: u64, give: impl FnOnce() -> T) -> Option<T> {
+        self.floors.by_claim(twin, number, give)
+    }
+
+    /// Lets no twin of these ids be made by a claim up to these numbers, also under later leads. Others of the same slots are asked about anew.
+    pub(crate) async fn void_claims(&self, lead: &LeaderHandle, void: &[(TwinId, u64)]) -> Result<(), Refusal> {
+        let raised = self.floors.void_claims(void);
+        self.raise_slots(lead, &raised).await
+    }
+
+    /// Bytes admitted now.
+    pub(crate) fn admitted_bytes(&self) -> usize {
+        self.admission.admitted_bytes()
+    }
+
+    /// How full the fullest of the budgets is by which [`Self::submit_all`] admits.
+    pub(crate) fn load(&self) -> NodeLoad {
+        let (budget_bytes, admitted_permille) = self.admission.load();
+        NodeLoad { budget_bytes, fill_permille: admitted_permille.max(self.budgets.fill_permille()) }
+    }
+
+    /// Bytes of events that are kept for observers. Known to the leader.
+    pub(crate) fn kept_event_bytes(&self) -> u64 {
+        self.kept_events.bytes()
+    }
+
+    /// Begins an observation. All events and alarms of devices that are committed from then on are kept for the observer.
+    pub(crate) async fn observe(
+        &self,
+        after: Option<Result<EventId, StreamResetReason>>,
+        life: u64,
+        reports: &ReportSelection,
+    ) -> EventSubscription {
+        loop {
+            let epoch = self.kept_events.keep().await;
+            let observation = self.observers.observe(after, life, reports);
+            // The beginning of a later epoch ends the observation. One that began meanwhile may keep nothing yet.
+            if self.kept_events.epoch() == epoch {
+                return observation;
+            }
+        }
+    }
+
+    /// Kept events behind one, or all of them.
+    pub(crate) fn replay(&self, after: Option<EventNo>, wants: EventPredicate) -> EventReplay {
+        EventReplay::new(self.replays.clone(), after, wants)
+    }
+
+    /// Committed rows.
+    pub(crate) fn reader(&self) -> &GroupReader {
+        &self.reader
+    }
+
+    /// Term of the running epoch, or of the last.
+    pub(crate) fn term(&self) -> u64 {
+        self.term.load(Ordering::Relaxed)
+    }
+
+    /// True while commands can be carried out.
+    pub(crate) fn readiness(&self) -> tokio::sync::watch::Receiver<bool> {
+        self.ready.subscribe()
+    }
+
+    /// Gives a command to a twin, if the budgets allow.
+    pub(crate) fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
+        let claim = BudgetClass::of(&command);
+        self.submit_as(claim, twin, command, bytes, reply);
+    }
+
+    /// Submits, like [`Self::submit`], a command that alarms wait for: it may use the share that is kept for them.
+    pub(crate) fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
+        self.submit_as(BudgetClass::Alarms, twin, command, bytes, reply);
+    }
+
+    fn submit_as(&self, claim: BudgetClass, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
+        let owner = self.leadership.read().clone().ok_or_else(owner_changed);
+        match owner.and_then(|leadership| Ok((self.admit(bytes + COMMAND_OVERHEAD_BYTES, claim)?, leadership))) {
+            Err(refusal) => reply.send(Err(refusal)),
+            Ok((admitted, leadership)) => {
+                let stalled = leadership.lead.is_stalled();
+                let reply = if stalled { or_committed(&leadership, twin, &command, reply) } else { reply };
+                self.give(&leadership, std::iter::once((twin.clone(), command, reply)), admitted);
+            }
+        }
+    }
+
+    /// Gives a batch of commands to their twins, in order; they are admitted together, or refused each by itself.
+    pub(crate) fn submit_all(&self, batch: Vec<SubmittedMessage>) {
+        self.submit_all_to(self.leadership.read().clone(), batch);
+    }
+
+    /// Submits, like [`Self::submit_all`], commands that rest on rows that were read under this lead: refused where it
+    /// is over.
+    pub(crate) fn submit_all_under(&self, lead: &LeaderHandle, batch: Vec<SubmittedMessage>) {
+        let now = self.leadership.read().clone();
+        self.submit_all_to(now.filter(|now| now.lead.epoch == lead.epoch), batch);
+    }
+
+    fn submit_all_to(&self, owner: Option<Arc<CellLeadership>>, batch: Vec<SubmittedMessage>) {
+        let bytes = batch.iter().map(|submission| submission.bytes + COMMAND_OVERHEAD_BYTES).sum();
+        let owner = owner.ok_or_else(owner_changed);
+        let claim =
+            batch.iter().map(|submission| BudgetClass::of(&submission.command)).max().unwrap_or(BudgetClass::Read);
+        match owner.and_then(|leadership| Ok((self.admit(bytes, claim)?, leadership))) {
+            Err(refusal) => batch.into_iter().for_each(|submission| submission.reply.send(Err(refusal.clone()))),
+            Ok((admitted, leadership)) => {
+                let stalled = leadership.lead.is_stalled();
+                let commands = batch.into_iter().map(|SubmittedMessage { twin, command, reply, .. }| {
+                    let reply = if stalled { or_committed(&leadership, &twin, &command, reply) } else { reply };
+                    (twin, command, reply)
+                });
+                self.give(&leadership, commands, admitted);
+            }
+        }
+    }
+
+    /// Admits writes that are carried out together, under the present leadership.
+    pub(super) fn admit_writes(
+        &self,
+        commands: usize,
+        bytes: usize,
+    ) -> Result<(Arc<CellLeadership>, CommitPermit), Refusal> {
+        let leadership = self.leadership.read().clone().ok_or_else(owner_changed)?;
+        let admitted = self.admit(bytes + commands * COMMAND_OVERHEAD_BYTES, BudgetClass::Rows)?;
+        let admission: CommitPermit = Arc::new(admitted);
+        Ok((leadership, admission))
+    }
+
+    fn admit(&self, bytes: usize, claim: BudgetClass) -> Result<AdmissionPermit, Refusal> {
+        let admitted = self.try_admit(bytes, claim);
+        if admitted.is_err() {
+            if claim == BudgetClass::Alarms {
+                ClusterCounters::count(&self.counters.alarms_busy);
+            }
+            ClusterCounters::count(&self.counters.commands_busy);
+        }
+        admitted
+    }
+
+    fn try_admit(&self, bytes: usize, claim: BudgetClass) -> Result<AdmissionPermit, Refusal> {
+        // What changes rows also needs room in the dirty state, in the log and on the disk; and so do those that are under way.
+        match claim {
+            BudgetClass::Read => Ok(()),
+            BudgetClass::Alarms => self.budgets.admit_alarms(bytes as u64),
+            BudgetClass::Rows | BudgetClass::Events => {
+                self.budgets.admit((self.admission.admitted_bytes() + bytes) as u64)
+            }
+        }
+        .map_err(|pressure| out_of(&pressure))?;
+        if claim == BudgetClass::Events && !self.load().takes_events() {
+            let what = "the node is too heavily loaded to accept events".into();
+            return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
+        }
+        let busy = || Refusal::Busy { what: "too many commands are in progress".into(), retry_after_ms: RETRY_BUSY_MS };
+        let admitted =
+            if claim == BudgetClass::Alarms { self.admission.admit_alarms(bytes) } else { self.admission.admit(bytes) };
+        admitted.ok_or_else(busy)
+    }
+
+    fn give(
+        &self,
+        leadership: &Arc<CellLeadership>,
+        commands: impl Iterator<Item = (TwinId, TwinCommand, ReplyHandle)>,
+        admitted: AdmissionPermit,
+    ) {
+        let is_current = || self.is_current(leadership.lead.epoch);
+        let shared = BatchContext { admission: Arc::new(admitted), span: sampled_span() };
+        self.grains.submit(leadership, is_current, commands, shared);
+    }
+
+    /// Passivates grains that had no command for `idle_after`.
+    pub(crate) fn passivate_idle(&self, idle_after: Duration) {
+        let leadership = self.leadership.read().clone();
+        if let Some(leadership) = leadership {
+            self.grains.passivate_idle(&leadership, idle_after);
+        }
+    }
+
+    pub(super) fn is_current(&self, epoch: LeaderEpoch) -> bool {
+        self.epoch.load(Ordering::Acquire) == epoch.0
+    }
+
+    pub(crate) fn lead(&self) -> Result<LeaderHandle, Refusal> {
+        self.leadership.read().as_ref().map(|leadership| leadership.lead.clone()).ok_or_else(owner_changed)
+    }
+
+    /// Reads the clock of the cell's current owner.
+    pub(crate) fn time(&self) -> Result<OwnerTime, Refusal> {
+        self.leadership.read().as_ref().map(|leadership| leadership.time()).ok_or_else(owner_changed)
+    }
+
+    /// Resolves when everything given before the call is applied; refused while that waits for room on the disk.
+    pub(crate) async fn confirm(&self) -> Result<(), Refusal> {
+        self.lead()?.confirmed().await
+    }
+
+    /// Resolves when everything committed before the call can be read here.
+    pub(crate) async fn confirm_committed(&self) -> Result<(), Refusal> {
+        self.lead()?.confirmed_committed().await
+    }
+}
+
+impl Cell {
+    /// The group's life, as applied here; 1 before its first row.
+    pub(super) fn lineage(&self) -> Result<u64, Refusal> {
+        let row = self.reader.get(Family::Cell, &cell_family::key(self.reader.cell()));
+        let row = row.map_err(|error| unreadable("the cell", error))?;
+        let row: Option<CellRow> =
+            row.map(|row| decode("cell", &row)).transpose().map_err(|error| unreadable("the cell", error))?;
+        Ok(row.map_or(1, |row| row.lineage))
+    }
+
+    fn committed_floors(&self) -> Result<Vec<(HomeSlot, HomeSlotRow)>, Refusal> {
+        let slots = usize::from(home_slot::HOME_SLOTS);
+        let scan = self
+            .reader
+            .scan(Family::HomeSlot, &[], None, slots)
+            .map_err(|error| unreadable("the last versions of deleted twins", error))?;
+        scan.rows
+            .iter()
+            .map(|(key, value)| {
+                let slot =
+                    home_slot::decode(key).map_err(|error| unreadable("a deleted twin's last version", error))?;
+                let row: HomeSlotRow =
+                    decode("home slot", value).map_err(|error| unreadable("a deleted twin's last version", error))?;
+                Ok((slot, row))
+            })
+            .collect()
+    }
+}
+
+/// The budget that commands need room in. For a batch of several kinds, the last counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum BudgetClass {
+    /// Only memory while they are under way.
+    Read,
+    /// Needs the same as [`Self::Rows`]; a share of everything is kept for them, and for the attaches that they wait
+    /// for.
+    Alarms,
+    /// Memory, dirty state, log and disk.
+    Rows,
+    /// Needs the same as [`Self::Rows`]; a share is kept from them.
+    Events,
+}
+
+impl BudgetClass {
+    fn of(command: &TwinCommand) -> Self {
+        match command {
+            TwinCommand::Alarm { .. } => Self::Alarms,
+            TwinCommand::Event { .. } | TwinCommand::UnnumberedEvent { .. } => Self::Events,
+            TwinCommand::Hook(request) => match request.class {
+                HookRequestClass::Read => Self::Read,
+                HookRequestClass::Write => Self::Rows,
+                HookRequestClass::Urgent => Self::Alarms,
+            },
+            TwinCommand::InSite { command, .. } => Self::of(command),
+            command if command.is_read() => Self::Read,
+            _ => Self::Rows,
+        }
+    }
+}
+
+/// A command's weight besides its payload: its queue slot, closures, row overhead.
+const COMMAND_OVERHEAD_BYTES: usize = 512;
+
+impl LeadershipHooks for Cell {
+    fn begin(&self, lead: LeaderHandle) {
+        let hook = || self.hook_context.get().map_or(Ok(None), |context| context.hook(&lead));
+        let (floors, lineage, hook) =
+            match self.committed_floors().and_then(|floors| Ok((floors, self.lineage()?, hook()?))) {
+                Ok(read) => read,
+                Err(refusal) => {
+                    // Without the floors a twin that is made again could get old numbers: the cell stays closed.
+                    tracing::error!(%refusal, "failed to load the data of a cell (Raft group) on this node");
+                    return;
+                }
+            };
+        self.floors.load(floors);
+        let Some(cell) = self.me.upgrade() else { return };
+        // In this order: an observation that began under the epoch before ends behind the beginning of this one.
+        let before = self.kept_events.begin(&lead, &self.reader);
+        self.observers.begin(before);
+        self.observe_if_new(&lead);
+        let (kept, observers) = (self.kept_events.clone(), self.observers.clone());
+        self.runtime.spawn(kept.keep_bounded(self.reader.clone(), lead.clone(), observers));
+        self.term.store(lead.term, Ordering::Relaxed);
+        self.epoch.store(lead.epoch.0, Ordering::Release);
+        let begun = self.grains.clock().monotonic();
+        let clock = OwnerClock { cell: self.reader.cell(), lineage, term: lead.term };
+        let histories = HistoryWriteCache::default();
+        *self.leadership.write() = Some(Arc::new(CellLeadership { cell, lead, clock, begun, histories, hook }));
+        self.ready.send_replace(true);
+    }
+
+    fn end(&self, _: LeaderEpoch) {
+        self.ready.send_replace(false);
+        // First no grain of the old epoch can be added any more, then all go.
+        self.epoch.store(0, Ordering::Release);
+        *self.leadership.write() = None;
+        self.kept_events.end();
+        self.grains.throw_away();
+    }
+
+    fn committed(&self, events: Vec<TwinEvent>) {
+        self.observers.notify(events);
+    }
+}

@@ -1,0 +1,54 @@
+//! Reads while the chain is stalled: of a twin whose change waits for room on the disk, what was committed before it is read.
+//!
+//! That is linearizable: the change was acknowledged to nobody, and this node still leads when the rows have been read.
+
+use std::sync::Arc;
+
+use twin_core::command::TwinCommand;
+use twin_core::grain::ReplyHandle;
+use twin_core::ids::TwinId;
+use twin_core::later_writes::OpenChanges;
+use twin_core::numbers::Floor;
+use twin_core::refusal::Refusal;
+use twin_core::twin::StepContext;
+
+use super::leadership::CellLeadership;
+use crate::cell::grains::{GrainOwner as _, load};
+
+/// A reply that, where the grain cannot answer a read, gives the answer of the committed rows instead.
+pub(crate) fn or_committed(
+    leadership: &Arc<CellLeadership>,
+    twin: &TwinId,
+    command: &TwinCommand,
+    reply: ReplyHandle,
+) -> ReplyHandle {
+    if !command.is_read() {
+        return reply;
+    }
+    let (leadership, twin, command) = (Arc::clone(leadership), twin.clone(), command.clone());
+    ReplyHandle::once(move |answer| match answer {
+        Err(Refusal::Unavailable { .. }) => {
+            let runtime = leadership.runtime().clone();
+            runtime.spawn(async move { reply.send(read(&leadership, &twin, command).await) });
+        }
+        answer => reply.send(answer),
+    })
+}
+
+async fn read(
+    leadership: &CellLeadership,
+    twin: &TwinId,
+    command: TwinCommand,
+) -> Result<twin_core::command::CommandAnswer, Refusal> {
+    let mut loaded = load(leadership.reader(), twin).await?;
+    let context = StepContext {
+        now: leadership.now(),
+        floor: Floor::default(),
+        observed: false,
+        gateway_away: false,
+        open_changes: OpenChanges::NONE,
+    };
+    let step = loaded.step(command, context);
+    leadership.proven().await?;
+    step.answer
+}

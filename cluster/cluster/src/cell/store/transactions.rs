@@ -1,0 +1,84 @@
+//! Loads and locks the grains of a transaction.
+//!
+//! **Invariant:** a transaction only tries locks, and releases all if it misses one. It holds none while it waits, so it cannot deadlock with
+//! another transaction, or with an activator, which does wait for one lock while it holds others.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
+use tracing::Span;
+use twin_consensus::CommitPermit;
+use twin_consensus::refusals::owner_changed;
+use twin_core::command::TwinCommand;
+use twin_core::grain::{ReplyHandle, TransactionResult, transact};
+use twin_core::ids::TwinId;
+use twin_core::refusal::Refusal;
+
+use super::cell::Cell;
+use super::leadership::CellLeadership;
+use crate::cell::grains::BatchContext;
+use crate::limits::{GRAIN_LOOK_INTERVAL, RETRY_BUSY_MS, TRANSACTION_LOADS_MAX, TRANSACTION_TRIES_MAX};
+
+impl Cell {
+    /// Carries out commands on distinct twins, atomically. `read` is a command that loads a twin and changes nothing.
+    pub(crate) async fn transact(
+        &self,
+        commands: Vec<(TwinId, TwinCommand)>,
+        read: &TwinCommand,
+        bytes: usize,
+    ) -> TransactionResult {
+        let (leadership, admission) = self.admit_writes(commands.len(), bytes)?;
+        let is_current = || self.is_current(leadership.lead.epoch);
+        let (sender, receiver) = oneshot::channel();
+        let (mut tries, mut loads, mut load_refusal) = (0, 0, None);
+        loop {
+            let unloaded = match self.grains.try_lock_all(commands.iter().map(|(twin, _)| twin), is_current) {
+                Ok(seats) => {
+                    transact(&*leadership, seats, commands, leadership.now(), move |result| {
+                        drop(admission);
+                        // The caller may have gone; the transaction is carried out all the same.
+                        drop(sender.send(result));
+                    });
+                    break;
+                }
+                Err(unloaded) => unloaded,
+            };
+            tries += 1;
+            if !is_current() {
+                return Err(owner_changed().into());
+            }
+            if unloaded.is_empty() && tries < TRANSACTION_TRIES_MAX {
+                sleep_until(Instant::now() + GRAIN_LOOK_INTERVAL).await;
+            } else if !unloaded.is_empty() && loads < TRANSACTION_LOADS_MAX {
+                loads += 1;
+                load_refusal = self.load_twins(&leadership, unloaded, read, admission.clone()).await;
+            } else {
+                let what = "timed out locking the transaction's twins, which other requests are using".to_owned();
+                let busy = Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS };
+                return Err(load_refusal.filter(|_| !unloaded.is_empty()).unwrap_or(busy).into());
+            }
+        }
+        receiver.await.unwrap_or_else(|_| Err(owner_changed().into()))
+    }
+
+    /// Activates twins. Returns a temporary refusal that one of them gave, which may be why it is not loaded.
+    async fn load_twins(
+        &self,
+        leadership: &Arc<CellLeadership>,
+        twins: Vec<TwinId>,
+        read: &TwinCommand,
+        admission: CommitPermit,
+    ) -> Option<Refusal> {
+        let mut answers = Vec::with_capacity(twins.len());
+        let reads = twins.into_iter().map(|twin| {
+            let (sender, receiver) = oneshot::channel::<Option<Refusal>>();
+            answers.push(receiver);
+            (twin, read.clone(), ReplyHandle::once(move |answer| drop(sender.send(answer.err()))))
+        });
+        let context = BatchContext { admission, span: Span::none() };
+        self.grains.submit(leadership, || self.is_current(leadership.lead.epoch), reads, context);
+        join_all(answers).await.into_iter().flatten().flatten().find(|refusal| refusal.retry_after().is_some())
+    }
+}

@@ -1,0 +1,301 @@
+//! Counts the twins of each site, and those that lack a desired value or have a fault.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep_until};
+use twin_consensus::refusals::owner_changed;
+use twin_core::alarm::Severity;
+use twin_core::availability::StoredAvailability;
+use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_core::rows::{HomeRow, RowKind, decode};
+use twin_core::view::{StoredTwin, UnappliedDesired};
+use twin_storage::SameKeyRows;
+use twin_storage::families::{Family, twin_alarms, twin_head};
+
+use super::handle::CellHandle;
+use crate::cell::grains::load_many;
+use crate::limits::{
+    ALARM_SHOWN_FOR, COUNT_PAUSE_TIMES, DAMAGED_TWINS_MAX, LATE_AFTER, LOAD_TWINS_MAX, OFFLINE_CAUSES_MAX,
+    QUESTION_PAGE_TWINS,
+};
+use crate::refusals::unreadable;
+
+/// The twins of a site in a few numbers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SiteCounts {
+    /// The site's [incarnation](crate::SiteView::incarnation) when counting began.
+    pub site_incarnation: u64,
+    /// Number of twins.
+    pub twins: u64,
+    /// Twins that lack a desired value which their device did not refuse.
+    pub unapplied: u64,
+    /// Twins that have lacked one for longer than [`LATE_AFTER`].
+    pub late: u64,
+    /// The twin that has lacked a value for longest, and when that was set; `None`: no twin is late.
+    pub latest: Option<(WallTime, TwinId)>,
+    /// Twins whose device refuses a desired value.
+    pub rejected: u64,
+    /// A twin whose device refuses a value.
+    pub rejected_by: Option<TwinId>,
+    /// Twins with an alarm of the last [`ALARM_SHOWN_FOR`] that has not ended.
+    pub alarms: u64,
+    /// The newest of these alarms.
+    pub latest_alarm: Option<SiteAlarm>,
+    /// Twins whose device last connected over MQTT.
+    pub mqtt: u64,
+    /// Twins whose device is connected over MQTT now.
+    pub mqtt_connected: u64,
+    /// The devices that are declared offline, by their shared cause. The empty cause has those with a fault of their own, and those
+    /// beyond [`OFFLINE_CAUSES_MAX`].
+    pub offline: BTreeMap<String, FaultCount>,
+    /// The other devices that have unknown values.
+    pub sensor_faults: Option<FaultCount>,
+    /// The twins with a missing or unreadable row, up to [`DAMAGED_TWINS_MAX`].
+    pub damaged: BTreeSet<TwinId>,
+}
+
+/// The devices of a site that have one kind of fault.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FaultCount {
+    /// Number of devices.
+    pub devices: u64,
+    /// The device whose state is oldest.
+    pub twin: TwinId,
+    /// The declaration about that device.
+    pub availability: StoredAvailability,
+}
+
+impl FaultCount {
+    fn add(count: Option<Self>, twin: TwinId, availability: StoredAvailability) -> Self {
+        match count {
+            Some(count) if count.availability.since <= availability.since => {
+                Self { devices: count.devices + 1, ..count }
+            }
+            count => Self { devices: count.map_or(1, |count| count.devices + 1), twin, availability },
+        }
+    }
+}
+
+/// An alarm of a site's device.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SiteAlarm {
+    /// The device.
+    pub twin: TwinId,
+    /// The alarm's name, such as `freezer-too-warm`.
+    pub name: String,
+    /// The alarm's severity.
+    pub severity: Severity,
+    /// When the twin took it.
+    pub at: WallTime,
+}
+
+impl SiteCounts {
+    fn add_twin(&mut self, rows: &SameKeyRows, unapplied: UnappliedDesired, now: WallTime) -> Result<(), Refusal> {
+        let id = || twin_head::decode(&rows.key).map_err(|error| unreadable("a twin's id", error));
+        self.twins += 1;
+        if unapplied.is_rejected {
+            self.rejected += 1;
+            if self.rejected_by.is_none() {
+                self.rejected_by = Some(id()?);
+            }
+        }
+        if let Some(since) = unapplied.since {
+            self.unapplied += 1;
+            if since < before(now, LATE_AFTER) {
+                self.late += 1;
+                if self.latest.as_ref().is_none_or(|(oldest, _)| since < *oldest) {
+                    self.latest = Some((since, id()?));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add_fault(&mut self, twin: TwinId, availability: StoredAvailability) {
+        if !availability.declared.is_offline() {
+            self.sensor_faults = Some(FaultCount::add(self.sensor_faults.take(), twin, availability));
+            return;
+        }
+        let mut cause = availability.declared.cause.clone();
+        if self.offline.len() >= OFFLINE_CAUSES_MAX && !self.offline.contains_key(&cause) {
+            cause.clear();
+        }
+        let count = FaultCount::add(self.offline.remove(&cause), twin, availability);
+        self.offline.insert(cause, count);
+    }
+
+    fn add_alarm(&mut self, alarm: SiteAlarm) {
+        self.alarms += 1;
+        if self.latest_alarm.as_ref().is_none_or(|latest| latest.at < alarm.at) {
+            self.latest_alarm = Some(alarm);
+        }
+    }
+}
+
+fn before(now: WallTime, span: Duration) -> WallTime {
+    WallTime::new(now.get().saturating_sub(span.as_millis() as i64))
+}
+
+type CountsBySite = BTreeMap<SiteId, SiteCounts>;
+
+/// Adds a page of rows behind a key to the counts. Gives the key to go on behind, if there are more rows.
+type CountPage = fn(&CellHandle, &mut CountsBySite, Option<&[u8]>, WallTime) -> Result<Option<Bytes>, Refusal>;
+
+impl CellHandle {
+    /// Counts the twins of each site that has any, as they are applied here. Takes little of the node at a time, and so a while where there
+    /// are many: it pauses for [`COUNT_PAUSE_TIMES`] times as long as it reads.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`] where rows cannot be read.
+    pub async fn count_twins(&self) -> Result<BTreeMap<SiteId, SiteCounts>, Refusal> {
+        let (directory, cell) = (self.directory.clone(), self.id);
+        let sites = tokio::task::spawn_blocking(move || directory.sites_in(cell));
+        let sites = sites.await.unwrap_or_else(|_| Err(owner_changed()))?;
+        let counts = self.count_pages(count_twins, BTreeMap::new()).await?;
+        let counts = self.count_pages(find_twins_without_home, counts).await?;
+        let counts = self.count_pages(find_twins_without_head, counts).await?;
+        let mut counts = self.count_pages(count_alarms, counts).await?;
+        for (site, of_site) in &mut counts {
+            of_site.site_incarnation = sites.get(site).map_or(0, |row| row.incarnation);
+        }
+        Ok(counts)
+    }
+
+    async fn count_pages(&self, count: CountPage, mut counts: CountsBySite) -> Result<CountsBySite, Refusal> {
+        let mut after: Option<Bytes> = None;
+        loop {
+            let (cell, clock) = (self.clone(), self.node.clock.clone());
+            let page = tokio::task::spawn_blocking(move || {
+                let begun = clock.monotonic();
+                let next = count(&cell, &mut counts, after.as_deref(), clock.wall())?;
+                Ok((counts, next, clock.monotonic().saturating_sub(begun)))
+            });
+            let took;
+            (counts, after, took) = page.await.unwrap_or_else(|_| Err(owner_changed()))?;
+            if after.is_none() {
+                return Ok(counts);
+            }
+            sleep_until(Instant::now() + took * COUNT_PAUSE_TIMES).await;
+        }
+    }
+}
+
+/// Counts a page of twins in file order, as a question does: no twin is loaded.
+fn count_twins(
+    cell: &CellHandle,
+    counts: &mut CountsBySite,
+    after: Option<&[u8]>,
+    now: WallTime,
+) -> Result<Option<Bytes>, Refusal> {
+    let reader = cell.store.reader();
+    let page = reader.join(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &[], after, QUESTION_PAGE_TWINS);
+    let page = page.map_err(|error| unreadable("twins", error))?;
+    for rows in &page.rows {
+        if count_twin(cell, counts, rows, now).is_err() {
+            add_damaged(counts, site_in_head(rows.value(0)), &rows.key);
+        }
+    }
+    Ok(page.next)
+}
+
+fn count_twin(cell: &CellHandle, counts: &mut CountsBySite, rows: &SameKeyRows, now: WallTime) -> Result<(), Refusal> {
+    let broken = |error: &dyn std::fmt::Display| unreadable(String::from_utf8_lossy(&rows.key), error);
+    let twin = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
+    let site = SiteId::new(twin.site().map_err(|error| broken(&error))?).map_err(|error| broken(&error))?;
+    let unapplied = twin.view().and_then(|view| view.unapplied()).map_err(|error| broken(&error))?;
+    let site_counts = counts.entry(site.clone()).or_default();
+    site_counts.add_twin(rows, unapplied, now)?;
+    let availability = twin.availability().map_err(|error| broken(&error))?;
+    if let Some(availability) = availability.filter(|stored| stored.declared.has_fault()) {
+        site_counts.add_fault(twin_head::decode(&rows.key).map_err(|error| broken(&error))?, availability);
+    }
+    if let Some((mqtt, _)) = &cell.node.options.mqtt_gateway
+        && twin.last_gateway().map_err(|error| broken(&error))?.is_some_and(|(_, name)| name == mqtt.as_str())
+    {
+        let id = twin_head::decode(&rows.key).map_err(|error| broken(&error))?;
+        let gateway = GatewayId { site, name: mqtt.clone() };
+        site_counts.mqtt += 1;
+        site_counts.mqtt_connected += u64::from(cell.is_connected_through(&gateway, &id));
+    }
+    Ok(())
+}
+
+/// Finds the twins in a page of head rows whose home row is missing or unreadable.
+fn find_twins_without_home(
+    cell: &CellHandle,
+    counts: &mut CountsBySite,
+    after: Option<&[u8]>,
+    _: WallTime,
+) -> Result<Option<Bytes>, Refusal> {
+    let page = cell.store.reader().join(&[Family::TwinHead, Family::Home], &[], after, QUESTION_PAGE_TWINS);
+    let page = page.map_err(|error| unreadable("twins", error))?;
+    for rows in page.rows.iter().filter(|rows| home(rows.value(1)).is_none()) {
+        add_damaged(counts, site_in_head(rows.value(0)), &rows.key);
+    }
+    Ok(page.next)
+}
+
+/// Finds the twins in a page of home rows whose head row is missing, unreadable or of another incarnation.
+fn find_twins_without_head(
+    cell: &CellHandle,
+    counts: &mut CountsBySite,
+    after: Option<&[u8]>,
+    _: WallTime,
+) -> Result<Option<Bytes>, Refusal> {
+    let page = cell.store.reader().join(&[Family::Home, Family::TwinHead], &[], after, QUESTION_PAGE_TWINS);
+    let page = page.map_err(|error| unreadable("twins", error))?;
+    for rows in &page.rows {
+        let incarnation = StoredTwin { head: rows.value(1), ..StoredTwin::default() }.incarnation().ok();
+        let home = home(rows.value(0)).filter(|home| Some(home.incarnation) != incarnation);
+        add_damaged(counts, home.map(|home| home.site), &rows.key);
+    }
+    Ok(page.next)
+}
+
+fn home(row: Option<&[u8]>) -> Option<HomeRow> {
+    decode(RowKind::Home, row?).ok()
+}
+
+fn site_in_head(head: Option<&[u8]>) -> Option<SiteId> {
+    SiteId::new(StoredTwin { head, ..StoredTwin::default() }.site().ok()?).ok()
+}
+
+fn add_damaged(counts: &mut CountsBySite, site: Option<SiteId>, key: &[u8]) {
+    let Some(site) = site else { return };
+    let damaged = &mut counts.entry(site).or_default().damaged;
+    if damaged.len() < DAMAGED_TWINS_MAX {
+        damaged.extend(twin_head::decode(key).ok());
+    }
+}
+
+/// Counts the open alarms of a page of those twins that ever raised one.
+fn count_alarms(
+    cell: &CellHandle,
+    counts: &mut CountsBySite,
+    after: Option<&[u8]>,
+    now: WallTime,
+) -> Result<Option<Bytes>, Refusal> {
+    let reader = cell.store.reader();
+    let scan = reader.scan(Family::TwinAlarms, &[], after, LOAD_TWINS_MAX);
+    let scan = scan.map_err(|error| unreadable("alarms", error))?;
+    let ids = scan.rows.iter().map(|(key, _)| twin_alarms::decode(key)).collect::<Result<Vec<TwinId>, _>>();
+    for twin in load_many(reader, &ids.map_err(|error| unreadable("a twin's id", error))?)? {
+        // A damaged twin was counted before.
+        let Ok(twin) = twin else { continue };
+        let open = twin.alarms().and_then(|alarms| alarms.latest_open(before(now, ALARM_SHOWN_FOR)));
+        // A twin that was deleted since the scan has no site.
+        if let Some((site, taken)) = twin.site().zip(open) {
+            counts.entry(site.clone()).or_default().add_alarm(SiteAlarm {
+                twin: twin.id().clone(),
+                name: taken.alarm.name.clone(),
+                severity: taken.alarm.severity,
+                at: taken.taken_at,
+            });
+        }
+    }
+    Ok(scan.rows.into_iter().last().map(|(key, _)| key).filter(|_| scan.more))
+}

@@ -1,0 +1,111 @@
+//! This node as a member of the cluster: its addresses, its health, and the handover of its leaderships.
+
+use tokio::sync::watch;
+use twin_consensus::peers::ClusterMember;
+use twin_consensus::peers::{OnForwarded, OnForwardedDevice, PeerLinks};
+use twin_core::refusal::Refusal;
+use twin_storage::consensus::Raft;
+
+use super::handle::NodeHandle;
+use crate::cell::CellHandle;
+use crate::node::membership::changes::NodeChangeError;
+use crate::node::membership::{NodeStopReason, SuccessorRequirement};
+
+impl NodeHandle {
+    /// Gives the leads of further cells that are here to other nodes.
+    pub(crate) async fn hand_over_further_cells(&self, successor: SuccessorRequirement) -> Result<(), Refusal> {
+        let parts: Vec<CellHandle> = self.further_cells.lock().values().cloned().collect();
+        let mut handed_over = Ok(());
+        for part in parts.iter().filter(|part| part.role().is_active()) {
+            let raft: Raft = part.raft()?;
+            let given = self.membership.hand_over_to(&raft, successor).await;
+            handed_over = handed_over.and(given);
+        }
+        handed_over
+    }
+
+    /// Has this node leave the lead to the others until it stops, or for an hour at most, and gives it away if it is here. Refused, and
+    /// nothing changed, where no other node can lead.
+    pub async fn drain(&self) -> Result<(), NodeChangeError> {
+        self.membership.drain(&self.first_cell().raft()?).await?;
+        // What cannot be given away now is tried again while the drain lasts.
+        Ok(self.hand_over_further_cells(SuccessorRequirement::NotDrained).await?)
+    }
+
+    /// Ends the drain of this node, if it has one.
+    pub async fn resume(&self) -> Result<(), NodeChangeError> {
+        self.membership.resume(&self.first_cell().raft()?).await;
+        Ok(())
+    }
+
+    /// Says where REST clients and gateways reach this node, for other nodes and for people.
+    pub fn reached_at(&self, http: String, quic: String) {
+        if self.membership.own.reached_at.set((http, quic)).is_ok() {
+            self.tasks.spawn(self.membership.clone().announce());
+        }
+    }
+
+    /// Time for which this node has led and committed nothing, once that is too long; no other node could take over meanwhile. Needs none of the threads
+    /// that commit.
+    pub fn standstill(&self) -> Option<std::time::Duration> {
+        *self.membership.standstill.lock()
+    }
+
+    /// Names of the further cells that this node leads and that have committed nothing for too long, each with that time. Needs none of the
+    /// threads that commit. A cell that has lost its majority is not among them.
+    pub fn stalled_cells(&self) -> Vec<(String, std::time::Duration)> {
+        let stalled = self.membership.stalled_cells.lock().clone();
+        stalled
+            .into_iter()
+            .filter(|(cell, _)| self.further_cell(*cell).is_some_and(|part| part.is_ready()))
+            .filter_map(|(cell, time)| Some((self.registry.cell_row(cell).ok()??.name, time)))
+            .collect()
+    }
+
+    /// All nodes but this one, as its copy of the directory has them.
+    pub fn other_nodes(&self) -> Vec<ClusterMember> {
+        self.membership.others()
+    }
+
+    /// This node, as its copy of the directory has it. Its number is 0 until there are rows.
+    pub fn this_node(&self) -> ClusterMember {
+        self.membership.this_node()
+    }
+
+    /// Sets the handler for connections that standbys open to this node's REST.
+    pub fn on_forwarded(&self, serve: OnForwarded) {
+        if let Some(peers) = &self.peers {
+            peers.on_forwarded(serve);
+        }
+    }
+
+    /// Sets the handler for devices that standbys forward to this node.
+    pub fn on_device(&self, serve: OnForwardedDevice) {
+        if let Some(peers) = &self.peers {
+            peers.on_device(serve);
+        }
+    }
+
+    /// Is another node being sent a copy of all twins, or catching up behind one?
+    pub fn has_copied(&self) -> bool {
+        self.peers.as_ref().is_some_and(PeerLinks::has_copied)
+    }
+
+    /// Turns to `Some`, with the reason, when this node must stop, as its cluster goes on without it.
+    pub fn given_up(&self) -> watch::Receiver<Option<NodeStopReason>> {
+        self.membership.given_up()
+    }
+
+    /// Hands over all leads that this node has, before it stops. It keeps leading the cells that it cannot hand over.
+    pub async fn hand_over_all(&self) {
+        if self.first_cell().role().is_active()
+            && !self.first_cell().is_alone().await
+            && let Err(refusal) = self.first_cell().hand_over().await
+        {
+            tracing::info!(%refusal, "failed to transfer leadership of the main Raft group before stopping");
+        }
+        if let Err(refusal) = self.hand_over_further_cells(SuccessorRequirement::Voter).await {
+            tracing::info!(%refusal, "failed to transfer leadership of a cell (Raft group) before stopping");
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! The leader's decision on a join request, and the rows that record it.
+
+use subtle::ConstantTimeEq as _;
+use twin_consensus::peers::wire::ClusterIncarnation;
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
+use twin_storage::consensus::NodeId;
+use twin_storage::families::{Family, node as node_family};
+
+use super::changes::NodeChangeError;
+use super::invitations::hash;
+use super::joining::{JoinRequest, RenewedIdentity};
+use crate::limits::NODES_MAX;
+use crate::registry::directory::{Directory, NodeRow, NodeTable};
+use crate::rows::encode;
+
+/// The decision on a node that asked to join.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum JoinDecision {
+    /// The node is a member from now on.
+    New,
+    /// The node was already a member.
+    Member,
+    /// The node is not a member, and has no invitation.
+    Stranger {
+        /// The cluster's.
+        life: ClusterIncarnation,
+        /// The reason, which the node gets as the answer.
+        why: String,
+    },
+}
+
+impl NodeTable<'_> {
+    /// Makes a node a member, or takes note of where a member is reached now, and of its name. `check_lost` refuses unless a node may be
+    /// replaced.
+    ///
+    /// **Invariant:** only a proven leader says no: the rows of an old one may lack the node.
+    pub(super) async fn admit_node(
+        self,
+        key: [u8; 32],
+        request: JoinRequest,
+        now: WallTime,
+        check_lost: impl Fn(&NodeRow) -> Result<(), NodeChangeError>,
+    ) -> Result<JoinDecision, Refusal> {
+        let writing = self.directory.writing().await?;
+        let admission = self.admission(key, request, now, check_lost);
+        match &admission {
+            Ok((_, changes)) if !changes.is_empty() => writing.commit(changes.clone()).await?,
+            _ => writing.confirm().await?,
+        }
+        admission.map(|(admitted, _)| admitted)
+    }
+
+    /// Decides on a join request, and returns the row changes that carry out the decision.
+    fn admission(
+        self,
+        key: [u8; 32],
+        request: JoinRequest,
+        now: WallTime,
+        check_lost: impl Fn(&NodeRow) -> Result<(), NodeChangeError>,
+    ) -> Result<(JoinDecision, Vec<RowChange>), Refusal> {
+        let refuse = |message: String| Err(Refusal::Invalid { message });
+        let nodes = self.nodes()?;
+        let JoinRequest { secret, name, replica, peer, http, quic, state_format, renewed, features, .. } = request;
+        if let Some(feature) = self.feature_missing_from(&features)? {
+            return refuse(format!(
+                "the cluster uses the feature {feature}, which the node does not support: install the cluster's release"
+            ));
+        }
+        if let Some(renewed) = renewed {
+            return self.renewal(key, renewed, &nodes);
+        }
+        if let Some((id, row)) = nodes.iter().find(|(_, row)| row.key == key) {
+            let name = row.name_when_given(&name, &nodes);
+            let now = NodeRow { name, peer, http, quic, state_format, features, ..row.clone() };
+            let changed = (now != *row).then(|| RowChange::put(Family::Node, node_family::key(*id), encode(&now)));
+            return Ok((JoinDecision::Member, changed.into_iter().collect()));
+        }
+        let mut cluster = self.directory.cluster()?;
+        let Some(secret) = secret else {
+            let why = format!(
+                "{name} is not a cluster member: remove its data directory and invite it again (`twinctl node invite`)"
+            );
+            return Ok((JoinDecision::Stranger { life: cluster.life, why }, Vec::new()));
+        };
+        let hash = hash(&secret);
+        let found = cluster.invitations.iter_mut().find(|invitation| bool::from(invitation.hash.ct_eq(&hash)));
+        let Some(invitation) = found.filter(|invitation| now < invitation.until) else {
+            return refuse("the join token is unknown or has expired: create another (`twinctl node invite`)".into());
+        };
+        if invitation.used_by.is_some_and(|used_by| used_by != key) {
+            return refuse(
+                "the join token was used by another node: create one for each node (`twinctl node invite`)".into(),
+            );
+        }
+        let replaced = invitation.replaces.as_ref().and_then(|old| nodes.iter().find(|(_, row)| row.name == *old));
+        if nodes.iter().any(|(id, row)| row.name == name && replaced.is_none_or(|(replaced, _)| replaced != id)) {
+            return refuse(format!(
+                "node {name} already exists: choose another name, or replace that node if it is lost (`twinctl node \
+                 invite --replace {name}`)"
+            ));
+        }
+        if let Some((_, row)) = replaced {
+            check_lost(row)?;
+        }
+        if nodes.len() >= NODES_MAX {
+            return refuse(format!("a cluster can have at most {NODES_MAX} nodes"));
+        }
+        if replica == 0 || nodes.iter().any(|(_, row)| row.replica == replica) {
+            return refuse(
+                "the node's random replica id is already in use: restart the node to generate another".into(),
+            );
+        }
+        invitation.used_by = Some(key);
+        let replaces = replaced.map(|(id, _)| id.get());
+        cluster.last_node += 1;
+        let node = NodeId::new(cluster.last_node);
+        let zone = String::new();
+        let row = NodeRow {
+            name,
+            role: "core".into(),
+            replica,
+            key,
+            peer,
+            http,
+            quic,
+            replaces,
+            state_format,
+            zone,
+            features,
+        };
+        let member = RowChange::put(Family::Node, node_family::key(node), encode(&row));
+        Ok((JoinDecision::New, vec![member, Directory::cluster_change(&cluster)]))
+    }
+
+    /// A member whose disk was set back joins as a new node, which takes its place and its vote once it has caught up. Asked again it changes nothing.
+    fn renewal(
+        self,
+        key: [u8; 32],
+        renewed: RenewedIdentity,
+        nodes: &[(NodeId, NodeRow)],
+    ) -> Result<(JoinDecision, Vec<RowChange>), Refusal> {
+        if nodes.iter().any(|(_, row)| row.key == renewed.key) {
+            return Ok((JoinDecision::Member, Vec::new()));
+        }
+        let mut cluster = self.directory.cluster()?;
+        let Some((old, row)) = nodes.iter().find(|(_, row)| row.key == key) else {
+            let why = "the node is not a cluster member: remove its data directory and invite it again (`twinctl node invite`)";
+            return Ok((JoinDecision::Stranger { life: cluster.life, why: why.into() }, Vec::new()));
+        };
+        if nodes.iter().any(|(_, row)| row.replica == renewed.replica) {
+            return Err(Refusal::Invalid {
+                message: "the joining node's random replica id is already in use by another node".into(),
+            });
+        }
+        // One that was begun before, and whose key was lost since, never comes.
+        let earlier = nodes.iter().filter(|(_, row)| row.replaces == Some(old.get()));
+        let mut changes: Vec<RowChange> =
+            earlier.map(|(id, _)| RowChange::delete(Family::Node, node_family::key(*id))).collect();
+        if nodes.len() - changes.len() >= NODES_MAX {
+            return Err(Refusal::Invalid {
+                message: format!(
+                    "a cluster can have at most {NODES_MAX} nodes, and a rejoining node temporarily counts as two: remove a node"
+                ),
+            });
+        }
+        cluster.last_node += 1;
+        let row = NodeRow { replica: renewed.replica, key: renewed.key, replaces: Some(old.get()), ..row.clone() };
+        changes.push(RowChange::put(Family::Node, node_family::key(NodeId::new(cluster.last_node)), encode(&row)));
+        changes.push(Directory::cluster_change(&cluster));
+        Ok((JoinDecision::New, changes))
+    }
+}

@@ -1,0 +1,145 @@
+//! A node says where it is reached and what it is called, and hears whether it is a member still.
+//!
+//! One that was removed while it was away has old rows, by which it is a member. The others refuse what it says without a word, so it asks
+//! whenever no leader answers it, at its start to begin with.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
+use twin_consensus::peers::{ClusterMember, MemberLookup as _};
+use twin_storage::FORMAT_READ;
+
+use super::joining::{JoinAnswer, JoinError, JoinRequest, ask};
+use super::participant::Membership;
+use super::peers_options::PeersOptions;
+use super::stop_reason::NodeStopReason;
+use crate::limits::{COPY_LOOK_INTERVAL, LEADERLESS_AFTER};
+use crate::node::routing::NodeRole;
+
+/// The cluster's answer to a member's announcement.
+enum AnnouncementAnswer {
+    /// Nothing is wrong.
+    Well,
+    /// The node is no longer a member.
+    Removed(String),
+}
+
+impl Membership {
+    /// Runs until the cluster stops, or has removed this node, or another process is this node.
+    pub(crate) async fn announce(self: Arc<Self>) {
+        tokio::select! {
+            biased;
+            Some(why) = self.copied() => drop(self.given_up.send_replace(Some(why))),
+            () = self.keep_announced() => {}
+        }
+    }
+
+    async fn keep_announced(&self) {
+        let (mut turn, mut unanswered) = (0, 0);
+        loop {
+            // Its name may be known only once its copy has it.
+            let me = self.own_member();
+            let is_known = self.directory.node_table().knows(&me, &self.own.features);
+            if is_known && self.own.peers.is_none() {
+                return;
+            }
+            // A leader answers members only.
+            let has_leader = self.route.staleness().is_some_and(|age| age < LEADERLESS_AFTER);
+            let mut pause = COPY_LOOK_INTERVAL;
+            if !is_known || !has_leader {
+                turn += 1;
+                let announced = self.announce_once(&me, turn, unanswered).await;
+                unanswered = if announced.is_ok() { 0 } else { unanswered.saturating_add(1) };
+                match announced {
+                    Ok(AnnouncementAnswer::Well) => {}
+                    Ok(AnnouncementAnswer::Removed(why)) => {
+                        self.given_up.send_replace(Some(NodeStopReason::Removed { why }));
+                        return;
+                    }
+                    Err(error) if is_known => {
+                        tracing::debug!(%error, "no leader has confirmed that this node is a cluster member");
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to announce this node's addresses to the cluster; retrying");
+                        pause = Duration::from_millis(RETRY_UNAVAILABLE_MS);
+                    }
+                }
+            }
+            if !self.pause(pause).await {
+                return;
+            }
+        }
+    }
+
+    async fn announce_once(
+        &self,
+        me: &ClusterMember,
+        turn: usize,
+        unanswered: u32,
+    ) -> Result<AnnouncementAnswer, String> {
+        let to = match self.route.role() {
+            NodeRole::Active => {
+                let settled = self.directory.node_table().settle(me, &self.own.features, [0; 16]).await;
+                return settled.map(|()| AnnouncementAnswer::Well).map_err(|refusal| refusal.to_string());
+            }
+            NodeRole::Standby { active: Some(active) } if unanswered == 0 => Some(active.peer),
+            // None is active, or the one that led when this node stopped is silent. So this one asks the others in turn, and the one that it was told
+            // of at its start: all may have come back at new addresses.
+            NodeRole::Standby { .. } | NodeRole::TakingOver => {
+                let told_of = self.own.options.as_ref().and_then(|options| options.join_at.clone());
+                let others: Vec<String> = self.others().into_iter().map(|other| other.peer).chain(told_of).collect();
+                others.get(turn % others.len().max(1)).cloned()
+            }
+        };
+        let (Some(to), Some(options)) = (to, &self.own.options) else { return Ok(AnnouncementAnswer::Well) };
+        self.announce_to(me, to, options, unanswered).await.map_err(|error| error.to_string())
+    }
+
+    async fn announce_to(
+        &self,
+        me: &ClusterMember,
+        to: String,
+        options: &PeersOptions,
+        unanswered: u32,
+    ) -> Result<AnnouncementAnswer, JoinError> {
+        let request = JoinRequest {
+            secret: None,
+            name: me.name.clone(),
+            replica: me.replica,
+            peer: me.peer.clone(),
+            http: me.http.clone(),
+            quic: me.quic.clone(),
+            seals: options.seals,
+            state_format: FORMAT_READ,
+            encrypts: Some(options.encrypts),
+            renewed: None,
+            features: self.own.features.clone(),
+        };
+        let (mut answer, key) = ask(&to, &options.tls, &request, unanswered).await?;
+        if let Some(key) = key {
+            self.roster.hear_of_move(key, &to);
+        }
+        if let JoinAnswer::Elsewhere { peer } = answer {
+            (answer, _) = ask(&peer, &options.tls, &request, unanswered).await?;
+        }
+        match answer {
+            // A restored backup of this cluster, or a recovered node, may have come to a member's address.
+            JoinAnswer::Removed { life, why } if life == self.roster.life() => Ok(AnnouncementAnswer::Removed(why)),
+            JoinAnswer::Refused { why } => Err(JoinError::Refused(why)),
+            JoinAnswer::Member { joined, .. } => {
+                let known = joined.members.iter().find(|member| member.replica == me.replica);
+                if let Some(known) = known.filter(|known| known.name != me.name) {
+                    tracing::warn!(
+                        given = me.name,
+                        name = known.name,
+                        "the requested node name is taken by another node; keeping the current name"
+                    );
+                }
+                self.roster.hear(joined);
+                Ok(AnnouncementAnswer::Well)
+            }
+            _ => Ok(AnnouncementAnswer::Well),
+        }
+    }
+}

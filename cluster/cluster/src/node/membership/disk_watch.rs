@@ -1,0 +1,236 @@
+//! An active node that takes no writes stops those of all, though others could go on, and a slow one slows them down where the others are no
+//! majority without it, or where more comes in than it takes. Such a node gives the lead to one that is better off. Where there is none, it leads
+//! on.
+//!
+//! **Invariant:** the lead does not go to and fro between nodes that are all in trouble: each gives it away once in
+//! [`LEAD_LEFT_INTERVAL`] at most.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tokio::time::{MissedTickBehavior, interval};
+use twin_consensus::peers::wire::DiskCondition;
+use twin_core::numbers::CellId;
+use twin_storage::consensus::Raft;
+use twin_storage::{StorageBudgets, StorageStats};
+
+use super::commit_probe::CommitProbe;
+use super::full_disk::DiskState;
+use super::handover::{SuccessorRequirement, check_voters_settled};
+use super::participant::Membership;
+use super::slow_disk::LogWriteLatencies;
+use crate::limits::{
+    DISK_LOOK_INTERVAL, FURTHER_CELL_PROBE_PAUSE, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL,
+    SLOW_ROUND_MIN, STANDSTILL_AFTER, STANDSTILL_LOG_INTERVAL,
+};
+use crate::registry::directory::Directory;
+
+/// Why this node should not lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum StepDownReason {
+    #[error("the disk is full")]
+    NoRoom,
+    #[error("a disk write has been stalled for {} s", .0.as_secs())]
+    Hangs(Duration),
+    #[error("nothing has been committed for {} s", .0.as_secs())]
+    StandsStill(Duration),
+    #[error("the disk is slow: a log write typically takes {} ms", .0.as_millis())]
+    Slow(Duration),
+}
+
+impl StepDownReason {
+    fn wanted(self) -> SuccessorRequirement {
+        match self {
+            Self::NoRoom | Self::Hangs(_) | Self::StandsStill(_) => SuccessorRequirement::TakesWrites,
+            Self::Slow(usual) => SuccessorRequirement::IsQuicker(usual),
+        }
+    }
+}
+
+/// How this node's disk is, for those who ask and for the other nodes.
+#[derive(Debug)]
+pub(crate) struct LocalDiskCondition(Mutex<DiskCondition>);
+
+impl Default for LocalDiskCondition {
+    fn default() -> Self {
+        Self(Mutex::new(DiskCondition { has_room: true, log_round_us: None, has_room_now: Some(true), hangs: false }))
+    }
+}
+
+impl LocalDiskCondition {
+    pub(super) fn get(&self) -> DiskCondition {
+        *self.0.lock()
+    }
+}
+
+/// Looks at the disk's room where it may wait: asking a disk that hangs may take for ever.
+#[derive(Debug, Default)]
+struct FreeSpaceProbe(Option<JoinHandle<()>>);
+
+impl FreeSpaceProbe {
+    /// Whether the disk is full, as of the last look that has ended.
+    fn is_full(&mut self, budgets: &Arc<StorageBudgets>) -> bool {
+        if self.0.as_ref().is_none_or(JoinHandle::is_finished) {
+            let budgets = Arc::clone(budgets);
+            self.0 = Some(tokio::task::spawn_blocking(move || {
+                let _free = budgets.disk_free_bytes();
+            }));
+        }
+        budgets.disk_is_full()
+    }
+}
+
+/// This node's replicas of further cells.
+pub(crate) type FurtherCellReplicas = Arc<dyn Fn() -> Vec<(CellId, Raft, Arc<Directory>)> + Send + Sync>;
+
+/// The watch over a further cell in which this node has a replica.
+#[derive(Debug)]
+struct FurtherCellWatch {
+    commits: CommitProbe,
+    /// When this node last tried to give the cell's lead away.
+    left_at: Option<Duration>,
+}
+
+/// Does this node lead, by Raft? It may serve nobody all the same.
+fn leads(raft: &Raft) -> bool {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    metrics.current_leader == Some(metrics.id)
+}
+
+impl Membership {
+    /// Keeps [`LocalDiskCondition`] up to date; while this node leads, gives the lead to one that is better off. Runs until the cluster stops, beside
+    /// Raft: what commits on `runtime` may stand still.
+    pub(crate) async fn watch_disk(
+        self: Arc<Self>,
+        raft: Raft,
+        budgets: Arc<StorageBudgets>,
+        stats: Arc<StorageStats>,
+        runtime: Handle,
+        further_cells: FurtherCellReplicas,
+    ) {
+        let mut watches: BTreeMap<CellId, FurtherCellWatch> = BTreeMap::new();
+        let (mut disk, mut rounds, mut room) =
+            (DiskState::default(), LogWriteLatencies::default(), FreeSpaceProbe::default());
+        let mut commits = CommitProbe::new(runtime.clone(), Duration::ZERO, self.clock.monotonic());
+        let (mut rounds_looked_at, mut left_at) = (None::<Duration>, None::<Duration>);
+        let mut looks = interval(DISK_LOOK_INTERVAL);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = self.stop.cancelled() => return,
+                _ = looks.tick() => {}
+            }
+            let now = self.clock.monotonic();
+            disk.look(room.is_full(&budgets), now);
+            if rounds_looked_at.is_none_or(|at| now.saturating_sub(at) >= ROUNDS_LOOK_INTERVAL) {
+                let log = &stats.commit_latency;
+                rounds.look(log.count(), Duration::from_nanos(log.sum_ns()), now);
+                rounds_looked_at = Some(now);
+            }
+            // A round that waits for room has its own remedy.
+            let hangs = stats.round_under_way.elapsed().filter(|_| !budgets.log_waits_for_room());
+            let hangs = hangs.filter(|elapsed| *elapsed >= ROUND_HANGS_AFTER);
+            *self.condition.0.lock() = DiskCondition {
+                has_room: disk.has_room(now),
+                log_round_us: rounds.slowest().map(|round| round.as_micros() as u64),
+                has_room_now: Some(!disk.is_full_now()),
+                hangs: hangs.is_some(),
+            };
+            let leads = leads(&raft);
+            let stands_still_for = commits.look(leads, &self.directory, now).await;
+            *self.standstill.lock() = Some(stands_still_for).filter(|time| *time >= STANDSTILL_AFTER);
+            // The disk is the same for all cells; that one of them stands still says nothing of others.
+            let no_writes = disk.is_full(now).then_some(StepDownReason::NoRoom).or(hangs.map(StepDownReason::Hangs));
+            let slow = rounds.usual().filter(|usual| *usual >= SLOW_ROUND_MIN).map(StepDownReason::Slow);
+            let trouble_after = move |standstill: Duration| {
+                let stands_still = (standstill >= STANDSTILL_AFTER).then_some(StepDownReason::StandsStill(standstill));
+                no_writes.or(stands_still).or(slow)
+            };
+            let mut to_leave = Vec::new();
+            if leads
+                && let Some(trouble) = trouble_after(stands_still_for)
+                && self.may_leave_lead(&raft, trouble, now, &mut left_at)
+            {
+                to_leave.push((raft.clone(), trouble));
+            }
+            let replicas = further_cells();
+            watches.retain(|watched, _| replicas.iter().any(|(cell, ..)| cell == watched));
+            let mut stalled_cells = BTreeMap::new();
+            for (cell, raft, directory) in replicas {
+                let watch = watches.entry(cell).or_insert_with(|| FurtherCellWatch {
+                    commits: CommitProbe::new(runtime.clone(), FURTHER_CELL_PROBE_PAUSE, now),
+                    left_at: None,
+                });
+                let leads = self::leads(&raft);
+                let stands_still_for = watch.commits.look(leads, &directory, now).await;
+                if stands_still_for >= STANDSTILL_AFTER {
+                    stalled_cells.insert(cell, stands_still_for);
+                }
+                if leads
+                    && let Some(trouble) = trouble_after(stands_still_for)
+                    && self.may_leave_lead(&raft, trouble, now, &mut watch.left_at)
+                {
+                    to_leave.push((raft, trouble));
+                }
+            }
+            *self.stalled_cells.lock() = stalled_cells;
+            if !to_leave.is_empty() {
+                self.leave_leads(&to_leave).await;
+            }
+        }
+    }
+
+    /// Is it time to say again in the log that this node leads and takes no writes?
+    fn standstill_is_news(&self, now: Duration) -> bool {
+        let mut logged_at = self.standstill_logged_at.lock();
+        let is_news = logged_at.is_none_or(|at| now.saturating_sub(at) >= STANDSTILL_LOG_INTERVAL);
+        if is_news {
+            *logged_at = Some(now);
+        }
+        is_news
+    }
+
+    /// Whether it is time to give the lead of a cell away, and a node is better off. `left_at`: when that was so last; set if it is so now.
+    fn may_leave_lead(
+        &self,
+        raft: &Raft,
+        trouble: StepDownReason,
+        now: Duration,
+        left_at: &mut Option<Duration>,
+    ) -> bool {
+        if left_at.is_some_and(|at| now.saturating_sub(at) < LEAD_LEFT_INTERVAL) {
+            return false;
+        }
+        if let Err(refusal) = check_voters_settled(raft).and_then(|()| self.successor(raft, trouble.wanted())) {
+            // A slow disk among equally slow ones is how the machines are, and a full one has said so itself.
+            if matches!(trouble, StepDownReason::Hangs(_) | StepDownReason::StandsStill(_))
+                && self.standstill_is_news(now)
+            {
+                tracing::warn!(%refusal, why = %trouble, "this node cannot commit writes, and failed to transfer leadership");
+            }
+            return false;
+        }
+        *left_at = Some(now);
+        true
+    }
+
+    /// Gives the leads of these cells to nodes that are better off.
+    async fn leave_leads(&self, leads: &[(Raft, StepDownReason)]) {
+        let wanted: Vec<_> = leads.iter().map(|(raft, trouble)| (raft, trouble.wanted())).collect();
+        for (given, (_, trouble)) in self.hand_over_all(&wanted).await.into_iter().zip(leads) {
+            match given {
+                Ok(()) => tracing::warn!(why = %trouble, "transferred leadership to another node"),
+                // Its vote for the next leader may wait for the disk as well.
+                Err(refusal) => {
+                    tracing::warn!(%refusal, why = %trouble, "could not confirm leadership transfer to another node");
+                }
+            }
+        }
+    }
+}

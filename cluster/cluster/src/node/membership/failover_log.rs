@@ -1,0 +1,132 @@
+//! Lines of the log for people who look for the cause of a failover: who fell silent, who is back, and who leads.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{MissedTickBehavior, interval};
+use twin_consensus::peers::ClusterMember;
+use twin_core::numbers::CellId;
+use twin_storage::consensus::ReplicaId;
+
+use super::participant::Membership;
+use crate::limits::{KEEPER_INTERVAL, SILENT_AFTER};
+use crate::node::routing::{LeaderRoute, NodeRole};
+
+/// Lines that were logged of the other nodes so far.
+#[derive(Debug, Default)]
+struct LoggedPeerStates {
+    /// The node that was said to lead.
+    active: Option<ClusterMember>,
+    /// Nodes that were said to be silent.
+    silent: BTreeSet<ReplicaId>,
+    /// Members at whose address a node of another cluster was said to be.
+    displaced: BTreeSet<ReplicaId>,
+    /// Nodes of another cluster were said to call this one.
+    is_called: bool,
+}
+
+impl LoggedPeerStates {
+    /// Says which node leads now, if it is another one than before. `silence`: for how long a replica has said nothing.
+    fn tell_who_leads(&mut self, active: ClusterMember, silence: impl Fn(ReplicaId) -> Option<Duration>) {
+        let Some(before) = self.active.replace(active.clone()) else { return };
+        if before.replica == active.replica {
+            return;
+        }
+        let silent_for_ms = silence(before.replica).map(|silence| silence.as_millis() as u64);
+        tracing::warn!(active = active.name, before = before.name, silent_for_ms, "active node changed");
+    }
+
+    fn tell_who_is_silent(&mut self, other: &ClusterMember, silence: Duration) {
+        if silence < SILENT_AFTER {
+            if self.silent.remove(&other.replica) {
+                tracing::info!(node = other.name, "peer node is responding again");
+            }
+        } else if self.silent.insert(other.replica) {
+            let silent_for_ms = silence.as_millis() as u64;
+            tracing::warn!(node = other.name, peer = other.peer, silent_for_ms, "peer node stopped responding");
+        }
+    }
+
+    fn tell_of_foreign_nodes(&mut self, displaced: &[ClusterMember], callers: &BTreeSet<IpAddr>) {
+        for member in displaced.iter().filter(|member| !self.displaced.contains(&member.replica)) {
+            tracing::warn!(
+                node = member.name,
+                peer = member.peer,
+                "a node of another cluster responds at this peer's address: the peer lost its disk and was started \
+                 without --join. Run `twinctl doctor` for the remedy"
+            );
+        }
+        self.displaced = displaced.iter().map(|member| member.replica).collect();
+        if !std::mem::replace(&mut self.is_called, !callers.is_empty()) && self.is_called {
+            let from: Vec<String> = callers.iter().map(ToString::to_string).collect();
+            tracing::warn!(
+                from = from.join(", "),
+                "nodes of another cluster treat this node as their member, but it runs as a separate cluster. If it \
+                 lost its disk, it must rejoin them (--join). Run `twinctl doctor` for the remedy"
+            );
+        }
+    }
+}
+
+impl Membership {
+    /// The node that leads a cell in which this one has that role.
+    fn leader_by(&self, role: NodeRole) -> Option<ClusterMember> {
+        match role {
+            NodeRole::Active => Some(self.this_node()),
+            NodeRole::Standby { active } => active,
+            NodeRole::TakingOver => None,
+        }
+    }
+
+    /// Says which node leads a further cell, whenever it is another one than before. To be ended with this node's replica of the cell.
+    pub(crate) async fn tell_who_leads_cell(self: Arc<Self>, cell: CellId, route: Arc<LeaderRoute>) {
+        let Some(peers) = self.own.peers.clone() else { return };
+        let (mut said, mut roles) = (None::<ClusterMember>, route.roles());
+        loop {
+            if let Some(leader) = self.leader_by(route.role())
+                && let Some(before) = said.replace(leader.clone())
+                && before.replica != leader.replica
+                && let Ok(Some(row)) = self.directory.cell_row(cell)
+            {
+                let silent_for_ms = peers.silences().get(&before.replica).map(|silence| silence.as_millis() as u64);
+                tracing::warn!(
+                    cell = row.name,
+                    leader = leader.name,
+                    before = before.name,
+                    silent_for_ms,
+                    "cell leader changed"
+                );
+            }
+            if roles.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Runs until the cluster stops.
+    pub(crate) async fn tell_people(self: Arc<Self>) {
+        let Some(peers) = self.own.peers.clone() else { return };
+        let (mut said, mut roles) = (LoggedPeerStates::default(), self.route.roles());
+        let mut looks = interval(KEEPER_INTERVAL);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = self.stop.cancelled() => return,
+                _ = looks.tick() => {}
+                changed = roles.changed() => if changed.is_err() { return },
+            }
+            said.tell_of_foreign_nodes(&self.displaced(), &self.called_by_foreign_nodes());
+            let silences = peers.silences();
+            if let Some(active) = self.leader_by(self.route.role()) {
+                said.tell_who_leads(active, |replica| silences.get(&replica).copied());
+            }
+            for other in self.others() {
+                if let Some(silence) = silences.get(&other.replica) {
+                    said.tell_who_is_silent(&other, *silence);
+                }
+            }
+        }
+    }
+}

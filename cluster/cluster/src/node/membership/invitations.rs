@@ -1,0 +1,117 @@
+//! Invitations: what lets one new node in, for an hour.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::digest::{SHA256, digest};
+use ring::rand::SecureRandom;
+use serde::{Deserialize, Serialize};
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_storage::consensus::Raft;
+
+use super::changes::NodeChangeError;
+use super::participant::Membership;
+use crate::limits::{INVITATION_LIFE, INVITATIONS_MAX};
+use crate::refusals::newest;
+use crate::registry::directory::{ClusterRow, Directory, InvitationRow};
+
+/// The prefix of a join token.
+const PREFIX: &str = "twj.";
+/// Longest join token that is read: it has the CA's certificate in it.
+const TOKEN_BYTES_MAX: usize = 16 * 1024;
+
+/// The token that a new node is given in a file; a secret until it is used.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinToken {
+    /// The node that shows it may join, once.
+    pub secret: [u8; 32],
+    /// PEM text of the cluster's CA: the new node shows the secret to nobody else.
+    pub ca: String,
+}
+
+/// A text that is no join token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not a join token: create one with `twinctl node invite --out FILE`")]
+pub struct InvalidJoinToken;
+
+impl JoinToken {
+    /// As it stands in its file.
+    pub fn to_text(&self) -> String {
+        // Plain records always encode.
+        let bytes = rmp_serde::to_vec(self).unwrap_or_default();
+        format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+    }
+
+    /// From its file.
+    pub fn from_text(text: &str) -> Result<Self, InvalidJoinToken> {
+        let text = text.trim();
+        let encoded = text.strip_prefix(PREFIX).filter(|_| text.len() <= TOKEN_BYTES_MAX).ok_or(InvalidJoinToken)?;
+        let bytes = URL_SAFE_NO_PAD.decode(encoded).map_err(|_| InvalidJoinToken)?;
+        rmp_serde::from_slice(&bytes).map_err(|_| InvalidJoinToken)
+    }
+}
+
+pub(super) fn hash(secret: &[u8; 32]) -> [u8; 32] {
+    let mut hash = [0; 32];
+    hash.copy_from_slice(digest(&SHA256, secret).as_ref());
+    hash
+}
+
+impl Membership {
+    /// Makes an invitation for one node, which ends after an hour. `replaces`: the name of a member that is lost, which goes once the new
+    /// node has caught up. Refused where that one answers.
+    pub(crate) async fn invite_node(
+        &self,
+        raft: &Raft,
+        ca: String,
+        replaces: Option<String>,
+        random: &dyn SecureRandom,
+    ) -> Result<(JoinToken, WallTime), NodeChangeError> {
+        let writing = self.directory.writing().await?;
+        let now = self.clock.wall();
+        let mut cluster = newest(&writing, self.may_invite(raft, replaces.as_deref(), now)).await?;
+        let mut secret = [0; 32];
+        random.fill(&mut secret).map_err(|_| Refusal::Unavailable {
+            message: "the system random number generator failed".into(),
+            retry_after_ms: 1000,
+        })?;
+        let until = now.plus(INVITATION_LIFE);
+        cluster.invitations.push(InvitationRow { hash: hash(&secret), until, used_by: None, replaces });
+        writing.commit(vec![Directory::cluster_change(&cluster)]).await?;
+        Ok((JoinToken { secret, ca }, until))
+    }
+
+    /// The cluster's row, with room for another invitation. Refused where there is none, and where the node that is to be replaced is not lost.
+    fn may_invite(&self, raft: &Raft, replaces: Option<&str>, now: WallTime) -> Result<ClusterRow, NodeChangeError> {
+        if let Some(name) = replaces {
+            let members = self.directory.node_table().members()?;
+            let replaced = members
+                .iter()
+                .find(|member| member.name == name)
+                .ok_or_else(|| Refusal::Invalid { message: format!("there is no node {name} to replace") })?;
+            self.check_lost(raft, name, replaced.replica)?;
+        }
+        let mut cluster = self.directory.cluster()?;
+        cluster.invitations.retain(|invitation| now < invitation.until);
+        if cluster.invitations.len() >= INVITATIONS_MAX {
+            let message =
+                format!("the limit of {INVITATIONS_MAX} unexpired invitations is reached: use an existing join token");
+            return Err(Refusal::Invalid { message }.into());
+        }
+        Ok(cluster)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_join_token_survives_its_file() {
+        let token = JoinToken { secret: [7; 32], ca: "-----BEGIN CERTIFICATE-----".into() };
+        assert!(JoinToken::from_text(&format!("{}\n", token.to_text())).is_ok_and(|read| read == token));
+        for text in ["", "twj.", "twj.?", "twm.admin.x", &"twj.".repeat(10_000)] {
+            assert!(JoinToken::from_text(text).is_err());
+        }
+    }
+}

@@ -1,0 +1,469 @@
+//! Brings Raft's membership in line with the directory's nodes. Runs on the node that leads, so that each leader finishes what the one
+//! before left half done.
+//!
+//! - Voters are one or three: with two nodes there is one voter and a learner, since two voters survive no loss and can each stop the
+//!   other.
+//! - A voter is made only of a learner that has caught up, and three are made in one change.
+//! - **Nothing here lowers the number of voters** but an operator's removal of a node, and that only where fewer than three are left.
+//! - A node that takes the place of another one gets its vote in the same change in which that one loses it.
+//! - So does a spare node, which has a copy and no vote, where a voter has been away for long. One that comes back is the spare one then.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::ChangeMembers;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use twin_consensus::peers::PeerLinks;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::consensus::{LogId, NodeId, Peer, Raft, RaftMetrics, ReplicaId};
+
+use super::overview::answers;
+use super::participant::Membership;
+use super::voters::VoterSets;
+use crate::FIRST_CELL;
+use crate::limits::{CAUGHT_UP_ENTRIES, DRAIN_LIFE, KEEPER_INTERVAL, VOTE_MOVES_AFTER, VOTERS_MAX};
+use crate::registry::directory::NodeRow;
+
+/// The membership as Raft reports it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct RaftMembers {
+    me: ReplicaId,
+    voters: BTreeSet<ReplicaId>,
+    learners: BTreeSet<ReplicaId>,
+    /// Members that answer, and whose logs are about as long as the leader's.
+    current: BTreeSet<ReplicaId>,
+    /// A change is under way.
+    changes: bool,
+    /// The voters that a change was to end with whose leader is gone.
+    unfinished: Option<BTreeSet<ReplicaId>>,
+    /// Voters that have been away for so long that they are not waited for.
+    lost: BTreeSet<ReplicaId>,
+}
+
+/// Since when each voter that does not answer this leader has been away, by the monotonic clock.
+#[derive(Debug, Default)]
+struct VoterAbsences(BTreeMap<ReplicaId, Duration>);
+
+impl VoterAbsences {
+    /// Voters that are away now and have been since [`VOTE_MOVES_AFTER`]; those that were drained before, as they are looked after, for as
+    /// long as a drain lasts. To be called at each look.
+    fn look(
+        &mut self,
+        away: &BTreeSet<ReplicaId>,
+        drained: &BTreeSet<ReplicaId>,
+        now: Duration,
+    ) -> BTreeSet<ReplicaId> {
+        self.0.retain(|replica, _| away.contains(replica));
+        for replica in away {
+            self.0.entry(*replica).or_insert(now);
+        }
+        let is_lost = |(replica, since): &(&ReplicaId, &Duration)| {
+            now.saturating_sub(**since) >= if drained.contains(*replica) { DRAIN_LIFE } else { VOTE_MOVES_AFTER }
+        };
+        self.0.iter().filter(is_lost).map(|(replica, _)| *replica).collect()
+    }
+}
+
+/// The next step towards what the directory says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum MembershipStep {
+    /// These get a copy.
+    Learners(BTreeSet<ReplicaId>),
+    /// These vote from now on, and no others.
+    Voters(BTreeSet<ReplicaId>),
+    /// These are gone.
+    Forget(BTreeSet<ReplicaId>),
+    /// This node's place was taken by another one, and so was its vote, if it had one.
+    Replaced(NodeId),
+    /// The place of the leader itself is to be taken: it came back before its replacement was ready. Another one leads first.
+    LeaveLead,
+}
+
+impl MembershipStep {
+    fn in_words(&self, nodes: &[(NodeId, NodeRow)]) -> String {
+        let names = |replicas: &BTreeSet<ReplicaId>| {
+            let name = |replica: &ReplicaId| nodes.iter().find(|(_, row)| row.replica == *replica);
+            let names: Vec<&str> =
+                replicas.iter().map(|replica| name(replica).map_or("a removed node", |(_, row)| &row.name)).collect();
+            names.join(", ")
+        };
+        match self {
+            Self::Learners(new) => format!("adding {} as learner", names(new)),
+            Self::Voters(voters) => format!("setting voters to {}", names(voters)),
+            Self::Forget(gone) => format!("removing {}", names(gone)),
+            Self::Replaced(node) => {
+                let name = nodes.iter().find(|(id, _)| id == node).map_or("a node", |(_, row)| &row.name);
+                format!("removing replaced node {name}")
+            }
+            Self::LeaveLead => "transferring leadership before this node is replaced".to_owned(),
+        }
+    }
+}
+
+/// Picks the next single step; `None` if all is as it should be, or something must be waited for.
+fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<MembershipStep> {
+    if raft.changes {
+        return None;
+    }
+    if let Some(voters) = &raft.unfinished {
+        return Some(MembershipStep::Voters(voters.clone()));
+    }
+    let wanted: BTreeSet<ReplicaId> = nodes.iter().map(|(_, row)| row.replica).collect();
+    let members: BTreeSet<ReplicaId> = raft.voters.union(&raft.learners).copied().collect();
+    let new: BTreeSet<ReplicaId> = wanted.difference(&members).copied().collect();
+    if !new.is_empty() {
+        return Some(MembershipStep::Learners(new));
+    }
+    let replacement = |id: NodeId| {
+        nodes.iter().find(|(_, row)| row.replaces == Some(id.get()) && raft.current.contains(&row.replica))
+    };
+    if let Some((old, row, (_, new))) = nodes.iter().find_map(|(id, row)| Some((*id, row, replacement(*id)?))) {
+        if row.replica == raft.me {
+            return Some(MembershipStep::LeaveLead);
+        }
+        if !raft.voters.contains(&row.replica) {
+            return Some(MembershipStep::Replaced(old));
+        }
+        let others = raft.voters.iter().copied().filter(|voter| *voter != row.replica);
+        return Some(MembershipStep::Voters(others.chain([new.replica]).collect()));
+    }
+    // Those that vote keep their vote; then come those that have caught up. The leader is always among them.
+    let mut voters: BTreeSet<ReplicaId> = raft.voters.intersection(&wanted).copied().collect();
+    let is_due = |row: &&NodeRow| raft.current.contains(&row.replica) && row.replaces.is_none();
+    for row in nodes.iter().map(|(_, row)| row).filter(is_due) {
+        if voters.len() < VOTERS_MAX {
+            voters.insert(row.replica);
+        }
+    }
+    if voters.len() < VOTERS_MAX {
+        // Of two nodes the leader votes alone, and the other one keeps its copy. Where there are more, all votes stay until there are three
+        // nodes to have them, also that of a node that was removed.
+        let are_few = nodes.iter().filter(|(_, row)| row.replaces.is_none()).count() < VOTERS_MAX;
+        voters = if are_few || raft.voters.len() <= 1 { BTreeSet::from([raft.me]) } else { raft.voters.clone() };
+    }
+    let spare = nodes.iter().map(|(_, row)| row).filter(is_due).find(|row| !voters.contains(&row.replica));
+    let lost = voters.intersection(&raft.lost).next().copied();
+    if voters == raft.voters
+        && let (Some(spare), Some(lost)) = (spare, lost)
+    {
+        voters.remove(&lost);
+        voters.insert(spare.replica);
+    }
+    if voters != raft.voters {
+        return Some(MembershipStep::Voters(voters));
+    }
+    let gone: BTreeSet<ReplicaId> = raft.learners.difference(&wanted).copied().collect();
+    (!gone.is_empty()).then_some(MembershipStep::Forget(gone))
+}
+
+fn members(
+    metrics: &RaftMetrics,
+    absences: &mut VoterAbsences,
+    drained: &BTreeSet<ReplicaId>,
+    now: Duration,
+) -> RaftMembers {
+    let config = metrics.membership_config.membership();
+    let last = metrics.last_log_index.unwrap_or_default();
+    let matched = metrics.replication.iter().flatten();
+    let current = matched.filter(|(replica, matched)| {
+        let is_whole = |matched: &LogId| matched.index.saturating_add(CAUGHT_UP_ENTRIES) >= last;
+        matched.as_ref().is_some_and(is_whole) && answers(metrics, **replica)
+    });
+    let voters: BTreeSet<ReplicaId> = config.voter_ids().collect();
+    let away = voters.iter().copied().filter(|voter| *voter != metrics.id && !answers(metrics, *voter)).collect();
+    RaftMembers {
+        me: metrics.id,
+        lost: absences.look(&away, drained, now),
+        voters,
+        learners: config.learner_ids().collect(),
+        current: current.map(|(replica, _)| *replica).chain([metrics.id]).collect(),
+        changes: metrics.membership_config != metrics.committed_membership_config,
+        unfinished: VoterSets::of(metrics).unfinished().cloned(),
+    }
+}
+
+impl Membership {
+    /// Runs until the cluster stops. `is_ready`: this node leads.
+    pub(crate) async fn keep(self: Arc<Self>, raft: Raft, is_ready: impl Fn() -> bool + Send + Sync) {
+        let mut looks = tokio::time::interval(KEEPER_INTERVAL);
+        let mut absences = VoterAbsences::default();
+        loop {
+            tokio::select! {
+                () = self.stop.cancelled() => return,
+                _ = looks.tick() => {}
+                () = self.changed.notified() => {}
+            }
+            if !is_ready() {
+                // Who answers the next leader is not known here.
+                absences = VoterAbsences::default();
+                continue;
+            }
+            self.lags.look(FIRST_CELL, &raft, self.clock.monotonic());
+            let nodes = match self.directory.node_table().nodes() {
+                Ok(nodes) if !nodes.is_empty() => nodes,
+                _ => continue,
+            };
+            let _changing = self.changing_voters.lock().await;
+            let drained = self.own.peers.as_ref().map(PeerLinks::drained).unwrap_or_default();
+            let now = self.clock.monotonic();
+            let members = members(&raft.metrics().borrow_watched(), &mut absences, &drained, now);
+            let Some(step) = next_step(&nodes, &members) else { continue };
+            tracing::info!("changing cluster membership: {}", step.in_words(&nodes));
+            if let Err(error) = self.take_step(&raft, &nodes, step).await {
+                tracing::warn!("failed to change cluster membership; retrying");
+                tracing::debug!(%error, "membership change failed");
+            }
+        }
+    }
+
+    /// Brings the voters of a further cell that this node leads a step nearer to what the registry says. The others keep their votes until a new one
+    /// has caught up.
+    pub(crate) async fn keep_voters_of_cell(
+        &self,
+        cell: CellId,
+        raft: &Raft,
+        voters: &[ReplicaId],
+    ) -> Result<(), Refusal> {
+        self.lags.look(cell, raft, self.clock.monotonic());
+        let nodes = self.directory.node_table().nodes()?.into_iter().filter(|(_, row)| voters.contains(&row.replica));
+        let nodes: Vec<(NodeId, NodeRow)> = nodes.map(|(id, row)| (id, NodeRow { replaces: None, ..row })).collect();
+        // While a node is missing that shall vote, all stay as they are.
+        if nodes.len() != voters.len() {
+            return Ok(());
+        }
+        let _changing = self.changing_voters.lock().await;
+        let now = self.clock.monotonic();
+        let members = members(&raft.metrics().borrow_watched(), &mut VoterAbsences::default(), &BTreeSet::new(), now);
+        let Some(step) = next_step(&nodes, &members) else { return Ok(()) };
+        tracing::info!("changing the member nodes of a cell (Raft group): {}", step.in_words(&nodes));
+        match step {
+            // Of a further cell others could always lead, and this node may have no say in the registry.
+            MembershipStep::Voters(voters) => change_members(raft, ChangeMembers::ReplaceAllVoters(voters)).await,
+            step => self.take_step(raft, &nodes, step).await,
+        }
+    }
+
+    async fn take_step(&self, raft: &Raft, nodes: &[(NodeId, NodeRow)], step: MembershipStep) -> Result<(), Refusal> {
+        let change = match step {
+            MembershipStep::Learners(new) => {
+                let peer = |replica: ReplicaId| {
+                    let id = nodes.iter().find(|(_, row)| row.replica == replica).map(|(id, _)| *id);
+                    Peer { node: id.unwrap_or_default(), address: String::new() }
+                };
+                let new: BTreeMap<ReplicaId, Peer> = new.into_iter().map(|replica| (replica, peer(replica))).collect();
+                ChangeMembers::AddNodes(new)
+            }
+            MembershipStep::Voters(voters) => {
+                // From here on another node may lead: reads need their proof before the change is in any log.
+                self.directory.node_table().others_may_lead()?;
+                ChangeMembers::ReplaceAllVoters(voters)
+            }
+            MembershipStep::Forget(gone) => ChangeMembers::RemoveNodes(gone),
+            MembershipStep::Replaced(node) => return self.directory.node_table().erase_node(node).await,
+            MembershipStep::LeaveLead => {
+                self.route.set_drained(true);
+                return Ok(());
+            }
+        };
+        change_members(raft, change).await
+    }
+}
+
+/// Changes the membership. The outcome shows in that as well, which is looked at again.
+async fn change_members(raft: &Raft, change: ChangeMembers<ReplicaId, Peer>) -> Result<(), Refusal> {
+    raft.change_membership(change, true).await.map(drop).map_err(|error| Refusal::Unavailable {
+        message: format!("failed to change membership: {error}"),
+        retry_after_ms: 1000,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::TokioInstant;
+    use openraft::async_runtime::Instant as _;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use twin_storage::FORMAT_VERSION;
+
+    use super::*;
+
+    fn node(id: u64, replaces: Option<u64>) -> (NodeId, NodeRow) {
+        let row = NodeRow {
+            name: format!("n{id}"),
+            role: "core".into(),
+            replica: id * 10,
+            key: [id as u8; 32],
+            peer: String::new(),
+            http: String::new(),
+            quic: String::new(),
+            replaces,
+            state_format: FORMAT_VERSION,
+            zone: String::new(),
+            features: Vec::new(),
+        };
+        (NodeId::new(id), row)
+    }
+
+    fn raft(voters: &[u64], learners: &[u64], current: &[u64]) -> RaftMembers {
+        let set = |ids: &[u64]| ids.iter().map(|id| id * 10).collect();
+        let (voters, learners, current) = (set(voters), set(learners), set(current));
+        RaftMembers { me: 10, voters, learners, current, changes: false, unfinished: None, lost: BTreeSet::new() }
+    }
+
+    fn voters(ids: &[u64]) -> MembershipStep {
+        MembershipStep::Voters(ids.iter().map(|id| id * 10).collect())
+    }
+
+    #[test]
+    fn two_learners_that_have_caught_up_become_voters_in_one_change() {
+        let nodes = [node(1, None), node(2, None), node(3, None)];
+        assert_eq!(next_step(&nodes, &raft(&[1], &[2], &[1, 2])), Some(MembershipStep::Learners([30].into())));
+        assert_eq!(next_step(&nodes, &raft(&[1], &[2, 3], &[1, 2])), None, "the third has not caught up");
+        assert_eq!(next_step(&nodes, &raft(&[1], &[2, 3], &[1, 2, 3])), Some(voters(&[1, 2, 3])));
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[], &[1])), None, "a voter that is away keeps its vote");
+    }
+
+    #[test]
+    fn a_learner_that_is_gone_gets_no_vote_for_what_it_had() {
+        let has = |index| Some(LogId::new_term_index(1, index));
+        let mut metrics = RaftMetrics::new_initial(10);
+        metrics.last_log_index = Some(7);
+        metrics.replication = Some([(20, has(7)), (30, has(7))].into());
+        metrics.heartbeat = Some([(20, None), (30, Some(TokioInstant::now().into()))].into());
+        assert_eq!(
+            members(&metrics, &mut VoterAbsences::default(), &BTreeSet::new(), Duration::ZERO).current,
+            [10, 30].into()
+        );
+    }
+
+    #[test]
+    fn with_two_nodes_one_votes() {
+        let nodes = [node(1, None), node(2, None)];
+        assert_eq!(next_step(&nodes, &raft(&[1], &[2], &[1, 2])), None);
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[], &[1, 2])), Some(voters(&[1])), "the third was removed");
+        assert_eq!(next_step(&nodes, &raft(&[1], &[2, 3], &[1, 2])), Some(MembershipStep::Forget([30].into())));
+    }
+
+    #[test]
+    fn a_node_that_is_replaced_gives_its_vote_to_the_new_one_in_one_change_and_then_it_goes() {
+        let nodes = [node(1, None), node(2, None), node(3, None), node(4, Some(3))];
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2])), None);
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 4])), Some(voters(&[1, 2, 4])));
+        let swapped = [&[1, 2, 4][..], &[3]];
+        let gone = Some(MembershipStep::Replaced(NodeId::new(3)));
+        assert_eq!(next_step(&nodes, &raft(swapped[0], swapped[1], &[1, 2, 4])), gone);
+        let nodes = [node(1, None), node(2, None), node(4, None)];
+        // The new one may lag by then.
+        assert_eq!(
+            next_step(&nodes, &raft(swapped[0], swapped[1], &[1, 2])),
+            Some(MembershipStep::Forget([30].into()))
+        );
+        assert_eq!(next_step(&nodes, &raft(swapped[0], &[], &[1])), None);
+    }
+
+    #[test]
+    fn a_leader_whose_place_is_to_be_taken_leaves_the_lead_first() {
+        let nodes = [node(1, None), node(2, None), node(3, None), node(4, Some(1))];
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 3, 4])), Some(MembershipStep::LeaveLead));
+    }
+
+    #[test]
+    fn the_number_of_voters_falls_only_where_fewer_than_three_nodes_are_left() {
+        // The third was removed, and the fourth has not caught up.
+        let nodes = [node(1, None), node(2, None), node(4, None)];
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2])), None);
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 4])), Some(voters(&[1, 2, 4])));
+        // Nor does one that takes a place count before it has it.
+        let nodes = [node(1, None), node(2, None), node(4, Some(2))];
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1])), Some(voters(&[1])));
+    }
+
+    #[test]
+    fn a_spare_node_gets_the_vote_of_one_that_is_lost_and_not_of_one_that_is_away() {
+        let nodes = [node(1, None), node(2, None), node(3, None), node(4, None)];
+        let away = raft(&[1, 2, 3], &[4], &[1, 2, 4]);
+        assert_eq!(next_step(&nodes, &away), None);
+        let lost = RaftMembers { lost: [30].into(), ..away };
+        assert_eq!(next_step(&nodes, &lost), Some(voters(&[1, 2, 4])));
+        // The fourth has not caught up, or there is none.
+        assert_eq!(next_step(&nodes, &RaftMembers { current: [10, 20].into(), ..lost.clone() }), None);
+        assert_eq!(next_step(&nodes[..3], &RaftMembers { learners: BTreeSet::new(), ..lost }), None);
+    }
+
+    proptest! {
+        /// Nodes go and come back at any time, while those that lead have a majority.
+        #[test]
+        fn votes_move_one_by_one_to_nodes_that_are_there_from_nodes_that_are_not(
+            count in 3_u64..7,
+            events in vec((2_u64..7, 0_u64..400), 1..60),
+        ) {
+            let nodes: Vec<_> = (1..=count).map(|id| node(id, None)).collect();
+            let (mut absences, mut now) = (VoterAbsences::default(), Duration::ZERO);
+            let all: BTreeSet<ReplicaId> = (1..=count).map(|id| id * 10).collect();
+            let (mut votes, mut present): (BTreeSet<ReplicaId>, _) = ([10, 20, 30].into(), all.clone());
+            // In the end all that there are have been there for long.
+            let settles = (2..=count).map(|id| (id, 1)).chain([(7, 1000), (7, 1000), (7, 1000)]);
+            let events = events.into_iter().chain(settles.map(|(id, seconds)| (id + 10, seconds)));
+            for (id, seconds) in events {
+                if id > 10 {
+                    present.extend(all.get(&((id - 10) * 10)));
+                } else if all.contains(&(id * 10)) && !present.remove(&(id * 10)) {
+                    present.insert(id * 10);
+                }
+                if votes.intersection(&present).count() < 2 {
+                    // Nobody leads, and the next leader begins to count anew.
+                    absences = VoterAbsences::default();
+                    continue;
+                }
+                // A look when it happens, and one after a while.
+                for passed in [0, seconds] {
+                    now += Duration::from_secs(passed);
+                    let raft = RaftMembers {
+                        me: 10,
+                        lost: absences.look(&votes.difference(&present).copied().collect(), &BTreeSet::new(), now),
+                        voters: votes.clone(),
+                        learners: all.difference(&votes).copied().collect(),
+                        current: present.clone(),
+                        changes: false,
+                        unfinished: None,
+                    };
+                    match next_step(&nodes, &raft) {
+                        None => {}
+                        Some(MembershipStep::Voters(next)) => {
+                            let (gone, new): (Vec<_>, Vec<_>) =
+                                (votes.difference(&next).copied().collect(), next.difference(&votes).copied().collect());
+                            prop_assert_eq!((gone.len(), new.len(), next.len()), (1, 1, 3));
+                            prop_assert!(raft.lost.contains(&gone[0]) && present.contains(&new[0]));
+                            votes = next;
+                        }
+                        other => prop_assert!(false, "{:?}", other),
+                    }
+                }
+            }
+            prop_assert!(votes.is_subset(&present), "{:?} vote, {:?} are there", votes, present);
+        }
+    }
+
+    #[test]
+    fn a_voter_that_was_drained_keeps_its_vote_for_as_long_as_a_drain_lasts() {
+        let (mut absences, away, drained) = (VoterAbsences::default(), [20, 30].into(), [30].into());
+        assert!(absences.look(&away, &drained, Duration::ZERO).is_empty());
+        assert_eq!(absences.look(&away, &drained, VOTE_MOVES_AFTER), [20].into());
+        assert_eq!(absences.look(&away, &drained, DRAIN_LIFE), away);
+    }
+
+    #[test]
+    fn nothing_is_begun_while_a_change_is_under_way() {
+        let nodes = [node(1, None), node(2, None)];
+        assert_eq!(next_step(&nodes, &RaftMembers { changes: true, ..raft(&[1], &[], &[1]) }), None);
+    }
+
+    #[test]
+    fn a_change_that_a_lost_leader_began_is_finished() {
+        let nodes = [node(1, None), node(2, None), node(3, None)];
+        let change = RaftMembers { unfinished: Some([10, 20, 30].into()), ..raft(&[1, 2, 3], &[], &[1, 2]) };
+        assert_eq!(next_step(&nodes, &change), Some(voters(&[1, 2, 3])));
+    }
+}

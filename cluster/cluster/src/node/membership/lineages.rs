@@ -1,0 +1,226 @@
+//! Two clusters of one past: which of them goes on.
+//!
+//! A cluster that lost its majority is recovered from one disk, as a new lineage. The members of the old one may turn up again, and could
+//! be a majority. So before a node stands for election, it asks the others where they live:
+//!
+//! | it finds | it |
+//! |---|---|
+//! | a leader of its own lineage | takes part |
+//! | a later lineage | stops: its cluster was given up |
+//! | a leader of an older lineage, and was just recovered itself | stops: there is nothing to recover |
+//! | two nodes of an older lineage, and was just recovered itself | stops: they may be a majority in the midst of an election |
+//!
+//! **Invariant:** of two lineages whose nodes reach each other at their known addresses, one stands for election.
+
+use std::sync::Arc;
+
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use twin_consensus::peers::{ClusterMember, PeerLinks, PeerPresence};
+use twin_storage::consensus::Raft;
+
+use super::participant::Membership;
+use crate::FIRST_CELL;
+use crate::limits::{LINEAGE_ASK_INTERVAL, VOTERS_MAX};
+use crate::registry::directory::Directory;
+
+/// Why a node stops instead of taking part: its cluster has another lineage.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LineageMismatch {
+    /// This node's cluster was recovered without it.
+    #[error(
+        "the cluster was recovered without this node: the node at {peer} has lineage (restore count) {theirs}, \
+         but this disk has lineage {own}. Move this data directory aside, and invite the node again with an empty \
+         directory (`twinctl node invite`)"
+    )]
+    Later {
+        /// The node that reported the later lineage.
+        peer: String,
+        /// The other's lineage.
+        theirs: u64,
+        /// This node's.
+        own: u64,
+    },
+    /// This node was recovered from a cluster that is still running.
+    #[error(
+        "the cluster that this disk was recovered from is still running, led by the node at {peer}. Discard the \
+         recovered directory, or stop the old nodes first if it is meant to replace that cluster"
+    )]
+    Earlier {
+        /// The node that leads that cluster.
+        peer: String,
+    },
+    /// This node was recovered from a cluster of which enough nodes run to elect a leader.
+    #[error(
+        "the cluster that this disk was recovered from could still elect a leader: the nodes at {peers} are still \
+         running. Discard the recovered directory, or stop those nodes first if it is meant to replace that cluster"
+    )]
+    EarlierMajority {
+        /// Addresses of the nodes that answered, with commas between them.
+        peers: String,
+    },
+}
+
+/// Draws the conclusion from one node's answer; `None` means waiting for the others.
+fn judge(own: u64, is_recovered: bool, peer: &str, other: PeerPresence) -> Option<Result<(), LineageMismatch>> {
+    let PeerPresence { lineage: theirs, leads } = other;
+    if theirs > own {
+        return Some(Err(LineageMismatch::Later { peer: peer.to_owned(), theirs, own }));
+    }
+    if theirs == own {
+        return leads.then_some(Ok(()));
+    }
+    (is_recovered && leads).then(|| Err(LineageMismatch::Earlier { peer: peer.to_owned() }))
+}
+
+/// Answers that decide nothing until all nodes were asked.
+#[derive(Debug, Default)]
+struct LineageAnswers {
+    later: Option<LineageMismatch>,
+    /// Nodes of the cluster that this one was just recovered from, which run and do not lead.
+    earlier: Vec<String>,
+}
+
+impl LineageAnswers {
+    /// Takes one node's answer, and gives the verdict if no other answer can change it.
+    fn hear(
+        &mut self,
+        own: u64,
+        is_recovered: bool,
+        peer: &str,
+        other: PeerPresence,
+    ) -> Option<Result<(), LineageMismatch>> {
+        match judge(own, is_recovered, peer, other) {
+            // A leader of this lineage outweighs a copy that was restored where one of its nodes was.
+            Some(Err(why @ LineageMismatch::Later { .. })) => self.later = Some(why),
+            Some(verdict) => return Some(verdict),
+            None if is_recovered && other.lineage < own => self.earlier.push(peer.to_owned()),
+            None => {}
+        }
+        None
+    }
+
+    /// The verdict where no node leads. Neither the recovered rows nor the answers say which nodes vote, so each counts as a voter.
+    fn verdict(self) -> Result<(), LineageMismatch> {
+        match self.later {
+            Some(why) => Err(why),
+            None if self.earlier.len() > VOTERS_MAX / 2 => {
+                Err(LineageMismatch::EarlierMajority { peers: self.earlier.join(", ") })
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// Asks all nodes that the directory knows, those of the old cluster if this one was just recovered. `true`: nobody is left to ask.
+pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Result<bool, LineageMismatch> {
+    // A node that has no rows yet has no vote either.
+    let Ok(cell) = directory.cell() else { return Ok(true) };
+    let is_recovered = directory.is_new_lineage();
+    let others = directory.node_table().members().unwrap_or_default();
+    let others = others.into_iter().filter(|member| {
+        let is_me = !is_recovered && member.replica == peers.replica();
+        !is_me && !member.peer.is_empty()
+    });
+    let ask = async |ClusterMember { peer, .. }: ClusterMember| (peers.ask_presence(&peer).await, peer);
+    let mut answers: FuturesUnordered<_> = others.map(ask).collect();
+    let (mut all_said, mut heard) = (true, LineageAnswers::default());
+    while let Some((answer, peer)) = answers.next().await {
+        match answer.map(|other| heard.hear(cell.lineage, is_recovered, &peer, other)) {
+            Ok(Some(verdict)) => return verdict.map(|()| true),
+            Ok(None) => {}
+            Err(error) => {
+                tracing::debug!(%error, peer, "failed to ask a peer node whether the cluster was restored or recovered");
+                all_said = false;
+            }
+        }
+    }
+    heard.verdict().map(|()| all_said)
+}
+
+impl Membership {
+    /// Lets this node acknowledge entries, vote and stand for election once no other lineage speaks against it, and nobody knows that its disk was
+    /// set back. Those that do not answer are asked until they do: they may have gone on without it.
+    pub(crate) async fn stand(self: Arc<Self>, raft: Raft) {
+        let mut asks = tokio::time::interval(LINEAGE_ASK_INTERVAL);
+        let mut stands = false;
+        loop {
+            tokio::select! {
+                () = self.stop.cancelled() => return,
+                _ = asks.tick() => {}
+            }
+            let judged = async {
+                match &self.own.peers {
+                    Some(peers) => may_stand(peers, &self.directory).await,
+                    None => Ok(true),
+                }
+            };
+            // Where nobody knows of a setback the node acknowledges and votes at once: others may need it to go on.
+            let acknowledged = async {
+                let acknowledged = self.check_not_set_back(&raft).await;
+                if let (Ok(_), Some(peers)) = (&acknowledged, &self.own.peers) {
+                    peers.of_group(FIRST_CELL).serve_raft(raft.clone());
+                }
+                acknowledged
+            };
+            let (judged, acknowledged) = tokio::join!(judged, acknowledged);
+            let all_said = match judged {
+                Ok(all_said) => all_said,
+                Err(why) => {
+                    self.given_up.send_replace(Some(why.into()));
+                    return;
+                }
+            };
+            let acknowledged = match acknowledged {
+                Ok(all_said) => all_said,
+                Err(set_back) => {
+                    self.stop_as_set_back(set_back).await;
+                    return;
+                }
+            };
+            if !std::mem::replace(&mut stands, true) {
+                raft.runtime_config().elect(true);
+            }
+            if all_said && acknowledged {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_lineage_ends_a_node_and_an_older_one_only_what_was_recovered_from_it() {
+        let judged = |is_recovered, lineage, leads| judge(5, is_recovered, "n2:9443", PeerPresence { lineage, leads });
+        for is_recovered in [false, true] {
+            assert!(matches!(
+                judged(is_recovered, 6, false),
+                Some(Err(LineageMismatch::Later { theirs: 6, own: 5, .. }))
+            ));
+            assert_eq!(judged(is_recovered, 5, true), Some(Ok(())));
+            assert_eq!(judged(is_recovered, 5, false), None);
+            assert_eq!(judged(is_recovered, 4, false), None);
+        }
+        assert!(matches!(judged(true, 4, true), Some(Err(LineageMismatch::Earlier { .. }))));
+        assert_eq!(judged(false, 4, true), None);
+    }
+
+    #[test]
+    fn a_recovered_node_starts_beside_one_old_node_and_not_beside_two_that_elect() {
+        let verdict = |is_recovered, lineages: &[u64]| {
+            let mut heard = LineageAnswers::default();
+            for (peer, lineage) in ["n1:9443", "n2:9443", "n3:9443"].into_iter().zip(lineages) {
+                assert_eq!(heard.hear(5, is_recovered, peer, PeerPresence { lineage: *lineage, leads: false }), None);
+            }
+            heard.verdict()
+        };
+        // The first answer is its own, from the address that it had before.
+        assert_eq!(verdict(true, &[5, 4]), Ok(()));
+        let peers = "n2:9443, n3:9443".to_owned();
+        assert_eq!(verdict(true, &[5, 4, 4]), Err(LineageMismatch::EarlierMajority { peers }));
+        assert_eq!(verdict(false, &[5, 4, 4]), Ok(()), "old nodes that turn up later stop themselves");
+        assert!(matches!(verdict(true, &[6, 4, 4]), Err(LineageMismatch::Later { .. })));
+    }
+}

@@ -1,0 +1,257 @@
+//! The cluster as its operators see it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use openraft::async_runtime::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use serde::Serialize;
+use twin_consensus::peers::PeerLinks;
+use twin_consensus::peers::wire::DiskCondition;
+use twin_core::numbers::{CellId, WallTime};
+use twin_core::refusal::Refusal;
+use twin_storage::consensus::{Raft, RaftMetrics, ReplicaId};
+
+use super::lags::has_caught_up;
+use super::participant::Membership;
+use super::voters::VoterSets;
+use crate::cell::gateways::GatewaysSummary;
+use crate::limits::{AWAY_AFTER, CAUGHT_UP_ENTRIES};
+
+/// How a node takes part now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeState {
+    /// The node leads: it serves gateways and answers requests.
+    Active,
+    /// The node votes, holds a copy, and can take over.
+    Standby,
+    /// The node holds a copy, and does not vote.
+    Learner,
+    /// The node has not caught up since it joined.
+    Joining,
+    /// The node follows, and leaves the lead to the others.
+    Draining,
+    /// The node does not answer.
+    Away,
+}
+
+impl NodeState {
+    /// As it stands in bodies.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Active => "active",
+            Self::Standby => "standby",
+            Self::Learner => "learner",
+            Self::Joining => "joining",
+            Self::Draining => "draining",
+            Self::Away => "away",
+        }
+    }
+}
+
+/// How a node's disk is now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskView {
+    /// Takes writes.
+    Well,
+    /// Has no room.
+    Full,
+    /// A write has been under way for so long that it may never end.
+    Hangs,
+}
+
+impl DiskView {
+    /// As it stands in bodies.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Well => "ok",
+            Self::Full => "full",
+            Self::Hangs => "hangs",
+        }
+    }
+}
+
+impl From<DiskCondition> for DiskView {
+    fn from(condition: DiskCondition) -> Self {
+        match condition {
+            DiskCondition { hangs: true, .. } => Self::Hangs,
+            condition if condition.takes_writes() => Self::Well,
+            _ => Self::Full,
+        }
+    }
+}
+
+/// A node.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NodeView {
+    /// The node's name.
+    pub name: String,
+    /// `core` or `edge`.
+    pub role: String,
+    /// The zone in which it stands, if it was given one.
+    pub zone: Option<String>,
+    /// The address of the node's REST API.
+    pub http: Option<String>,
+    /// The address that the node's QUIC endpoint listens on.
+    pub quic: Option<String>,
+    /// The node's address for other nodes.
+    pub peer: Option<String>,
+    /// When it was started, if that is known here.
+    pub started_at: Option<WallTime>,
+    /// The node's Raft groups.
+    pub groups: Vec<GroupView>,
+    /// The gateways with sessions on it; `None`: that is known to the active node and to itself.
+    pub gateways: Option<GatewaysSummary>,
+    /// How it takes part.
+    pub state: NodeState,
+    /// A node of another cluster answers at its address for other nodes.
+    pub address_taken: bool,
+    /// How its disk is; `None`: it has not said so lately.
+    pub disk: Option<DiskView>,
+    /// Does it vote?
+    pub voter: bool,
+    /// Does it leave the lead to the others? `None`: that is known to the active node and to itself.
+    pub draining: Option<bool>,
+    /// Log entries that it lacks; `None`: only the active node knows.
+    pub lag_entries: Option<u64>,
+    /// The node has everything that was committed this long ago; `None` if unknown.
+    pub lag: Option<Duration>,
+    /// Without it the voters that answer and have caught up are no majority; `None`: only the active node knows.
+    pub needed: Option<bool>,
+}
+
+/// A Raft group on a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupView {
+    /// The group's number; 0 is the directory.
+    pub group: u32,
+    /// `directory` or `cell-N`.
+    pub name: String,
+    /// Does it lead here (barrier applied)?
+    pub leader: bool,
+    /// Raft term.
+    pub term: u64,
+    /// Index of the last log entry.
+    pub last_log: u64,
+    /// Index of the last applied entry.
+    pub applied: u64,
+}
+
+/// All nodes, as the active one sees them, or as another one does.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClusterView {
+    /// The nodes, by number.
+    pub nodes: Vec<NodeView>,
+    /// Name of the active one.
+    pub active: Option<String>,
+    /// How many of the nodes that vote, answer and have caught up may be lost now before writes stop; `None`: only the active node knows.
+    pub losses_survived: Option<usize>,
+}
+
+/// Has it answered a heartbeat of this leader lately?
+pub(crate) fn answers(metrics: &RaftMetrics, replica: ReplicaId) -> bool {
+    let acked = metrics.heartbeat.as_ref().and_then(|heartbeat| heartbeat.get(&replica)).and_then(Option::as_ref);
+    acked.is_some_and(|acked| acked.elapsed() < AWAY_AFTER)
+}
+
+impl Membership {
+    /// The nodes, as this one sees them: the active one knows all, others know themselves, and which nodes there are. `leads`: this is the active
+    /// one. `gateways` are those with sessions here. `raft` may be that of a further cell, `cell`, whose voters then count.
+    pub(crate) fn overview(
+        &self,
+        (cell, raft): (CellId, &Raft),
+        leads: bool,
+        gateways: GatewaysSummary,
+    ) -> Result<ClusterView, Refusal> {
+        let metrics = raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let (members, rows) = (self.directory.node_table().members()?, self.directory.node_table().nodes()?);
+        let config = metrics.membership_config.membership();
+        let voters: Vec<ReplicaId> = config.voter_ids().collect();
+        let last_log = metrics.last_log_index.unwrap_or_default();
+        let (now, me) = (self.clock.monotonic(), self.own_member());
+        let drained = self.own.peers.as_ref().map(PeerLinks::drained).unwrap_or_default();
+        let mut conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
+        conditions.insert(metrics.id, self.condition.get());
+        let displaced = self.own.peers.as_ref().map(PeerLinks::displaced).unwrap_or_default();
+        // Those that would go on with the writes.
+        let (mut nodes, mut present) = (Vec::new(), BTreeSet::new());
+        for member in members.iter().cloned() {
+            let is_here = member.replica == metrics.id;
+            let matched =
+                metrics.replication.as_ref().and_then(|matched| matched.get(&member.replica).copied()).flatten();
+            let applied = if is_here { metrics.last_applied } else { matched }.map_or(0, |log_id| log_id.index);
+            let lag_entries = if is_here && leads { 0 } else { last_log.saturating_sub(applied) };
+            let votes = voters.contains(&member.replica);
+            let condition = conditions.get(&member.replica);
+            let state = match (is_here, votes) {
+                (true, _) if leads => NodeState::Active,
+                // One whose replica waits for its disk answers no heartbeat, and is there.
+                (false, _) if leads && !answers(&metrics, member.replica) && condition.is_none() => NodeState::Away,
+                (_, true) => NodeState::Standby,
+                (_, false) if lag_entries > CAUGHT_UP_ENTRIES => NodeState::Joining,
+                (_, false) => NodeState::Learner,
+            };
+            let lag = match (is_here, leads) {
+                (true, true) => Some(Duration::ZERO),
+                (true, false) => self.route.staleness(),
+                (false, true) => self.lags.of(cell, member.replica, now),
+                (false, false) => None,
+            };
+            let follows_closely = || answers(&metrics, member.replica) && has_caught_up(lag_entries, lag);
+            if condition.is_none_or(DiskCondition::takes_writes)
+                && (state == NodeState::Active || state == NodeState::Standby && follows_closely())
+            {
+                present.insert(member.replica);
+            }
+            let draining = if is_here { self.route.is_drained() } else { drained.contains(&member.replica) };
+            let follows = matches!(state, NodeState::Standby | NodeState::Learner);
+            let text = |text: String| (!text.is_empty()).then_some(text);
+            let (http, quic) = (text(member.http), text(member.quic));
+            let group = GroupView {
+                group: crate::FIRST_CELL.get(),
+                name: format!("cell-{}", crate::FIRST_CELL),
+                leader: is_here && leads,
+                term: metrics.current_term,
+                last_log: if is_here { last_log } else { applied },
+                applied,
+            };
+            nodes.push(NodeView {
+                name: member.name,
+                role: "core".into(),
+                zone: rows
+                    .iter()
+                    .find(|(_, row)| row.replica == member.replica)
+                    .and_then(|(_, row)| text(row.zone.clone())),
+                http: http.or_else(|| text(me.http.clone()).filter(|_| is_here)),
+                quic: quic.or_else(|| text(me.quic.clone()).filter(|_| is_here)),
+                peer: text(member.peer),
+                started_at: is_here.then_some(self.own.started_at),
+                groups: if leads || is_here { vec![group] } else { Vec::new() },
+                // Gateways have sessions on the active node only.
+                gateways: if is_here {
+                    Some(gateways)
+                } else {
+                    (leads && !self.directory.has_further_cells()).then(GatewaysSummary::default)
+                },
+                state: if draining && follows { NodeState::Draining } else { state },
+                address_taken: displaced.contains(&member.replica),
+                disk: condition.copied().map(DiskView::from),
+                voter: votes,
+                draining: (is_here || leads).then_some(draining),
+                lag_entries: leads.then_some(lag_entries),
+                lag,
+                needed: None,
+            });
+        }
+        let voters = VoterSets::of(&metrics);
+        for (node, member) in nodes.iter_mut().zip(&members).filter(|_| leads) {
+            let goes_on = |voter: &ReplicaId| *voter != member.replica && present.contains(voter);
+            node.needed = Some(node.voter && !voters.have_majority(goes_on));
+        }
+        let active = nodes.iter().find(|node| node.state == NodeState::Active).map(|node| node.name.clone());
+        let losses_survived = leads.then(|| voters.losses_survived(|voter| present.contains(voter)));
+        Ok(ClusterView { nodes, active, losses_survived })
+    }
+}

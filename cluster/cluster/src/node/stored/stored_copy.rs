@@ -1,0 +1,153 @@
+//! A node's copy of a cell that has lost its majority: its rows, and all that its log has behind them, committed or not.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::CellId;
+use twin_core::record;
+use twin_core::rows::{HomeRow, RowKind, decode as decode_twin};
+use twin_storage::families::{Family, RowOwner, RowType, SiteLocator, cluster, home, site_twin};
+use twin_storage::{GroupReader, LogTailError, RowChange, Storage};
+
+use crate::node::stored::recovery::RecoveryError;
+use crate::registry::directory::{SiteRow, site_in_value};
+use crate::rows::decode;
+
+/// The rows of a cell whose replica does not run. Reads block.
+pub(crate) struct OfflineCellCopy {
+    reader: GroupReader,
+    /// Rows that take the place of the reader's; `None`: deleted.
+    newer: BTreeMap<Family, BTreeMap<Bytes, Option<Bytes>>>,
+    /// The approximate index of the copy's last entry; 0: the node has nothing of the cell.
+    pub(crate) reach: u64,
+}
+
+record! {
+    /// The beginning of a part of a site that moves.
+    struct MovedPartRows {
+        pub rows: Vec<RowChange>,
+    }
+}
+
+impl OfflineCellCopy {
+    /// Reads the log behind the cell's rows into memory.
+    pub(crate) async fn open(storage: &Storage, cell: CellId) -> Result<Self, RecoveryError> {
+        let mut tail = storage.log_tail(cell).await?;
+        let reader = storage.reader().group(cell).map_err(LogTailError::from)?;
+        let reach = reader.applied().map_or(0, |applied| applied.index);
+        let mut copy = Self { reader, newer: BTreeMap::new(), reach };
+        while let Some(rows) = tail.next().await? {
+            copy.reach += 1;
+            copy.change(rows);
+        }
+        Ok(copy)
+    }
+
+    /// Changes rows, in memory only.
+    pub(crate) fn change(&mut self, rows: Vec<RowChange>) {
+        for row in rows {
+            self.newer.entry(row.family).or_default().insert(row.key, row.value);
+        }
+    }
+
+    fn bytes(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, RecoveryError> {
+        match self.newer.get(&family).and_then(|rows| rows.get(key)) {
+            Some(value) => Ok(value.clone()),
+            None => Ok(self.reader.get(family, key).map_err(LogTailError::from)?),
+        }
+    }
+
+    /// A row that is no twin's. `what` names it in errors.
+    pub(crate) fn get<T: DeserializeOwned>(
+        &self,
+        family: Family,
+        key: &[u8],
+        what: &'static str,
+    ) -> Result<Option<T>, RecoveryError> {
+        Ok(self.bytes(family, key)?.map(|row| decode(what, &row)).transpose()?)
+    }
+
+    /// The site and the life of a twin.
+    pub(crate) fn home(&self, twin: &TwinId) -> Result<Option<HomeRow>, RecoveryError> {
+        Ok(self.bytes(Family::Home, &home::key(twin))?.map(|row| decode_twin(RowKind::Home, &row)).transpose()?)
+    }
+
+    /// The row of a site that was on its way to this cell. It is in the first part that was copied.
+    pub(crate) fn coming_site(&self, site: &SiteId) -> Result<Option<SiteRow>, RecoveryError> {
+        let part: Option<MovedPartRows> =
+            self.get(Family::Cluster, &cluster::site_part(site, u64::MAX - 1), "part of a site")?;
+        let row = part.into_iter().flat_map(|part| part.rows).find(|row| row.family == Family::Site);
+        Ok(row.and_then(|row| row.value).map(|row| decode("site", &row)).transpose()?)
+    }
+
+    /// Shows each row of a family that outlives a recovery, once and in no order.
+    pub(crate) fn each<E: From<RecoveryError>>(
+        &self,
+        family: Family,
+        mut look: impl FnMut(Bytes, Bytes) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let newer = self.newer.get(&family);
+        let mut after: Option<Bytes> = None;
+        loop {
+            let scan = self.reader.scan(family, &[], after.as_deref(), usize::MAX);
+            let scan = scan.map_err(|error| RecoveryError::from(LogTailError::from(error)))?;
+            after = scan.rows.last().filter(|_| scan.more).map(|(key, _)| key.clone());
+            for (key, value) in scan.rows {
+                if family.is_backed_up(&key) && newer.is_none_or(|newer| !newer.contains_key(&key)) {
+                    look(key, value)?;
+                }
+            }
+            if after.is_none() {
+                break;
+            }
+        }
+        for (key, value) in newer.into_iter().flatten().filter(|(key, _)| family.is_backed_up(key)) {
+            if let Some(value) = value {
+                look(key.clone(), value.clone())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The owner of a row, by which a backup or a recovery keeps the row or leaves it out.
+pub(crate) enum OwnerId {
+    /// A twin.
+    Twin(TwinId),
+    /// A twin in the index of a site.
+    TwinOfSite(SiteId, TwinId),
+    /// A device, whose credentials outlive its twin.
+    Device(TwinId),
+    /// A site.
+    Site(SiteId),
+    /// A site, under the number of a registry row of the type `parent`.
+    NumberedSite { parent: &'static RowType, number: u64, site: SiteId },
+    /// The cluster: the row counts in the first cell only.
+    Registry,
+    /// The placement of cells, sites and ids. A recovery rebuilds these rows.
+    Placement,
+    /// The cell as a whole.
+    Cell,
+}
+
+impl OwnerId {
+    /// Decodes a row's owner, by the declaration of its type.
+    pub(crate) fn of(family: Family, key: &[u8], value: &[u8]) -> Result<Self, RecoveryError> {
+        let row_type = RowType::of(family, key)?;
+        Ok(match row_type.owner {
+            RowOwner::Twin => Self::Twin(row_type.twin_of(key)?),
+            RowOwner::Device => Self::Device(row_type.twin_of(key)?),
+            RowOwner::SiteIndex => site_twin::decode(key).map(|(site, twin)| Self::TwinOfSite(site, twin))?,
+            RowOwner::Site(SiteLocator::Key) => Self::Site(row_type.site_of(key)?),
+            RowOwner::Site(SiteLocator::Value) => Self::Site(site_in_value(row_type, value)?),
+            RowOwner::Site(SiteLocator::NumberedKey(parent)) => {
+                Self::NumberedSite { parent, number: row_type.number_of(key)?, site: row_type.site_of(key)? }
+            }
+            RowOwner::Cell => Self::Cell,
+            RowOwner::Registry => Self::Registry,
+            RowOwner::Placement => Self::Placement,
+        })
+    }
+}

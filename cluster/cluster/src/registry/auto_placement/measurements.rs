@@ -1,0 +1,85 @@
+//! The loop that measures and moves a cell's sites.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{MissedTickBehavior, interval};
+use twin_core::ids::{GatewayId, SiteId};
+
+use super::surveys::SiteSurveys;
+use crate::FIRST_CELL;
+use crate::cell::CellHandle;
+use crate::limits::NEARNESS_LOOK_INTERVAL;
+use crate::registry::auto_placement::nearness::{PlacementHistory, RedirectStreak};
+use crate::registry::directory::moves::{MoveRow, PlacedBy};
+
+/// Measurements of a cell's leader.
+#[derive(Debug, Default)]
+pub(crate) struct DistanceMeasurements {
+    /// By site, of those that have gateways here or had lately.
+    pub(super) sites: Mutex<HashMap<SiteId, SiteSurveys>>,
+    /// Round trips to the nearest other voter at the latest looks; empty: none answers.
+    pub(super) to_voter: Mutex<VecDeque<Duration>>,
+    /// Of gateways that were redirected here and have not arrived. Only authenticated ones, so bounded by their number.
+    pub(super) redirects: Mutex<HashMap<GatewayId, RedirectStreak>>,
+    /// Cloned by each [`AutoMovePauseGuard`].
+    pub(super) holds: Arc<()>,
+}
+
+impl DistanceMeasurements {
+    /// Drops the measurements of a deleted site.
+    pub(crate) fn forget(&self, site: &SiteId) {
+        self.sites.lock().remove(site);
+    }
+}
+
+/// The automatic placement of one cell's sites. Cheap to clone.
+#[derive(Clone)]
+pub struct AutoPlacement {
+    pub(crate) cell: CellHandle,
+}
+
+impl CellHandle {
+    /// The automatic placement of the cell's sites.
+    pub fn auto_placement(&self) -> AutoPlacement {
+        AutoPlacement { cell: self.clone() }
+    }
+}
+
+impl AutoPlacement {
+    /// Surveys and moves this cell's sites while this node leads it. Runs until the node stops.
+    pub(crate) async fn run(self) {
+        let mut looks = interval(NEARNESS_LOOK_INTERVAL);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let looking = async {
+            loop {
+                looks.tick().await;
+                if self.cell.registry().has_further_cells() && self.cell.is_ready() {
+                    self.measure_voters();
+                    self.survey_sites().await;
+                    self.request_moves().await;
+                    self.move_blocked_site().await;
+                } else {
+                    self.cell.nearness.sites.lock().clear();
+                    self.cell.nearness.to_voter.lock().clear();
+                    self.cell.nearness.redirects.lock().clear();
+                }
+            }
+        };
+        self.cell.node.stop.run_until_cancelled(looking).await;
+    }
+
+    /// The standing of a site of this cell whose row of moves this is.
+    pub(super) fn site_standing(&self, row: Option<&MoveRow>) -> PlacementHistory {
+        match row.map(|row| (row.by, row.number)) {
+            // Older than the further cells, or restored: it is in use, and in no hurry.
+            None if self.cell.id == FIRST_CELL => PlacementHistory::Settled,
+            None | Some((PlacedBy::Default, _)) => PlacementHistory::New,
+            Some((PlacedBy::Pinned, _)) => PlacementHistory::Pinned,
+            Some((PlacedBy::Nearest, 0)) => PlacementHistory::Settled,
+            Some((PlacedBy::Nearest, _)) => PlacementHistory::Moved,
+        }
+    }
+}

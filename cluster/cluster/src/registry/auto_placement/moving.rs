@@ -1,0 +1,142 @@
+//! A cell's leader asks for the moves that the rule wants, and the registry's leader grants them while the cluster is calm.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+
+use super::measurements::AutoPlacement;
+use super::surveys::SiteSurveys;
+use crate::FIRST_CELL;
+use crate::node::MemberRequest;
+use crate::node::membership::overview::NodeState;
+use crate::registry::RegistryHandle;
+use crate::registry::auto_placement::nearness::requests_of_look;
+use crate::registry::directory::moves::MoveRow;
+
+/// A move that the rule wants; from a cell to itself: a new site has found its place.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct AutoMoveRequest {
+    pub(super) site: SiteId,
+    /// The site's row of moves by which the rule decided.
+    pub(super) seen: Option<MoveRow>,
+    pub(super) from: CellId,
+    pub(super) to: CellId,
+    /// For people.
+    pub(super) reason: String,
+}
+
+/// The registry's answer to an [`AutoMoveRequest`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum AutoMoveAnswer {
+    Begun,
+    /// Not now, for this reason.
+    Later(String),
+    /// Not now, for this reason, which also makes the measurements doubtful.
+    Troubled(String),
+}
+
+/// Keeps sites from moving by themselves until it is dropped.
+#[derive(Debug)]
+pub struct AutoMovePauseGuard {
+    _hold: Arc<()>,
+}
+
+impl AutoPlacement {
+    /// Asks the registry to note the new sites that stay, and for one move: that of the site which has waited longest.
+    pub(super) async fn request_moves(&self) {
+        let now = self.cell.node.clock.monotonic();
+        let wanted = |(site, surveys): (&SiteId, &SiteSurveys)| {
+            let standing = self.site_standing(surveys.row.as_ref());
+            let to =
+                surveys.trend.wanted_cell(self.cell.id, standing, now).filter(|_| *site != SiteId::default_site())?;
+            let reason = self.describe_gain(surveys, to).unwrap_or_default();
+            Some((
+                surveys.tried_at,
+                AutoMoveRequest { site: site.clone(), seen: surveys.row.clone(), from: self.cell.id, to, reason },
+            ))
+        };
+        let all: Vec<_> = self.cell.nearness.sites.lock().iter().filter_map(wanted).collect();
+        for wanted in requests_of_look(all, |wanted| wanted.to == wanted.from) {
+            let site = wanted.site.clone();
+            let granted = self.ask_for_nearer_move(wanted).await;
+            let mut sites = self.cell.nearness.sites.lock();
+            let Some(surveys) = sites.get_mut(&site) else { continue };
+            surveys.tried_at = now;
+            if matches!(granted, Ok(AutoMoveAnswer::Begun | AutoMoveAnswer::Troubled(_))) {
+                surveys.trend.forget();
+            }
+            surveys.held = match &granted {
+                Ok(AutoMoveAnswer::Begun) => None,
+                Ok(AutoMoveAnswer::Later(why) | AutoMoveAnswer::Troubled(why)) => Some(why.clone()),
+                Err(refusal) => Some(refusal.to_string()),
+            };
+            if granted.is_err_and(|refusal| refusal.retry_after().is_some()) {
+                // The others would wait for the registry as long.
+                return;
+            }
+        }
+    }
+
+    fn describe_gain(&self, surveys: &SiteSurveys, to: CellId) -> Option<String> {
+        let distances = &surveys.latest.as_ref()?.distances;
+        let ms = |cell| Some(distances.iter().find(|distance| distance.cell == cell)?.total()?.as_millis());
+        Some(format!(
+            "{} ms away; the previous cell {} was {} ms away",
+            ms(to)?,
+            self.cell.registry().name_of_cell(self.cell.id).ok()?,
+            ms(self.cell.id)?
+        ))
+    }
+
+    pub(super) async fn ask_for_nearer_move(&self, wanted: AutoMoveRequest) -> Result<AutoMoveAnswer, Refusal> {
+        match self.cell.node().cell(FIRST_CELL).filter(|first| first.role().is_active()) {
+            Some(first) => first.auto_placement().grant_nearer_move(wanted).await,
+            None => self.cell.node().ask_leader(FIRST_CELL, &MemberRequest::MoveNearer(wanted)).await,
+        }
+    }
+
+    /// Begins the move unless something speaks against it now. For the leader of the first cell.
+    pub(crate) async fn grant_nearer_move(&self, wanted: AutoMoveRequest) -> Result<AutoMoveAnswer, Refusal> {
+        let AutoMoveRequest { site, seen, from, to, reason } = wanted;
+        self.cell.directory.lead()?;
+        if let Some(trouble) = self.instability().await? {
+            return Ok(AutoMoveAnswer::Troubled(trouble));
+        }
+        if from != to && Arc::strong_count(&self.cell.nearness.holds) > 1 {
+            return Ok(AutoMoveAnswer::Later("a backup is in progress".to_owned()));
+        }
+        if !self.cell.directory.ask_nearer_move(&site, seen.as_ref(), (from, to), reason).await? {
+            return Ok(AutoMoveAnswer::Later(
+                "another site is moving, and a cell handles one move at a time".to_owned(),
+            ));
+        }
+        if from != to {
+            tracing::info!(%site, cell = self.cell.registry().name_of_cell(to)?, "moving site to a cell (Raft group) with lower latency");
+            self.cell.node.moves.wake.notify_one();
+        }
+        Ok(AutoMoveAnswer::Begun)
+    }
+
+    /// The reason why leads may not be where they usually are, if there is one.
+    async fn instability(&self) -> Result<Option<String>, Refusal> {
+        let view = self.cell.registry().overview_of_all_cells().await?;
+        let absent = view.nodes.iter().find_map(|node| match node.state {
+            NodeState::Away => Some(format!("node {} is not responding", node.name)),
+            _ => (node.draining == Some(true)).then(|| format!("node {} is being drained", node.name)),
+        });
+        Ok(absent.or_else(|| {
+            (view.losses_survived == Some(0))
+                .then(|| "a cell has no leader, or one of its voting nodes is missing".to_owned())
+        }))
+    }
+}
+
+impl RegistryHandle {
+    /// Keeps sites from moving by themselves while this node leads the first cell: a move would void a backup.
+    pub fn hold_sites(&self) -> AutoMovePauseGuard {
+        AutoMovePauseGuard { _hold: self.node.first.nearness.holds.clone() }
+    }
+}

@@ -1,0 +1,69 @@
+//! The second part of a site's distance to a cell: from its leader to the nearest other voter, which has to confirm each write.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use twin_consensus::refusals::owner_changed;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+
+use super::measurements::AutoPlacement;
+use crate::cell::CellHandle;
+use crate::limits::{CELL_HEALTH_TIMEOUT, VOTER_LOOKS};
+use crate::node::MemberRequest;
+use crate::node::membership::overview::answers;
+use crate::registry::directory::gateway_address;
+
+/// A cell's leader, as far as distances depend on it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct CellLeaderInfo {
+    /// Name of the node.
+    pub(super) leader: String,
+    /// Address at which gateways reach it; `None`: it advertises none.
+    pub(super) address: Option<String>,
+    /// Round trip to the nearest other voter; `None`: not known yet, or none answers.
+    pub(super) to_voter: Option<Duration>,
+}
+
+impl AutoPlacement {
+    /// Notes the round trip to the nearest other voter of this cell, which this node leads.
+    pub(super) fn measure_voters(&self) {
+        let (Ok(raft), Some(peers)) = (self.cell.raft(), &self.cell.node.peers) else { return };
+        let metrics = raft.metrics().borrow_watched().clone();
+        let others =
+            metrics.membership_config.voter_ids().filter(|voter| *voter != metrics.id && answers(&metrics, *voter));
+        let nearest = others.filter_map(|voter| peers.round_trip(voter)).min();
+        let mut looks = self.cell.nearness.to_voter.lock();
+        match nearest {
+            Some(nearest) => looks.push_front(nearest),
+            None => looks.clear(),
+        }
+        looks.truncate(VOTER_LOOKS);
+    }
+
+    /// The reach of a cell that this node leads.
+    pub(crate) fn reach_of(&self, cell: CellId) -> Result<CellLeaderInfo, Refusal> {
+        let part = self.cell.node().cell(cell).filter(CellHandle::is_ready).ok_or_else(owner_changed)?;
+        let (me, to_voter) = (self.cell.node().this_node(), part.nearness.to_voter.lock().iter().copied().min());
+        Ok(CellLeaderInfo { leader: me.name.clone(), address: gateway_address(me), to_voter })
+    }
+
+    /// The reach of each cell; `None`: no leader of it answers.
+    pub(super) async fn reach_of_cells(&self) -> Vec<(CellId, Option<CellLeaderInfo>)> {
+        let ask = async |cell: CellId| {
+            let question = MemberRequest::Reach(cell);
+            let reach = match self.reach_of(cell) {
+                Ok(reach) => Some(reach),
+                Err(_) => timeout(CELL_HEALTH_TIMEOUT, self.cell.node().ask_leader(cell, &question))
+                    .await
+                    .ok()
+                    .and_then(Result::ok),
+            };
+            (cell, reach)
+        };
+        join_all(self.cell.registry().cell_ids().unwrap_or_default().into_iter().map(ask)).await
+    }
+}

@@ -1,0 +1,210 @@
+//! The start of a cell's recovery, and each node's part in it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use twin_consensus::refusals::owner_changed;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::consensus::ReplicaId;
+
+use crate::limits::{CELL_HEALTH_TIMEOUT, VOTERS_MAX};
+use crate::node::zones::fill_voters;
+use crate::node::{MemberRequest, NodeHandle};
+use crate::registry::directory::{CellChangeError, CellRow, FIRST_CELL_NAME};
+use crate::registry::{CellView, RegistryHandle};
+
+/// A node's relation to the group of a further cell.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum ReplicaStanding {
+    /// The node has no rows of the group.
+    NoCopy,
+    /// The node has rows, and no vote.
+    Copy,
+    /// The node has rows and a vote.
+    Votes,
+    /// The node leads the group, with a majority.
+    Leads,
+}
+
+/// Recoveries as the task that keeps a node's cells knows them.
+#[derive(Default)]
+pub(crate) struct CellRecoveries {
+    /// Tasks that copy a group on this node, by the old group and the new one.
+    copying: BTreeMap<[CellId; 2], JoinHandle<()>>,
+    /// Groups that another node has called given up.
+    given_up: BTreeSet<CellId>,
+}
+
+impl CellRecoveries {
+    /// Does a task work on the files of this group?
+    pub(crate) fn uses(&mut self, group: CellId) -> bool {
+        self.copying.retain(|_, task| !task.is_finished());
+        self.copying.keys().any(|groups| groups.contains(&group))
+    }
+}
+
+/// This node's part in the recovery of further cells.
+#[derive(Clone)]
+pub(crate) struct CellRecovery {
+    pub(super) node: NodeHandle,
+}
+
+impl NodeHandle {
+    pub(crate) fn cell_recovery(&self) -> CellRecovery {
+        CellRecovery { node: self.clone() }
+    }
+}
+
+impl CellRecovery {
+    /// Asks a node, this one or another, for its relation to a group; `None`: it does not answer.
+    async fn standing_of(&self, node: ReplicaId, group: CellId) -> Option<ReplicaStanding> {
+        if node == self.node.membership.own.replica {
+            return Some(self.standing(group));
+        }
+        timeout(CELL_HEALTH_TIMEOUT, self.node.ask_node(node, &MemberRequest::Standing(group))).await.ok()?.ok()
+    }
+
+    /// This node's relation to a group.
+    pub(crate) fn standing(&self, group: CellId) -> ReplicaStanding {
+        let reader = self.node.storage.lock().as_ref().and_then(|storage| storage.reader().group(group).ok());
+        match self.node.further_cell(group) {
+            Some(part) if part.is_ready() => ReplicaStanding::Leads,
+            _ if reader.is_none_or(|reader| reader.applied().is_none()) => ReplicaStanding::NoCopy,
+            Some(part) if !part.votes() => ReplicaStanding::Copy,
+            // A replica that has not started yet may have a vote.
+            _ => ReplicaStanding::Votes,
+        }
+    }
+
+    /// Was a group removed or given up, as this node's copy of the registry has it?
+    pub(crate) fn is_given_up(&self, group: CellId) -> Result<bool, Refusal> {
+        let registry = &self.node.registry;
+        Ok(registry.cell_row(group)?.is_some_and(|row| row.recovery.is_some()) || registry.is_retired(group)?)
+    }
+
+    /// May this node start its replica of a group? While its copy of the registry is from before its start, the others are asked.
+    pub(crate) async fn may_start(&self, group: CellId, recoveries: &mut CellRecoveries) -> bool {
+        if self.node.first_cell().staleness().is_none() && !recoveries.given_up.contains(&group) {
+            let (others, question) = (self.node.other_nodes(), MemberRequest::GivenUp(group));
+            let asked = others
+                .iter()
+                .map(|other| timeout(CELL_HEALTH_TIMEOUT, self.node.ask_node::<bool>(other.replica, &question)));
+            if join_all(asked).await.iter().any(|answer| matches!(answer, Ok(Ok(true)))) {
+                recoveries.given_up.insert(group);
+            }
+        }
+        !recoveries.given_up.contains(&group) && self.is_given_up(group) == Ok(false)
+    }
+
+    /// Does this node's part in the recovery of a cell. `true`: nothing else is to be done for the cell now.
+    pub(crate) async fn reconcile_recovery(&self, row: &CellRow, recoveries: &mut CellRecoveries) -> bool {
+        if recoveries.uses(row.cell) {
+            return true;
+        }
+        if let Some(recovery) = row.recovery {
+            self.node.stop_cell(row.cell).await;
+            if recovery.from == self.node.membership.own.replica {
+                let task = self.node.tasks.spawn(self.clone().recover_here(row.clone(), recovery.into));
+                recoveries.copying.insert([row.cell, recovery.into], task);
+            }
+            return true;
+        }
+        // The new group began with one voter, whose reads needed no proof.
+        if let Some(part) = self.node.further_cell(row.cell).filter(|_| row.voters.len() > 1) {
+            let _where_it_leads = part.directory.node_table().others_may_lead();
+        }
+        if !self.node.first_cell().is_ready() {
+            return false;
+        }
+        self.complete(row).await.unwrap_or_else(|refusal| {
+            tracing::debug!(cell = row.name, %refusal, "cell recovery is incomplete: some of the sites or nodes of the cell (Raft group) are not \
+                 restored yet");
+            false
+        })
+    }
+
+    /// Gives a recovered cell its sites, and voters among the nodes that answer, as the leader of the registry. `true`: its row has changed.
+    async fn complete(&self, row: &CellRow) -> Result<bool, Refusal> {
+        let registry = &self.node.registry;
+        if row.follows.is_some() {
+            return registry.have_sites_follow(row.cell).await.map(|()| true);
+        }
+        if row.voters.len() >= VOTERS_MAX {
+            return Ok(false);
+        }
+        let away = self.node.registry().offline_nodes()?;
+        let present =
+            self.node.registry().candidates(&row.within)?.into_iter().filter(|(name, _)| !away.contains(name));
+        let present: Vec<_> = present.map(|(_, candidate)| candidate).collect();
+        let voters = fill_voters(row.voters.clone(), &row.zone, &present);
+        if voters == row.voters {
+            return Ok(false);
+        }
+        registry.set_voters_of_cell(row.cell, voters).await.map(|()| true)
+    }
+}
+
+impl RegistryHandle {
+    /// Begins to recover a further cell from the copy of the node `from`. To be asked of the leader of the first cell. It goes on whichever nodes restart.
+    ///
+    /// # Errors
+    /// [`CellChangeError::NotLost`]: a majority of the cell's voters answers. [`CellChangeError::NoCopy`]: that node does not, or has no rows of the cell.
+    pub async fn recover_cell(&self, name: &str, from: &str) -> Result<CellView, CellChangeError> {
+        self.node.first_cell().committed_before().await?;
+        if name == FIRST_CELL_NAME {
+            let message = format!(
+                "cell {name} still has a majority, since it served this request. If it loses its majority, use `twind recover`"
+            );
+            return Err(CellChangeError::NotLost(message));
+        }
+        let registry = &self.node.registry;
+        let row = registry.further_cell_named(name)?;
+        let members: Vec<_> = registry
+            .node_table()
+            .members()?
+            .into_iter()
+            .filter(|member| row.voters.contains(&member.replica))
+            .collect();
+        let recovery = self.node.cell_recovery();
+        let standings = join_all(members.iter().map(|member| recovery.standing_of(member.replica, row.cell))).await;
+        let with = |is_wanted: fn(ReplicaStanding) -> bool| -> Vec<&str> {
+            let found = members.iter().zip(&standings).filter(|(_, standing)| standing.is_some_and(is_wanted));
+            found.map(|(member, _)| &*member.name).collect()
+        };
+        let voting = with(|standing| matches!(standing, ReplicaStanding::Votes | ReplicaStanding::Leads));
+        let is_led = !with(|standing| matches!(standing, ReplicaStanding::Leads)).is_empty();
+        if row.recovery.is_none() && (is_led || voting.len() > row.voters.len() / 2) {
+            return Err(CellChangeError::NotLost(format!(
+                "cell {name} has not lost its majority: {} are responding. If none of them is the leader, check the \
+                 network between them and their disks",
+                voting.join(", ")
+            )));
+        }
+        let copies = with(|standing| !matches!(standing, ReplicaStanding::NoCopy));
+        let Some(survivor) = members.iter().find(|member| member.name == from && copies.contains(&from)) else {
+            let instead = if copies.is_empty() {
+                "no other node has a replica either. Start one of the cell's nodes with its disk, or restore a backup"
+                    .to_owned()
+            } else {
+                format!("use {}", copies.join(" or "))
+            };
+            return Err(CellChangeError::NoCopy(format!(
+                "node {from:?} is not responding or has no replica of cell {name}: {instead}"
+            )));
+        };
+        for hooks in self.node.options.features.iter() {
+            (hooks.prepare_cell_recovery)(self.node.first_cell().feature_context()).await?;
+        }
+        registry.begin_recovery(row.cell, survivor.replica).await?;
+        tracing::warn!(
+            cell = name,
+            from,
+            "abandoning the cell's Raft group and recovering the cell from one node's replica"
+        );
+        Ok(self.cells().await?.into_iter().find(|cell| cell.name == name).ok_or_else(owner_changed)?)
+    }
+}

@@ -1,0 +1,140 @@
+//! Tokens' rows as they were read last: every request over REST looks at one.
+//!
+//! **Invariant:** what this gives is what reading the row now would give. A row is kept with the directory's last applied entry as it
+//! was *before* the row was read, and given only while that still is the last: nothing was applied since, so nothing changed. So there
+//! is nothing to invalidate, and a token that was revoked is refused by the next request that begins after its entry was applied,
+//! which is before the revocation is answered.
+
+use std::collections::HashMap;
+
+use parking_lot::RwLock;
+use twin_core::ids::TokenName;
+use twin_core::refusal::Refusal;
+use twin_storage::consensus::LogId;
+
+use super::tokens::TokenRow;
+
+/// Rows that were read, at most as many as there are tokens. Names that no token has are not kept: any client may invent them.
+#[derive(Default)]
+pub(crate) struct TokenCache(RwLock<CachedTokenRows>);
+
+#[derive(Default)]
+struct CachedTokenRows {
+    /// The last entry that was applied before all of them were read.
+    applied: Option<LogId>,
+    rows: HashMap<TokenName, TokenRow>,
+}
+
+impl TokenCache {
+    /// The row of this name: as kept, or by `read`. `applied` says which entry was applied last.
+    pub(crate) fn row(
+        &self,
+        name: &TokenName,
+        applied: impl Fn() -> Option<LogId>,
+        read: impl FnOnce() -> Result<Option<TokenRow>, Refusal>,
+    ) -> Result<Option<TokenRow>, Refusal> {
+        let before = applied();
+        {
+            let kept = self.0.read();
+            if kept.applied == before
+                && let Some(row) = kept.rows.get(name)
+            {
+                return Ok(Some(row.clone()));
+            }
+        }
+        let row = read()?;
+        if let Some(row) = &row {
+            let mut kept = self.0.write();
+            if kept.applied < before {
+                kept.applied = before;
+                kept.rows.clear();
+            }
+            // Otherwise it was read later than what is kept: then it shows a later state, too, and is not put among them.
+            if kept.applied == before {
+                kept.rows.insert(name.clone(), row.clone());
+            }
+        }
+        Ok(row)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::registry::directory::tokens::TokenScope;
+    use twin_core::numbers::WallTime;
+
+    fn at(index: u64) -> LogId {
+        LogId { leader_id: 1.into(), index }
+    }
+
+    #[test]
+    fn a_row_is_read_again_once_anything_was_applied() {
+        let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
+        let name = TokenName::new("ci").unwrap();
+        let scope = |now: Option<TokenRow>| kept.row(&name, || applied.get(), || Ok(now)).unwrap().map(|row| row.scope);
+        assert_eq!(scope(None), None);
+        assert_eq!(scope(Some(row(TokenScope::Read))), Some(TokenScope::Read), "that there is none is not kept");
+        assert_eq!(scope(Some(row(TokenScope::Steer))), Some(TokenScope::Read), "nothing was applied: as it was read");
+        applied.set(Some(at(2)));
+        assert_eq!(scope(Some(row(TokenScope::Steer))), Some(TokenScope::Steer));
+        applied.set(Some(at(3)));
+        assert_eq!(scope(None), None, "revoked");
+        assert_eq!(scope(None), None);
+    }
+
+    fn row(scope: TokenScope) -> TokenRow {
+        TokenRow {
+            created_at: WallTime::new(1),
+            scope,
+            hash: [7; 32],
+            expires_at: None,
+            policy: None,
+            parent: None,
+            site: None,
+        }
+    }
+
+    /// A row that was read belongs to the log position before the read, not to the one after it.
+    #[test]
+    fn a_row_that_was_read_while_something_was_applied_is_read_again() {
+        let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
+        let name = TokenName::new("ci").unwrap();
+        let overtaken = || {
+            applied.set(Some(at(2)));
+            Ok(Some(row(TokenScope::Operate)))
+        };
+        assert!(kept.row(&name, || applied.get(), overtaken).unwrap().is_some());
+        assert_eq!(kept.row(&name, || applied.get(), || Ok(None)), Ok(None), "revoked by the second entry");
+    }
+
+    #[test]
+    fn of_what_was_read_before_an_entry_nothing_is_told_after_it_also_where_another_row_was_read_since() {
+        let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
+        let (one, two) = (TokenName::new("one").unwrap(), TokenName::new("two").unwrap());
+        let scope = |name: &TokenName, now: Option<TokenRow>| {
+            kept.row(name, || applied.get(), || Ok(now)).unwrap().map(|row| row.scope)
+        };
+        assert_eq!(scope(&one, Some(row(TokenScope::Read))), Some(TokenScope::Read));
+        applied.set(Some(at(2)));
+        assert_eq!(scope(&two, Some(row(TokenScope::Read))), Some(TokenScope::Read));
+        assert_eq!(scope(&one, None), None, "revoked by the second entry");
+    }
+
+    /// Two threads: the one that began first comes last.
+    #[test]
+    fn a_reading_that_was_overtaken_is_not_put_among_newer_ones() {
+        let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
+        let (one, two) = (TokenName::new("one").unwrap(), TokenName::new("two").unwrap());
+        let overtaken = || {
+            applied.set(Some(at(2)));
+            assert!(kept.row(&two, || applied.get(), || Ok(Some(row(TokenScope::Read)))).unwrap().is_some());
+            Ok(Some(row(TokenScope::Operate)))
+        };
+        assert!(kept.row(&one, || applied.get(), overtaken).unwrap().is_some());
+        assert_eq!(kept.row(&one, || applied.get(), || Ok(None)), Ok(None), "revoked by the second entry");
+        assert!(kept.row(&two, || applied.get(), || Ok(None)).unwrap().is_some(), "the newer one is kept");
+    }
+}

@@ -1,0 +1,53 @@
+//! Protects the twin of a gateway's box, `NAME@SITE`, whose `desired` configures the box's drivers.
+//!
+//! **Invariant:** only that gateway attaches the twin, and only tokens without a site write, call or delete it. The protection begins when the
+//! gateway is added, and lasts as long as its row, also after a removal.
+
+use twin_core::command::TwinCommand;
+use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::refusal::Refusal;
+
+use super::rules::violation;
+use crate::cell::CellHandle;
+
+impl CellHandle {
+    /// The gateway whose box has this twin. Reads a row only for an id of the form `NAME@SITE`.
+    pub(crate) fn box_of(&self, twin: &TwinId) -> Result<Option<GatewayId>, Refusal> {
+        let Some(gateway) = GatewayId::of_box_twin(twin) else { return Ok(None) };
+        // The node itself is the gateway of MQTT devices.
+        let is_node = self.node.options.mqtt_gateway.as_ref().is_some_and(|(name, _)| *name == gateway.name);
+        Ok((!is_node && self.gateways.row(&gateway)?.is_some()).then_some(gateway))
+    }
+
+    /// Refuses a command for a box's twin from a site's token, an AWS client, or another gateway.
+    pub(crate) fn check_box_twin(&self, twin: &TwinId, command: &TwinCommand) -> Result<(), Refusal> {
+        let Some((site, sender)) = restricted_caller(command) else { return Ok(()) };
+        match self.box_of(twin)? {
+            Some(owner) if sender == Some(&owner) => Ok(()),
+            // Released gateways back off after this refusal, and after no other permanent one.
+            Some(owner) if sender.is_some() => Err(Refusal::OtherSite { site: owner.site }),
+            Some(owner) if owner.site == *site => {
+                let message = format!(
+                    "twin {twin} holds the configuration of gateway {owner}: to change the twin or call its \
+                     methods, use a token that is not limited to a site"
+                );
+                Err(violation("box-twin", "", message))
+            }
+            // Another site must not take the id before the twin exists. Its other commands find no twin, as for any foreign id.
+            Some(owner) if command.names_site().is_some() => Err(Refusal::OtherSite { site: owner.site }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The site, and the gateway if any, behind a command that a box's twin must check. A site's tokens may use its alarms and reminders.
+fn restricted_caller(command: &TwinCommand) -> Option<(&SiteId, Option<&GatewayId>)> {
+    match command.bare() {
+        TwinCommand::InSite { command, .. } if command.is_read() || matches!(**command, TwinCommand::Hook(_)) => None,
+        TwinCommand::InSite { site, .. }
+        | TwinCommand::ChangeBoth { site, .. }
+        | TwinCommand::UnnumberedEvent { site, .. } => Some((site, None)),
+        TwinCommand::Attach { sender, .. } => Some((&sender.gateway.site, Some(&sender.gateway))),
+        _ => None,
+    }
+}

@@ -1,0 +1,118 @@
+//! The work of a site's cell for its boxes: reserving a gateway, installing a box's key, and the calls of tunnels.
+
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use twin_core::command::{Precondition, TwinCommand};
+use twin_core::ids::{GatewayId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_transports::auth::{GatewayKey, GatewaySecret};
+
+use super::feature::{Fleet, unexpected_response};
+use super::rows::PublicKey;
+use super::rules::violation;
+use crate::cell::MethodCall;
+use crate::cell::gateways::{CredentialKind, MethodAnswer};
+use crate::cell::grains::load_many;
+use crate::limits::{INHERITED_IDS_BYTES_MAX, TUNNEL_CALL_TIMEOUT};
+
+fn twin_of(gateway: &GatewayId) -> Result<TwinId, Refusal> {
+    gateway.box_twin().map_err(|error| Refusal::Invalid { message: error.to_string() })
+}
+
+impl Fleet {
+    pub(super) async fn has_gateway(&self, gateway: &GatewayId) -> Result<bool, Refusal> {
+        Ok(self.context.cell.gateway_backend().credential_row(gateway).await?.is_some())
+    }
+
+    /// Gives the gateway a key whose secret is discarded, and returns it. Creates the gateway and the box's twin if they are missing.
+    ///
+    /// **Invariant:** without `replaces` no existing twin is adopted, since a store's token could have written maps into it.
+    pub(super) async fn reserve(&self, gateway: &GatewayId, replaces: bool) -> Result<PublicKey, Refusal> {
+        let (cell, twin, GatewayId { site, name }) = (&self.context.cell, twin_of(gateway)?, gateway);
+        let twin_exists = || {
+            let message = format!(
+                "twin {twin} already exists, and the enrolling gateway would use that twin's desired properties as its configuration: \
+                 delete the twin, or check those properties and use replace to keep it"
+            );
+            violation("twin-exists", "/replace", message)
+        };
+        if cell.node.options.mqtt_gateway.as_ref().is_some_and(|(mqtt, _)| mqtt == name) {
+            return Err(violation(
+                "reserved-name",
+                "/name",
+                format!(
+                    "the gateway name {name} is reserved for the site's directly connected MQTT devices: choose another name"
+                ),
+            ));
+        }
+        let has_gateway = self.has_gateway(gateway).await?;
+        for stored in load_many(self.context.reader(), std::slice::from_ref(&twin))? {
+            match stored?.site() {
+                Some(other) if other != site => return Err(Refusal::OtherSite { site: other.clone() }),
+                Some(_) if !replaces => return Err(twin_exists()),
+                _ => {}
+            }
+        }
+        let made = if has_gateway && replaces {
+            cell.sites().rotate_gateway(site, name, CredentialKind::Secret, Duration::ZERO, None).await?.0
+        } else {
+            cell.sites().add_gateway(site, name, None).await?
+        };
+        let (tags, desired) = (Value::empty_object(), Value::empty_object());
+        let create = TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::Absent };
+        match cell.call(&twin, create, 0).await {
+            Err(Refusal::PreconditionFailed { .. }) if !replaces => return Err(twin_exists()),
+            Err(refusal @ Refusal::OtherSite { .. }) => return Err(refusal),
+            // After any other refusal the box's first attach creates the twin.
+            _ => {}
+        }
+        let secret = made.secret.and_then(|secret| GatewaySecret::from_bytes(&secret).ok());
+        secret.map(|secret| secret.public_key()).ok_or_else(unexpected_response)
+    }
+
+    /// Replaces the placeholder by the box's key. Returns the product key and the devices that the gateway served last; `None`: the gateway has
+    /// neither key.
+    pub(super) async fn install(
+        &self,
+        gateway: &GatewayId,
+        placeholder: PublicKey,
+        key: PublicKey,
+        lists_devices: bool,
+    ) -> Result<Option<(String, Vec<TwinId>)>, Refusal> {
+        let cell = &self.context.cell;
+        let row = cell.gateways.swap_key(gateway, GatewayKey::Secret(placeholder), GatewayKey::Secret(key)).await?;
+        let Some(row) = row else { return Ok(None) };
+        let (mut devices, mut bytes, mut after) = (Vec::new(), 0, None);
+        let mut has_more = lists_devices && row.outbox.is_some();
+        while has_more {
+            let (page, next) = cell.sites().page_served_by(gateway, after).await?;
+            for twin in page {
+                bytes += twin.as_str().len();
+                if bytes <= INHERITED_IDS_BYTES_MAX {
+                    devices.push(twin);
+                }
+            }
+            has_more = next.is_some() && bytes < INHERITED_IDS_BYTES_MAX;
+            after = next;
+        }
+        Ok(Some((row.product_key, devices)))
+    }
+
+    /// Calls one of the reserved methods of tunnels on a gateway's box, at most once.
+    pub async fn call_box(&self, gateway: &GatewayId, method: &str, payload: Value) -> Result<MethodAnswer, Refusal> {
+        if !self.has_gateway(gateway).await? {
+            return Err(Refusal::GatewayNotFound { site: gateway.site.clone(), name: gateway.name.clone() });
+        }
+        let call = MethodCall {
+            method: method.to_owned(),
+            payload: payload.into(),
+            timeout: TUNNEL_CALL_TIMEOUT,
+            sent: CancellationToken::new(),
+            site_limit: None,
+        };
+        let (twin, order) = (twin_of(gateway)?, self.state.call_order.lock().await);
+        self.context.cell.call_reserved_method(&twin, gateway, call, order).await
+    }
+}

@@ -1,0 +1,207 @@
+//! The leader of the registry drives moves from step to step.
+
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+use twin_consensus::LeaderHandle;
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::SiteId;
+use twin_core::refusal::Refusal;
+
+use super::tasks::{MoveTask, MoveTaskOutcome};
+use crate::FIRST_CELL;
+use crate::cell::CellHandle;
+use crate::feature::{Driver, supervise};
+use crate::limits::{MOVE_PART_ROWS, MOVE_PATIENCE, MOVE_RETRY_PAUSE};
+use crate::registry::directory::moves::{MoveRow, MoveStep};
+use crate::registry::directory::{ClaimRow, claim_rules};
+
+/// Signals to the drivers of moves on this node.
+#[derive(Debug, Default)]
+pub(crate) struct MoveSignals {
+    /// Notified when a move has begun.
+    pub(crate) wake: Notify,
+    /// See [`RegistryHandle::hold_moves`].
+    pub(super) hold: watch::Sender<Option<MoveBreakpoint>>,
+    pub(super) held: watch::Sender<Option<MoveBreakpoint>>,
+}
+
+/// Point at which a move is held, for tests.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveBreakpoint {
+    Begun,
+    Sealed,
+    Copied,
+    Committed,
+    Opened,
+    Left,
+    Cancelled,
+}
+
+/// Drives all moves, also those that an earlier leader began, while this node leads the first cell.
+pub(crate) async fn drive_moves(first: CellHandle, lead: LeaderHandle) {
+    supervise(MoveDriver { cell: first.clone(), lead }, &first.node.moves.wake, &first.node.tasks).await;
+}
+
+/// Drives moves under one leadership of the first cell.
+#[derive(Clone)]
+struct MoveDriver {
+    cell: CellHandle,
+    lead: LeaderHandle,
+}
+
+impl Driver for MoveDriver {
+    type Job = SiteId;
+    const KIND: &'static str = "site move";
+
+    async fn pending(&self) -> Result<Vec<SiteId>, Refusal> {
+        let registry = self.cell.directory.clone();
+        tokio::task::spawn_blocking(move || registry.moves_under_way()).await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+
+    async fn drive(&self, site: &SiteId) {
+        let (directory, lead) = (&self.cell.directory, &self.lead);
+        let mut drive = MoveDriverState { progressed_at: Instant::now(), claimed: 0 };
+        let mut refused_before = false;
+        loop {
+            let row = match directory.latest_move(site) {
+                Ok(Some(row)) if row.is_under_way() => row,
+                // After an error the supervisor reads the moves again, with a pause if it fails too.
+                Ok(_) | Err(_) => return,
+            };
+            let stepped = match row.step {
+                MoveStep::Copying => self.copy(lead, site, &row, &mut drive).await,
+                MoveStep::Opening => self.hand_over_site(lead, site, &row, &mut drive).await,
+                MoveStep::Cancelling => self.roll_back(lead, site, &row).await,
+                MoveStep::Over => Ok(()),
+            };
+            let Err(refusal) = stepped else {
+                (drive.progressed_at, refused_before) = (Instant::now(), false);
+                continue;
+            };
+            let is_hopeless = refusal.retry_after().is_none() || drive.progressed_at.elapsed() >= MOVE_PATIENCE;
+            if !std::mem::replace(&mut refused_before, true) {
+                tracing::info!(%site, number = row.number, step = ?row.step, %refusal, "the move of a site to another cell (Raft group) is stalled");
+            }
+            if let Some(cancelled) = row.cancelled(&refusal.to_string()).filter(|_| is_hopeless)
+                && directory.step_move(lead, site, &row, cancelled).await.is_ok()
+            {
+                tracing::warn!(%site, number = row.number, %refusal, "site move cancelled");
+                self.breakpoint(MoveBreakpoint::Cancelled, &mut drive).await;
+            }
+            sleep_until(Instant::now() + MOVE_RETRY_PAUSE).await;
+        }
+    }
+}
+
+impl MoveDriver {
+    /// Seals the site, has some of it copied, and commits the move once all is copied.
+    async fn copy(
+        &self,
+        lead: &LeaderHandle,
+        site: &SiteId,
+        row: &MoveRow,
+        drive: &mut MoveDriverState,
+    ) -> Result<(), Refusal> {
+        self.breakpoint(MoveBreakpoint::Begun, drive).await;
+        let sealed =
+            timeout(MOVE_PATIENCE, self.cell.site_moves().run_task_in(row.from, site, row.number, MoveTask::Seal))
+                .await;
+        let MoveTaskOutcome::Sealed(epoch) = sealed.unwrap_or_else(|_| Err(owner_changed()))? else {
+            return Err(owner_changed());
+        };
+        self.breakpoint(MoveBreakpoint::Sealed, drive).await;
+        if row.from == FIRST_CELL && drive.claimed != row.number {
+            self.claim_twins(lead, site).await?;
+            drive.claimed = row.number;
+        }
+        match self.cell.site_moves().run_task_in(row.to, site, row.number, MoveTask::Copy(row.from)).await? {
+            MoveTaskOutcome::Copied(true) => {}
+            MoveTaskOutcome::Copied(false) => return Ok(()),
+            _ => return Err(owner_changed()),
+        }
+        self.breakpoint(MoveBreakpoint::Copied, drive).await;
+        self.cell.directory.commit_move(lead, site, row, epoch).await?;
+        self.breakpoint(MoveBreakpoint::Committed, drive).await;
+        Ok(())
+    }
+
+    /// Claims the ids of a sealed site's twins for it, which it needs in a further cell.
+    async fn claim_twins(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
+        let mut after = None;
+        loop {
+            let (twins, next) = self.cell.site_moves().twins_after(site, after).await?;
+            for twins in twins.chunks(MOVE_PART_ROWS) {
+                let mut claims = Vec::new();
+                for twin in twins {
+                    if claim_rules::needs_claim_to_leave(site, self.cell.directory.claim(twin)?.as_ref()) {
+                        let (site, floor) = (site.clone(), self.cell.store.floor(twin));
+                        let number = self.cell.directory.next_claim(lead);
+                        claims.push((twin.clone(), ClaimRow { site, floor, number }));
+                    }
+                }
+                if !claims.is_empty() {
+                    self.cell.directory.commit_claims(lead, &claims).await?;
+                }
+            }
+            if next.is_none() {
+                return Ok(());
+            }
+            after = next;
+        }
+    }
+
+    /// Has the new cell serve the site, and then the old one forget it.
+    async fn hand_over_site(
+        &self,
+        lead: &LeaderHandle,
+        site: &SiteId,
+        row: &MoveRow,
+        drive: &mut MoveDriverState,
+    ) -> Result<(), Refusal> {
+        self.cell.site_moves().run_task_in(row.to, site, row.number, MoveTask::Open(row.epoch)).await?;
+        self.breakpoint(MoveBreakpoint::Opened, drive).await;
+        self.cell.site_moves().run_task_in(row.from, site, row.number, MoveTask::SendOn(row.to)).await?;
+        self.cell.site_moves().run_task_in(row.to, site, row.number, MoveTask::Spread).await?;
+        self.cell.site_moves().run_task_in(row.from, site, row.number, MoveTask::Leave(row.epoch, row.to)).await?;
+        self.breakpoint(MoveBreakpoint::Left, drive).await;
+        self.cell.directory.step_move(lead, site, row, row.over()).await?;
+        tracing::info!(%site, from = %row.from, to = %row.to, epoch = row.epoch, "site move completed");
+        Ok(())
+    }
+
+    /// Has the old cell serve the site again, and then the new one forget its copy.
+    async fn roll_back(&self, lead: &LeaderHandle, site: &SiteId, row: &MoveRow) -> Result<(), Refusal> {
+        // Where the site was deleted meanwhile, there is nothing to open.
+        if let Err(refusal) = self.cell.site_moves().run_task_in(row.from, site, row.number, MoveTask::Reopen).await
+            && refusal.retry_after().is_some()
+        {
+            return Err(refusal);
+        }
+        if let Err(refusal) = self.cell.site_moves().run_task_in(row.to, site, row.number, MoveTask::StayAway).await {
+            // A copy that is left is hidden, and goes with the next one.
+            tracing::warn!(%site, cell = %row.to, %refusal, "failed to delete the partial copy of a site after its move was cancelled");
+        }
+        self.cell.directory.step_move(lead, site, row, row.over()).await
+    }
+
+    async fn breakpoint(&self, point: MoveBreakpoint, drive: &mut MoveDriverState) {
+        tracing::debug!(?point, "site move entered its next phase");
+        let mut hold = self.cell.node.moves.hold.subscribe();
+        if *hold.borrow_and_update() != Some(point) {
+            return;
+        }
+        self.cell.node.moves.held.send_replace(Some(point));
+        // The sender lives as long as the node.
+        let _ = hold.wait_for(|hold| *hold != Some(point)).await;
+        drive.progressed_at = Instant::now();
+    }
+}
+
+/// Memory of the driver of a move.
+struct MoveDriverState {
+    /// When a step succeeded last.
+    progressed_at: Instant,
+    /// Number of the move for which the twins' ids are claimed.
+    claimed: u64,
+}

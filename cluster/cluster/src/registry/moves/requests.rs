@@ -1,0 +1,58 @@
+//! Requests to move a site, which the registry records.
+
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+
+use super::driver::MoveBreakpoint;
+use crate::FIRST_CELL;
+use crate::node::MemberRequest;
+use crate::registry::RegistryHandle;
+use crate::registry::directory::MoveRequestOutcome;
+use crate::registry::directory::moves::PlacedBy;
+
+impl RegistryHandle {
+    /// Has a site of this cell move to another one, or stay, through whichever node leads the first one. It goes on whether anybody waits or not.
+    pub async fn move_site(&self, site: &SiteId, to: CellId, reason: String) -> Result<(), Refusal> {
+        self.move_site_by(PlacedBy::Pinned, site, to, reason).await
+    }
+
+    /// Moves a site as [`Self::move_site`] does, which pins it. With [`PlacedBy::Default`] the rule of nearness judges it there as a new one.
+    pub async fn move_site_by(&self, by: PlacedBy, site: &SiteId, to: CellId, reason: String) -> Result<(), Refusal> {
+        if self.node.role_in(FIRST_CELL).is_active() {
+            return self.begin_move(site, to, reason, by).await;
+        }
+        self.node.ask_leader::<()>(FIRST_CELL, &MemberRequest::Move(site.clone(), to, reason, by)).await?;
+        // Otherwise the site's `place` could say here that the move is over.
+        self.catch_up().await;
+        Ok(())
+    }
+
+    /// Begins to move a site; runs on the leader of the first cell.
+    pub(crate) async fn begin_move(
+        &self,
+        site: &SiteId,
+        to: CellId,
+        reason: String,
+        by: PlacedBy,
+    ) -> Result<(), Refusal> {
+        match self.node.registry.ask_move(site, to, reason, by).await? {
+            MoveRequestOutcome::UnderWay => self.node.moves.wake.notify_one(),
+            MoveRequestOutcome::Stays => {}
+        }
+        Ok(())
+    }
+
+    /// Has moves that this node drives stop at a point, as if it were slow there, until it is told otherwise. For tests that kill nodes at it.
+    #[doc(hidden)]
+    pub fn hold_moves(&self, at: Option<MoveBreakpoint>) {
+        self.node.moves.held.send_replace(None);
+        self.node.moves.hold.send_replace(at);
+    }
+
+    /// Is a move stopped at the point given to `hold_moves`?
+    #[doc(hidden)]
+    pub fn holds_move(&self) -> bool {
+        self.node.moves.held.borrow().is_some()
+    }
+}
