@@ -1,4 +1,4 @@
-//! A complete Twinmesh node: storage, cells, the QUIC endpoint for gateways and the admin REST API.
+//! A complete Twinmesh node: storage, cells, the QUIC endpoint for gateways and the admin REST API of `twin-rest`.
 //!
 //! Pass [`NodeOptions`] to [`Node::start`] to get a running [`Node`].
 //!
@@ -6,24 +6,19 @@
 //! - [`token`] creates and reads the initial admin token.
 //! - [`identity`] records which node a data directory belongs to.
 //! - [`restore`] creates a data directory from a backup.
-//! - The private modules `rest` and `metrics` implement the REST API and `/metrics`.
 
 mod addresses;
-mod audit;
-mod bidi;
 mod error;
 mod features;
 pub mod identity;
 pub mod limits;
 mod log_queue;
 pub mod member;
-mod metrics;
 mod mqtt;
 mod node;
 mod options;
 mod rejoin;
 mod reload;
-mod rest;
 pub mod restore;
 mod security_events;
 pub mod telemetry;
@@ -37,11 +32,7 @@ pub use reload::ReloadError;
 pub use twin_automation_engine::{AllowedHost, RunnerCommand};
 pub use twin_cluster::membership::NodeStopReason;
 pub use twin_cluster::zones::Zone;
+pub use twin_rest::openapi_json;
 pub use twin_storage::{DirectoryDisk, StateKey, compact};
 pub use twin_transports::open_files;
 pub use twin_transports::swap::CertificateFiles;
-
-/// The OpenAPI description that `/openapi.json` serves, for tools that need it without a running node.
-pub fn openapi_json() -> String {
-    serde_json::to_string(&rest::openapi::description::description()).unwrap_or_default()
-}

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tracing_subscriber::fmt::MakeWriter;
+use twin_rest::escape_bidi_controls;
 
-use crate::bidi::escape_bidi_controls;
 use crate::limits::{LOG_EXIT_TIMEOUT, LOG_QUEUE_BYTES_MAX, LOG_RETRY_PAUSE};
 
 /// The queue of this process.

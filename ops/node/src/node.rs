@@ -16,14 +16,14 @@ use twin_cluster::membership::role::NodeRole;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_mqtt::MqttServer;
+use twin_rest::RestServer;
+use twin_rest::audit::{AuditLog, SecurityMonitor};
 use twin_storage::{StorageBudgets, StorageFailure};
 use twin_transports::server::{ServerHandle, TransportStats};
 use twin_transports::tls::{NodeCertificates, ReloadedCertificates};
 
-use crate::audit::{AuditLog, SecurityMonitor};
 use crate::limits::PROGRESS_RETRY;
 use crate::reload::{self, ReloadError};
-use crate::rest::RestServer;
 use crate::token::TokenFile;
 
 pub(crate) use files::ca_seal;
@@ -100,8 +100,7 @@ impl Node {
     }
 
     /// The entry point for streams that other nodes open to this REST.
-    #[cfg(test)]
-    pub(crate) fn forwarded(&self) -> crate::rest::ForwardedStreams {
+    pub fn forwarded(&self) -> twin_rest::ForwardedStreams {
         self.rest.forwarded().clone()
     }
 

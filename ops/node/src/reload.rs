@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use actix_web::http::StatusCode;
+use twin_rest::audit::{AuditLog, Kind, Record};
 use twin_transports::tls::{NodeCertificates, ReloadedCertificates, TlsError};
-
-use crate::audit::{AuditLog, Kind, Record};
 
 /// Why the certificates in use stay.
 #[derive(Debug, thiserror::Error)]

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use twin_cluster::security::{OnSecurityEvent, SecurityEvent};
-
-use crate::audit::{AuditLog, Kind, Record, SecurityEventKind, SecurityMonitor};
+use twin_rest::audit::{AuditLog, Kind, Record, SecurityEventKind, SecurityMonitor};
 
 /// Notes each. What many of them have in common is what they are gathered by.
 pub(crate) fn telling(watch: SecurityMonitor, audit: AuditLog) -> OnSecurityEvent {

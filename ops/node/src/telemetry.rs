@@ -4,13 +4,7 @@
 //! their requests. The side that began a trace decides about sampling; the ratio here is for those that begin at this node.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::collections::HashMap;
 
-use opentelemetry::Context;
-use opentelemetry::propagation::TextMapPropagator as _;
-use opentelemetry::trace::TraceContextExt as _;
-use opentelemetry_sdk::propagation::TraceContextPropagator;
-use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
@@ -21,9 +15,6 @@ use crate::log_queue::{LOG, LogLine};
 /// The default log filter. openraft logs at length what it does; its warnings at a start are harmless. actix logs each malformed request as
 /// a server error, and any client may send as many as it likes.
 pub const FILTER_DEFAULT: &str = "info,openraft=error,actix_server=warn,actix_http::h1::dispatcher=off";
-
-/// Target of the spans of reads over REST: at debug, so that nobody pays for them where nothing is exported.
-pub(crate) const READS: &str = "twin_node::reads";
 
 /// The options for logging and for exporting traces.
 #[derive(Clone, Debug)]
@@ -82,7 +73,7 @@ pub fn start(options: &TelemetryOptions) -> Result<Telemetry, TelemetryError> {
     let spans = exporter.as_ref().map(|exporter| {
         // Our spans only: those of libraries would cost more than they tell. Those of reads are for this alone.
         let ours = EnvFilter::new(
-            "off,twin_node=info,twin_node::reads=debug,twin_cluster=info,twin_transports=info,twin_storage=info,twin_core=info,twin_gateway=info",
+            "off,twin_node=info,twin_node::reads=debug,twin_rest=info,twin_cluster=info,twin_transports=info,twin_storage=info,twin_core=info,twin_gateway=info",
         );
         tracing_opentelemetry::layer().with_tracer(exporter.tracer()).with_filter(ours)
     });
@@ -128,34 +119,6 @@ impl Telemetry {
     pub async fn shutdown(self) {
         if let Some(exporter) = self.exporter {
             exporter.shutdown().await;
-        }
-    }
-}
-
-/// Makes `span` a part of the trace that a `traceparent` (W3C) names. A malformed one gives it a trace of
-/// its own: trace contexts are never a reason to refuse anything.
-pub fn continue_trace(span: &tracing::Span, traceparent: &str) {
-    let carrier = HashMap::from([("traceparent".to_owned(), traceparent.to_owned())]);
-    join(span, &TraceContextPropagator::new().extract(&carrier));
-}
-
-/// See [`continue_trace`].
-pub(crate) fn join(span: &tracing::Span, parent: &Context) {
-    let remote = parent.span().span_context().clone();
-    if remote.is_valid() && span.set_parent(parent.clone()).is_err() {
-        // It has begun already, or nothing is exported at all; then the link goes nowhere.
-        span.add_link(remote);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_malformed_trace_context_is_no_reason_to_fail() {
-        for text in ["", "x", "00-zz-zz-01", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"] {
-            continue_trace(&tracing::Span::none(), text);
         }
     }
 }

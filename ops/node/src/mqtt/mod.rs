@@ -24,13 +24,13 @@ use twin_mqtt::{
     BoxedFuture, ClaimedIdentity, CredentialLookup, DeviceRouting, DeviceWills, ForwardingConnection, HttpsPort,
     MasterKey, MqttIncident, MqttOptions, MqttServer, MqttStats, ReadAhead, ServeHttp, TlsClient,
 };
+use twin_rest::ForwardedStreams;
+use twin_rest::audit::{SecurityEventKind, SecurityMonitor};
 use twin_transports::auth::{CertificateKey, Thumbprints};
 use twin_transports::tls::NodeCertificates;
 
-use crate::audit::{SecurityEventKind, SecurityMonitor};
 use crate::error::NodeError;
 use crate::limits::{STRANGERS_MAX, UNREAD_TIMEOUT};
-use crate::rest::ForwardedStreams;
 use client_sessions::StoredClientSessions;
 
 /// The addresses to listen on.

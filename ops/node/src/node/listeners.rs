@@ -4,30 +4,24 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::web::Data;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use twin_cluster::CellHandle;
 use twin_cluster::membership::role::NodeRole;
 use twin_mqtt::{MqttServer, MqttStats};
+use twin_rest::audit::{AuditLog, SecurityMonitor};
+use twin_rest::{ClusterRouting, NodeRouting, RestOptions, RestServer, RestTls, SingleNodeRouting, traces};
 use twin_storage::{BackupSource, StorageBudgets, StorageFailure, StorageStats};
 use twin_transports::server::{GatewayServer, ServerHandle, ServerOptions, TransportStats};
 use twin_transports::tls::NodeCertificates;
 
 use super::files::DataDirFacts;
 use crate::addresses::{advertised, names};
-use crate::audit::{AuditLog, SecurityMonitor};
 use crate::error::NodeError;
-use crate::limits::{BATCHES_MAX, EXPORTS_MAX, LONG_LISTS_MAX, OBSERVERS_MAX};
-use crate::metrics::{MetricSources, Metrics};
+use crate::features::features;
+use crate::log_queue::LOG;
 use crate::mqtt::{self, MqttPorts};
 use crate::options::NodeOptions;
-use crate::rest::ClusterAccess;
-use crate::rest::{
-    BackupContext, BatchPacer, ClusterRouting, ConsoleCodes, NodeRouting, RestServer, RestState, RestTls, ServiceKind,
-    SingleNodeRouting, SiteStreams, SiteSummaries,
-};
-use crate::telemetry;
 
 /// The parts of a node that run before its listeners do.
 pub(super) struct NodeParts {
@@ -97,15 +91,14 @@ impl Listeners {
         quic_options.tcp = !is_shared;
         quic_options.reset_key = Some(certificates.reset_key());
         quic_options.serves_gateways = cluster.role().is_active();
-        quic_options.on_traceparent = Some(telemetry::continue_trace);
+        quic_options.on_traceparent = Some(traces::continue_trace);
         let server = GatewayServer::bind(quic_options, Arc::new(cluster.gateway_backend()))?;
         let quic = server.handle();
 
         let mqtt_stats = Arc::<MqttStats>::default();
-        let state = rest_state(options, parts, nodes, (Arc::clone(quic.stats()), Arc::clone(&mqtt_stats)));
-        let own = Arc::clone(&state.own);
+        let rest_options = rest_options(options, parts, nodes, Arc::clone(quic.stats()), Arc::clone(&mqtt_stats));
         let tls = tls.map(|tls| RestTls { gateways: is_shared.then(|| quic.clone()), ..tls });
-        let rest = RestServer::start(ServiceKind::Node(Data::new(state)), listener, tls).await;
+        let rest = RestServer::start(rest_options, listener, tls).await;
         let rest = rest.map_err(|cause| NodeError::Http { addr: options.http, cause })?;
 
         let mqtt = options.mqtt.map(|addr| {
@@ -115,7 +108,6 @@ impl Listeners {
         let mqtt = mqtt.transpose()?;
 
         let forwarded = rest.forwarded().clone();
-        let _only_here = own.set(forwarded.clone());
         cluster.node().on_forwarded(Arc::new(move |(stream, client)| {
             let forwarded = forwarded.clone();
             // Where the REST has stopped, the stream ends, and the standby hears of it.
@@ -128,76 +120,43 @@ impl Listeners {
     }
 }
 
-/// The state that the REST's handlers share, with the node's metrics.
-fn rest_state(
+/// Collects the parts of the node that the REST works on.
+fn rest_options(
     options: &NodeOptions,
     parts: &NodeParts,
     nodes: Option<Arc<dyn NodeRouting>>,
-    (transport, mqtt): (Arc<TransportStats>, Arc<MqttStats>),
-) -> RestState {
-    let NodeParts { files, cluster, stats, budgets, failure, backups, audit, watch, certificates, closing, started } =
-        parts;
-    let observers_max = options.observers_max.min(OBSERVERS_MAX);
-    let observers = Arc::new(Semaphore::new(observers_max));
-    let batches = Arc::new(Semaphore::new(BATCHES_MAX));
-    let sources = MetricSources {
-        cluster: cluster.clone(),
-        storage: Arc::clone(stats),
-        budgets: Arc::clone(budgets),
-        admitted_bytes_max: options.cluster.admitted_bytes_max as u64,
-        transport,
-        mqtt,
-        observers: Arc::clone(&observers),
-        observers_max,
-        batches: Arc::clone(&batches),
-        clock: Arc::clone(&options.clock),
-        started: *started,
-    };
+    transport_stats: Arc<TransportStats>,
+    mqtt_stats: Arc<MqttStats>,
+) -> RestOptions {
     let nodes = nodes.unwrap_or_else(|| match &options.peer {
-        Some(_) => Arc::new(ClusterRouting(cluster.clone())),
+        Some(_) => Arc::new(ClusterRouting(parts.cluster.clone())),
         None => Arc::new(SingleNodeRouting),
     });
-    let metrics = Metrics::new(sources, audit.clone(), watch);
-    RestState {
-        pace: BatchPacer::new(metrics.batches.window.clone()),
-        cluster: ClusterAccess::new(cluster.clone()),
-        names: names(options),
+    RestOptions {
+        cluster: parts.cluster.clone(),
+        features: features(),
         nodes,
-        budgets: Arc::clone(budgets),
-        failure: failure.clone(),
-        audit: audit.clone(),
-        watch: watch.clone(),
-        certificates: Arc::clone(certificates),
-        observers,
-        observers_of_all_cells: Arc::new(Semaphore::new(observers_max)),
-        observers_max,
-        unread_timeout: options.unread_timeout,
-        site_streams: SiteStreams::default(),
-        batches,
-        split_batches: Arc::new(Semaphore::new(BATCHES_MAX)),
-        answers: Arc::default(),
-        long_lists: Arc::new(Semaphore::new(LONG_LISTS_MAX)),
-        exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
-        list_files: Arc::new(Semaphore::new(crate::limits::LIST_FILES_MAX)),
+        node_id: parts.files.id.clone(),
+        names: names(options),
+        certificates: Arc::clone(&parts.certificates),
+        budgets: Arc::clone(&parts.budgets),
+        failure: parts.failure.clone(),
+        backups: parts.backups.clone(),
+        backup_key: options.state_key.clone().filter(|_| parts.files.is_sealed),
+        audit: parts.audit.clone(),
+        watch: parts.watch.clone(),
         workbook_reader: options.runner.program().into(),
-        content_downloads: Arc::new(Semaphore::new(crate::limits::CONTENT_DOWNLOADS_MAX)),
-        public_downloads: Arc::new(Semaphore::new(crate::limits::CONTENT_DOWNLOADS_MAX)),
-        backups: Arc::new(BackupContext {
-            source: backups.clone(),
-            node: files.id.clone(),
-            key: options.state_key.clone().filter(|_| files.is_sealed),
-            random: Arc::clone(&options.cluster.random),
-            parts: <_>::default(),
-        }),
-        codes: Arc::new(ConsoleCodes::new(Arc::clone(&options.cluster.random))),
-        summaries: SiteSummaries::default(),
-        runtime: tokio::runtime::Handle::current(),
-        metrics: Arc::new(metrics),
+        observers_max: options.observers_max,
+        unread_timeout: options.unread_timeout,
+        admitted_bytes_max: options.cluster.admitted_bytes_max as u64,
+        storage_stats: Arc::clone(&parts.stats),
+        transport_stats,
+        mqtt_stats,
+        log_lines_dropped: || LOG.dropped(),
+        random: Arc::clone(&options.cluster.random),
         clock: Arc::clone(&options.clock),
-        closing: closing.clone(),
-        cell: None,
-        is_for_all_cells: false,
-        own: Arc::default(),
+        started: parts.started,
+        closing: parts.closing.clone(),
     }
 }
 

@@ -13,18 +13,18 @@ use twin_cluster::NodeHandle;
 use twin_content::ContentSettings;
 use twin_core::ids::GatewayName;
 use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
+use twin_rest::audit::{AuditLog, SecurityMonitor};
+use twin_rest::{NodeRouting, answering};
 use twin_storage::{StorageOpenStats, StorageStats};
 
 use super::Node;
 use super::files::{ca_seal, make_data_dir, open_certificates, open_storage};
 use super::listeners::{Listeners, NodeParts, RestSocket};
-use crate::audit::{AuditLog, SecurityMonitor};
 use crate::error::NodeError;
 use crate::features::features;
 use crate::limits::AUDIT_WINDOW;
 use crate::member;
 use crate::options::NodeOptions;
-use crate::rest::{NodeRouting, answering};
 use crate::security_events::telling;
 use crate::token::TokenFile;
 
@@ -36,10 +36,7 @@ impl Node {
     }
 
     /// Starts a node whose REST reaches others by `nodes`; `None`: as the cluster does.
-    pub(crate) async fn start_among(
-        options: NodeOptions,
-        nodes: Option<Arc<dyn NodeRouting>>,
-    ) -> Result<Self, NodeError> {
+    pub async fn start_among(options: NodeOptions, nodes: Option<Arc<dyn NodeRouting>>) -> Result<Self, NodeError> {
         let disk = options.storage();
         let started = Self::start_boxed(options, nodes).await;
         started.map_err(|error| {

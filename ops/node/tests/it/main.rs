@@ -41,6 +41,7 @@ mod events;
 mod exports;
 mod firmware;
 mod fleet;
+mod forwarding;
 mod gateway;
 mod gateway_certificates;
 mod gateway_removal;

@@ -1,0 +1,503 @@
+//! Two nodes in one process, joined by a link that tests cut.
+
+mod lost;
+mod lost_queries;
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use socket2::{Domain, Socket, Type};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf, duplex, split};
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use twin_cluster::membership::ClusterMember;
+use twin_cluster::peers::ByteStream;
+use twin_node::{Node, NodeOptions};
+use twin_rest::{ActiveNode, ForwardedStreams, NodeRouting};
+use twin_testkit::blocking::until;
+
+use crate::http::{Client, read_chunk, read_head, read_response};
+
+/// Bytes that the link buffers in each direction.
+const LINK_BYTES: usize = 16 * 1024;
+/// Longest wait for anything.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// The way from the standby to the active node.
+struct Link {
+    active: Mutex<ActiveNode>,
+    staleness: Mutex<Option<Duration>>,
+    to: ForwardedStreams,
+    /// Ends all streams, and refuses new ones.
+    cut: Mutex<CancellationToken>,
+    /// So many next streams bring the request, and end when its answer begins.
+    losing: AtomicUsize,
+    /// The node that is active once the next answer is lost.
+    after_loss: Mutex<Option<ActiveNode>>,
+    opened: AtomicUsize,
+    /// Carried to the standby.
+    bytes: Arc<AtomicU64>,
+    runtime: Handle,
+}
+
+/// The active node.
+fn n1() -> ClusterMember {
+    let text = String::new;
+    ClusterMember { node: 7, name: "n1".into(), replica: 7, key: [7; 32], peer: text(), http: text(), quic: text() }
+}
+
+impl Link {
+    fn to(active: &Node) -> Arc<Self> {
+        Arc::new(Self {
+            active: Mutex::new(ActiveNode::There(n1())),
+            staleness: Mutex::default(),
+            to: active.forwarded(),
+            cut: Mutex::default(),
+            losing: AtomicUsize::new(0),
+            after_loss: Mutex::default(),
+            opened: AtomicUsize::new(0),
+            bytes: Arc::default(),
+            runtime: Handle::current(),
+        })
+    }
+
+    fn lose_next(&self, streams: usize) {
+        self.losing.store(streams, Ordering::Relaxed);
+    }
+
+    fn cut(&self) {
+        self.cut.lock().cancel();
+    }
+}
+
+impl NodeRouting for Link {
+    fn active(&self) -> ActiveNode {
+        self.active.lock().clone()
+    }
+
+    fn staleness(&self) -> Option<Duration> {
+        *self.staleness.lock()
+    }
+
+    fn all(&self) -> Vec<ClusterMember> {
+        vec![n1()]
+    }
+
+    fn open(
+        &self,
+        to: &ClusterMember,
+        client: Option<SocketAddr>,
+        _is_download: bool,
+    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        assert_eq!(*to, n1());
+        self.opened.fetch_add(1, Ordering::Relaxed);
+        let loses = self.losing.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
+        let after_loss = self.after_loss.lock().take_if(|_| loses);
+        if let Some(active) = after_loss {
+            *self.active.lock() = active;
+        }
+        let (to, cut, bytes) = (self.to.clone(), self.cut.lock().clone(), Arc::clone(&self.bytes));
+        let (standby, near) = duplex(LINK_BYTES);
+        let (far, active) = duplex(LINK_BYTES);
+        let runtime = self.runtime.clone();
+        Box::pin(async move {
+            if cut.is_cancelled() {
+                return Err(io::ErrorKind::HostUnreachable.into());
+            }
+            to.serve(Box::new(active), client).await?;
+            runtime.spawn(async move {
+                let ((from_standby, to_standby), (from_active, to_active)) = (split(near), split(far));
+                let there = carry(from_standby, to_active, Arc::default());
+                if loses {
+                    let mut from_active = from_active;
+                    tokio::select! {
+                        () = there => {}
+                        _ = from_active.read_u8() => {}
+                    }
+                    return;
+                }
+                let back = carry(from_active, to_standby, bytes);
+                tokio::select! {
+                    () = cut.cancelled() => {}
+                    _ = futures_util::future::join(there, back) => {}
+                }
+            });
+            Ok(Box::new(standby) as Box<dyn ByteStream>)
+        })
+    }
+}
+
+/// Carries bytes one way until either end is gone.
+async fn carry(mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>, carried: Arc<AtomicU64>) {
+    let mut buffer = [0; 4096];
+    while let Ok(read @ 1..) = from.read(&mut buffer).await {
+        carried.fetch_add(read as u64, Ordering::Relaxed);
+        if to.write_all(&buffer[..read]).await.is_err() {
+            return;
+        }
+    }
+    let _gone = to.shutdown().await;
+}
+
+/// `n1` is active, and `n2` sends on to it.
+struct Two {
+    active: Node,
+    standby: Node,
+    link: Arc<Link>,
+    _directories: [TempDir; 2],
+}
+
+impl Two {
+    async fn start() -> Self {
+        Self::start_with(false).await
+    }
+
+    /// Do both know the same token, as nodes of a cluster do?
+    async fn start_with(one_token: bool) -> Self {
+        let directories = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let [first, second] = &directories;
+        let mut options = NodeOptions::local(first.path().join("data"));
+        options.cluster.node_name = Some("n1".into());
+        let active = Node::start(options).await.unwrap();
+        active.ready().await;
+        let link = Link::to(&active);
+        let options = NodeOptions::local(second.path().join("data"));
+        if one_token {
+            let token = |node: &TempDir| node.path().join("data/admin.token");
+            std::fs::create_dir(&options.data_dir).unwrap();
+            std::fs::copy(token(first), token(second)).unwrap();
+        }
+        let standby = Node::start_among(options, Some(Arc::clone(&link) as Arc<dyn NodeRouting>)).await.unwrap();
+        Self { active, standby, link, _directories: directories }
+    }
+
+    /// Of the standby, with the active node's token.
+    fn client(&self) -> Client {
+        Client { addr: address(&self.standby), token: self.active.admin_token().to_owned() }
+    }
+
+    fn client_of_active(&self) -> Client {
+        Client { addr: address(&self.active), token: self.active.admin_token().to_owned() }
+    }
+
+    async fn stop(self) {
+        self.standby.shutdown().await;
+        self.active.shutdown().await;
+    }
+}
+
+fn address(node: &Node) -> SocketAddr {
+    node.http_url().strip_prefix("http://").unwrap().parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_gives_the_active_nodes_answers() {
+    let two = Two::start().await;
+    let (client, direct) = (two.client(), two.client_of_active());
+    let made = client.put("twins/a%25b", json!({"tags": {"t": 1}})).expect(201);
+    let patched = client.patch("twins/a%25b", json!({"desired": {"price": 2}})).expect(200);
+    assert_ne!(made.etag(), patched.etag());
+    let (there, here) = (direct.get("twins/a%25b").expect(200), client.get("twins/a%25b").expect(200));
+    assert_eq!((here.json(), here.etag()), (there.json(), there.etag()));
+    assert_eq!(here.json()["properties"]["desired"]["price"], 2);
+    client.send("GET", "twins/a%25b", &[("If-None-Match", here.etag())], None).expect(304);
+    let head = client.send("HEAD", "twins/a%25b", &[], None).expect(200);
+    assert_eq!((head.header("content-length"), head.body.len()), (there.header("content-length"), 0));
+    // Errors, too, and those of the token.
+    assert_eq!(client.get("twins/none").problem(404), "twin-not-found");
+    assert_eq!(client.get("nothing").problem(404), "route-not-found");
+    assert_eq!(client.patch("twins/a%25b", json!({"tags": 1})).problem(422), "document-rule");
+    assert_eq!(client.send_bare("GET", "twins/a%25b", &[], None).problem(401), "unauthorized");
+    let too_large = vec![b' '; 3 * 1024 * 1024];
+    let json = [("Content-Type", "application/json")];
+    assert_eq!(client.send("PUT", "twins/c", &json, Some(&too_large)).problem(413), "too-large");
+    client.delete("twins/a%25b").expect(204);
+    assert_eq!(direct.get("twins/a%25b").problem(404), "twin-not-found");
+    let sent = two.link.opened.load(Ordering::Relaxed);
+    assert_eq!(client.metric::<usize>("twinmesh_http_forwarded_total"), sent);
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_about_the_standby_itself_is_answered_by_it() {
+    let two = Two::start().await;
+    let own = Client { addr: address(&two.standby), token: two.standby.admin_token().to_owned() };
+    own.get("/healthz").expect(200);
+    own.get("/openapi.json").expect(200);
+    own.send("POST", "certificates:reload", &[], None).expect(200);
+    assert_eq!(two.link.opened.load(Ordering::Relaxed), 0);
+    assert_eq!(own.get("twins").problem(401), "unauthorized", "the active node knows no such token");
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_signs_browsers_in_by_codes_of_the_active_node() {
+    let two = Two::start().await;
+    let client = two.client();
+    client.get("/").expect(200);
+    assert_eq!(two.link.opened.load(Ordering::Relaxed), 0, "each node has the page itself");
+    let code = client.send("POST", "console:invite", &[], None).expect(201).json()["code"].take();
+    let json = [("Content-Type", "application/json")];
+    let body = json!({ "code": code }).to_string();
+    let made = client.send_bare("POST", "/console/token", &json, Some(body.as_bytes())).expect(201).json();
+    let page = Client { addr: client.addr, token: made["token"].as_str().unwrap().to_owned() };
+    assert_eq!(page.get("token").expect(200).json()["consoleOf"], "admin");
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_active_node_holds_everything_against_the_clients_own_address() {
+    let two = Two::start().await;
+    let client = two.client();
+    let mut stream = client.connect();
+    let from = stream.local_addr().unwrap().to_string();
+    let token = &client.token;
+    write!(
+        stream,
+        "PUT /api/v1/sites/s HTTP/1.1\r\nHost: x\r\nConnection: close, x-private\r\nX-Private: 1\r\nAuthorization: Bearer {token}\r\n\
+         Content-Type: application/json\r\nContent-Length: 2\r\n\r\n{{}}"
+    )
+    .unwrap();
+    read_response(stream).expect(201);
+    let logged = two.client_of_active().get("audit?kind=changes").expect(200).json();
+    assert_eq!(logged["entries"][0]["from"], json!(from));
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_is_answered_while_it_is_sent() {
+    let two = Two::start().await;
+    let client = two.client();
+    client.put("twins/t", json!({})).expect(201);
+    let mut to = client.connect();
+    let head = format!(
+        "POST /api/v1/twins:batchUpdate HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {}\r\n\
+         Content-Type: application/x-ndjson\r\nTransfer-Encoding: chunked\r\n\r\n",
+        client.token
+    );
+    to.write_all(head.as_bytes()).unwrap();
+    let mut answers = io::BufReader::new(to.try_clone().unwrap());
+    for n in 0..100 {
+        let line = format!("{}\n", json!({"id": "t", "desired": {"n": n}}));
+        write!(to, "{:x}\r\n{line}\r\n", line.len()).unwrap();
+        if n == 0 {
+            assert_eq!(read_head(&mut answers).0, 200);
+        }
+        // Each is answered before the next is sent.
+        let answer: Value = serde_json::from_slice(&read_chunk(&mut answers).unwrap()).unwrap();
+        assert_eq!((&answer["id"], &answer["status"]), (&json!("t"), &json!(200)), "{answer}");
+    }
+    to.write_all(b"0\r\n\r\n").unwrap();
+    while read_chunk(&mut answers).is_some() {}
+    assert_eq!(two.client_of_active().get("twins/t/desired/n").expect(200).json(), 99);
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_arrive_as_they_happen_until_the_client_or_the_standby_goes() {
+    let two = Two::start().await;
+    let (client, direct) = (two.client(), two.client_of_active());
+    let observers = || direct.metric::<u64>("twinmesh_observers");
+    let mut events = client.observe("events");
+    for n in 0..3 {
+        direct.put(&format!("twins/t{n}"), json!({})).expect(201);
+        assert_eq!(events.next().1["deviceId"], json!(format!("t{n}")));
+    }
+    assert_eq!(observers(), 1);
+    drop(events);
+    until("the observer's place is free", || observers() == 0);
+    let mut events = client.observe("events");
+    let Two { active, standby, .. } = two;
+    standby.shutdown().await;
+    // Ended, not cut off.
+    while !events.line().is_empty() {}
+    until("the standby's stop ends its streams", || observers() == 0);
+    active.shutdown().await;
+}
+
+/// A client with a small buffer, which takes little before it reads.
+fn narrow(client: &Client) -> TcpStream {
+    let socket = Socket::new(Domain::for_address(client.addr), Type::STREAM, None).unwrap();
+    socket.set_recv_buffer_size(4096).unwrap();
+    socket.connect(&client.addr.into()).unwrap();
+    socket.set_read_timeout(Some(DEADLINE)).unwrap();
+    socket.into()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
+    /// With their values 10 MB: more than the sockets and all else on the way hold.
+    const TWINS: usize = 600;
+    const VALUE_BYTES: usize = 4 * 4_000;
+    let two = Two::start().await;
+    let client = two.client();
+    let text = "x".repeat(VALUE_BYTES / 4);
+    let twin = |n| json!({"id": format!("t{n}"), "desired": {"a": text, "b": text, "c": text, "d": text}});
+    let twins = (0..TWINS).map(twin).map(|twin| twin.to_string() + "\n").collect::<String>();
+    let ndjson = [("Content-Type", "application/x-ndjson")];
+    client.send("POST", "imports", &ndjson, Some(twins.as_bytes())).expect(200);
+    let carried = || two.link.bytes.load(Ordering::Relaxed);
+    let before = carried();
+    let mut stream = narrow(&client);
+    write!(stream, "POST /api/v1/backup HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {}\r\n\r\n", client.token)
+        .unwrap();
+    // Nothing is read here: at some point nothing more comes.
+    until("it waits for its reader", || {
+        let now = carried();
+        std::thread::sleep(Duration::from_millis(300));
+        carried() == now && now > before
+    });
+    let waits_at = usize::try_from(carried() - before).unwrap();
+    let mut reader = io::BufReader::new(stream);
+    assert_eq!(read_head(&mut reader).0, 200);
+    let body: Vec<u8> = std::iter::from_fn(|| read_chunk(&mut reader)).flatten().collect();
+    assert!(body.len() > TWINS * VALUE_BYTES, "{} bytes", body.len());
+    assert!(waits_at < body.len(), "all {waits_at} bytes left the active node before anybody read");
+    let (mut backup, _) = twin_backup::BackupReader::begin(&body[..]).unwrap();
+    while backup.next_frame().unwrap().is_some() {}
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_active_node_that_dies_cuts_the_answer_and_then_there_is_none() {
+    let two = Two::start().await;
+    let client = two.client();
+    let (status, _, mut reader) = client.open("GET", "events");
+    assert_eq!(status, 200);
+    assert!(read_chunk(&mut reader).is_some());
+    two.link.cut();
+    let mut rest = Vec::new();
+    // An end without the last chunk is no end.
+    let _reset = reader.read_to_end(&mut rest);
+    assert!(!rest.ends_with(b"0\r\n\r\n"), "{}", String::from_utf8_lossy(&rest));
+    // The link knows of no other node yet; then it knows that there is none.
+    assert_eq!(client.patch("twins/t", json!({"tags": {}})).problem(503), "no-active-node");
+    *two.link.active.lock() = ActiveNode::Nowhere { retry_after: Duration::from_millis(1500) };
+    let refused = client.get("twins/t");
+    assert_eq!((refused.problem(503), refused.header("retry-after")), ("no-active-node".into(), Some("2")));
+    // And then it is this one, with what it has.
+    *two.link.active.lock() = ActiveNode::Here;
+    let own = Client { token: two.standby.admin_token().to_owned(), ..client };
+    assert_eq!(own.get("twins/t").problem(404), "twin-not-found");
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_is_sent_on_once_only() {
+    let two = Two::start().await;
+    let (mut ours, theirs) = duplex(LINK_BYTES);
+    two.standby.forwarded().serve(Box::new(theirs), None).await.unwrap();
+    let request = b"GET /api/v1/twins HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+    ours.write_all(request).await.unwrap();
+    let mut answer = String::new();
+    ours.read_to_string(&mut answer).await.unwrap();
+    assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("no-active-node"), "{answer}");
+    assert_eq!(two.link.opened.load(Ordering::Relaxed), 0);
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_reads_its_own_copy_for_those_who_take_what_is_old() {
+    let two = Two::start().await;
+    let client = two.client();
+    let own = Client { addr: address(&two.standby), token: two.standby.admin_token().to_owned() };
+    client.put("twins/t", json!({"desired": {"at": "active"}})).expect(201);
+    // Here its copy is a store of its own, so that it shows who answered.
+    *two.link.active.lock() = ActiveNode::Here;
+    own.put("twins/t", json!({"desired": {"at": "standby"}})).expect(201);
+    *two.link.active.lock() = ActiveNode::There(n1());
+    assert_eq!(own.get("twins/t?consistency=stale").problem(503), "staleness-unknown");
+    let unknown = client.get("twins/t?consistency=stale");
+    assert_eq!(unknown.problem(503), "staleness-unknown", "its copy may lack the token");
+    let nodes = own.get("nodes?consistency=stale").expect(200);
+    assert_eq!(nodes.header("twinmesh-staleness-ms"), None, "shown all the same, as after a power cut");
+    *two.link.staleness.lock() = Some(Duration::from_millis(1234));
+    for path in ["twins/t?", "twins/t/desired?", "twins/t/delta?since=0&", "twins?limit=10&", "exports?"] {
+        let stale = own.get(&format!("{path}consistency=stale")).expect(200);
+        assert_eq!(stale.header("twinmesh-staleness-ms"), Some("1234"), "{path}");
+        assert!(String::from_utf8_lossy(&stale.body).contains(r#""standby""#), "{path}: {stale:?}");
+    }
+    for path in ["nodes", "sites", "sites/default", "sites/default/devices", "twins/t/alarms"] {
+        let stale = own.get(&format!("{path}?consistency=stale")).expect(200);
+        assert_eq!(stale.header("twinmesh-staleness-ms"), Some("1234"), "{path}");
+        assert_eq!(own.get(path).problem(401), "unauthorized", "the active node is asked");
+    }
+    let site = own.get("sites/default?consistency=stale").expect(200).json();
+    assert_eq!(site["uplink"].get("connections"), Some(&Value::Null), "only the active node knows");
+    let now = client.get("twins/t/desired").expect(200);
+    assert_eq!((now.header("twinmesh-staleness-ms"), &now.json()["at"]), (None, &json!("active")));
+    assert_eq!(own.get("twins/t?consistency=eventual").problem(400), "bad-parameter");
+    assert_eq!(own.get("twins/none?consistency=stale").problem(404), "twin-not-found");
+    assert_eq!(client.get("twins/t?consistency=stale").problem(401), "unauthorized");
+    let changed = own.json("PATCH", "twins/t?consistency=stale", &[], json!({"tags": {}}));
+    assert_eq!(changed.problem(401), "unauthorized", "a change goes to the active node whatever it says");
+    two.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_audit_log_of_each_node_is_read_through_any_of_them() {
+    let two = Two::start_with(true).await;
+    let (client, direct) = (two.client(), two.client_of_active());
+    // In turn on the active node and, as if it were that, on the other one.
+    for (at, active) in
+        [(1, ActiveNode::Here), (2, ActiveNode::There(n1())), (3, ActiveNode::Here), (4, ActiveNode::There(n1()))]
+    {
+        *two.link.active.lock() = active;
+        client.put(&format!("sites/s{at}"), json!({})).expect(201);
+    }
+    let told = |query: &str| client.get(&format!("audit?kind=changes{query}")).expect(200).json();
+    let targets = |page: &Value| -> Vec<(Value, Value)> {
+        let entries = page["entries"].as_array().unwrap().iter();
+        entries.map(|entry| (entry["node"].clone(), entry["target"].clone())).collect()
+    };
+    let entry = |node: Value, at: u32| (node, json!(format!("/api/v1/sites/s{at}")));
+    let (active, here) = (json!("n1"), json!("node-1"));
+    let all = [entry(active.clone(), 4), entry(here.clone(), 3), entry(active, 2), entry(here, 1)];
+
+    // As before there were several: the active node's, without names.
+    let of_active = [entry(Value::Null, 4), entry(Value::Null, 2)];
+    for page in [told(""), told("&node=n1"), direct.get("audit?kind=changes").expect(200).json()] {
+        assert_eq!((targets(&page), page.as_object().unwrap().len()), (of_active.to_vec(), 2), "{page}");
+    }
+    assert_eq!(targets(&told("&node=node-1")), [entry(Value::Null, 3), entry(Value::Null, 1)]);
+    let page = told("&node=n1&limit=1");
+    assert_eq!(targets(&told(&format!("&node=n1&before={}", page["next"]))), of_active[1..]);
+
+    let page = told("&node=all");
+    assert_eq!((targets(&page), &page["unreached"], &page["cursor"]), (all.to_vec(), &json!([]), &Value::Null));
+    let (mut shown, mut cursor) = (Vec::new(), String::new());
+    loop {
+        let page = told(&format!("&node=all&limit=1{cursor}"));
+        shown.extend(targets(&page));
+        let Some(next) = page["cursor"].as_str() else { break };
+        cursor = format!("&cursor={next}");
+    }
+    assert_eq!(shown, all);
+
+    let opened = two.link.opened.load(Ordering::Relaxed);
+    assert_eq!(client.send_bare("GET", "audit?node=all", &[], None).problem(401), "unauthorized");
+    for (query, code) in [
+        ("node=all&before=3", "bad-parameter"),
+        ("cursor=1-1", "bad-parameter"),
+        ("node=all&cursor=x", "bad-cursor"),
+        ("node=all&limit=1001", "bad-number"),
+    ] {
+        assert_eq!(client.get(&format!("audit?{query}")).problem(400), code, "{query}");
+    }
+    assert_eq!(client.get("audit?node=n9").problem(404), "node-not-found");
+    // All but one, which goes to the active node, are refused here.
+    assert_eq!(two.link.opened.load(Ordering::Relaxed), opened + 1);
+
+    two.link.cut();
+    let page = told("&node=all");
+    assert_eq!((targets(&page), &page["unreached"]), (vec![all[1].clone(), all[3].clone()], &json!(["n1"])));
+    assert_eq!(client.get("audit?node=n1").problem(503), "node-unreachable");
+    two.stop().await;
+}

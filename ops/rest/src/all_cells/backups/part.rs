@@ -1,0 +1,194 @@
+//! A cell's part of a backup, on the cell's leader. Each step is a request of the coordinator.
+//!
+//! **Invariant:** a part takes each step once, in order, and under one leadership. Otherwise rows could be lost with a response, or
+//! another leader could drive transfers during the hold.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use twin_cluster::{CellHandle, TransferHold};
+use twin_core::numbers::CellId;
+use twin_storage::{BackupError, BackupPart, read_rows};
+
+use crate::RestState;
+use crate::limits::{BACKUP_HOLD_MAX, BACKUP_HOLD_WAIT, BACKUP_POINT_KEPT_FOR, BACKUP_RETRY_AFTER};
+use crate::request::body::read_bytes;
+use crate::request::problem::HttpProblem;
+use crate::routes::cluster::backup::{refused, respond};
+use crate::routing::forward::wanted_part;
+
+/// A step of a part. The names travel between nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum PartStep {
+    /// Begins the part, and sends all rows. A node of an earlier release also sends the part's end.
+    Copy,
+    /// Sends the rows that have changed, if they near their bound.
+    Poll,
+    /// Sends the rows that have changed.
+    CatchUp,
+    /// Holds the cell's transfers.
+    Hold,
+    /// Fixes the point.
+    FixPoint,
+    /// Ends the hold. Refused unless it has lasted until now.
+    Release,
+    /// Sends the rows that differ at the point, and the part's end.
+    Finish,
+    /// Sends those of the rows in the request's body that exist at the point.
+    Reread,
+    /// Drops the part, after any step.
+    End,
+}
+
+/// The coordinator's request, as JSON in the part header.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct PartRequest {
+    /// The backup's random id.
+    pub(super) backup: u64,
+    /// The number of earlier steps.
+    pub(super) number: u64,
+    pub(super) step: PartStep,
+}
+
+/// The latest part of each cell on this node. One whose coordinator has died stays until the next backup, with bounded memory.
+#[derive(Default)]
+pub(crate) struct OpenParts(Mutex<BTreeMap<CellId, Arc<OpenPart>>>);
+
+struct OpenPart {
+    backup: u64,
+    term: u64,
+    steps: Mutex<u64>,
+    /// `None` before the first step, and after the point has expired.
+    rows: tokio::sync::Mutex<Option<BackupPart>>,
+    hold: Mutex<Option<TransferHold>>,
+}
+
+/// Is this a later step of a backup, whose beginning is in the audit log?
+pub(crate) fn continues_backup(request: &HttpRequest) -> bool {
+    request.path() == "/api/v1/backup" && PartRequest::of(request).is_some_and(|asked| asked.step != PartStep::Copy)
+}
+
+impl PartRequest {
+    /// The step that another node asks for, if any.
+    pub(crate) fn of(request: &HttpRequest) -> Option<Self> {
+        serde_json::from_str(wanted_part(request)?).ok()
+    }
+
+    /// Takes the step. `keys`: with secrets.
+    pub(crate) async fn answer(
+        self,
+        request: &HttpRequest,
+        payload: Payload,
+        rest: &Data<RestState>,
+        keys: bool,
+    ) -> Result<HttpResponse, HttpProblem> {
+        let body = read_bytes(request, payload.into_inner()).await?;
+        let cell = rest.cluster.cell()?;
+        let id = rest.cluster.id();
+        let done = || Ok(HttpResponse::Ok().finish());
+        if self.step == PartStep::End {
+            rest.backups.parts.0.lock().retain(|cell, part| *cell != id || part.backup != self.backup);
+            return done();
+        }
+        cell.committed_before().await?;
+        let part = self.admit(&rest.backups.parts, id, cell)?;
+        let mut wanted = Vec::new();
+        {
+            let mut rows = part.rows.lock().await;
+            if self.step == PartStep::Copy {
+                *rows = Some(rest.backups.source.begin_part(id).await.map_err(refused)?);
+            }
+            let rows = rows.as_mut().ok_or_else(|| failed(&point_expired()))?;
+            match self.step {
+                PartStep::Poll | PartStep::CatchUp => {
+                    rows.queue_changed(self.step == PartStep::Poll).map_err(refused)?;
+                }
+                PartStep::Hold => {
+                    let hold = timeout(BACKUP_HOLD_WAIT, cell.hold_transfers()).await;
+                    *part.hold.lock() =
+                        Some(hold.map_err(|_| failed("a device's move or a message has not finished in time"))?);
+                    expire(rest, Arc::downgrade(&part), BACKUP_HOLD_MAX, |part| drop(part.hold.lock().take()));
+                    return done();
+                }
+                PartStep::FixPoint => {
+                    rows.fix_point().await.map_err(refused)?;
+                    expire(rest, Arc::downgrade(&part), BACKUP_POINT_KEPT_FOR, |part| {
+                        drop(part.rows.blocking_lock().take());
+                    });
+                    return done();
+                }
+                PartStep::Release => {
+                    part.hold
+                        .lock()
+                        .take()
+                        .ok_or_else(|| failed("the other cells have not reached their points in time"))?;
+                    return done();
+                }
+                PartStep::Reread => wanted = read_rows(body.into()).map_err(refused)?,
+                PartStep::Copy | PartStep::Finish | PartStep::End => {}
+            }
+        }
+        let next = move || {
+            let mut rows = part.rows.blocking_lock();
+            let rows = rows.as_mut().ok_or(BackupError::Overtaken)?;
+            if !wanted.is_empty() {
+                rows.queue_existing(std::mem::take(&mut wanted))?;
+            }
+            rows.next_chunk()
+        };
+        respond(request, rest, (0, 0), (keys, false), next).await
+    }
+
+    /// Finds or begins the part, and counts the step.
+    fn admit(self, parts: &OpenParts, id: CellId, cell: &CellHandle) -> Result<Arc<OpenPart>, HttpProblem> {
+        let interrupted = || failed("the cell's leader has changed, or a response was lost");
+        let term = cell.led_term().ok_or_else(interrupted)?;
+        let mut parts = parts.0.lock();
+        if self.step == PartStep::Copy && parts.get(&id).is_none_or(|part| part.backup != self.backup) {
+            let part = OpenPart {
+                backup: self.backup,
+                term,
+                steps: <_>::default(),
+                rows: <_>::default(),
+                hold: <_>::default(),
+            };
+            parts.insert(id, Arc::new(part));
+        }
+        let part =
+            parts.get(&id).filter(|part| part.backup == self.backup && part.term == term).ok_or_else(interrupted)?;
+        let mut steps = part.steps.lock();
+        if *steps != self.number {
+            return Err(interrupted());
+        }
+        *steps += 1;
+        Ok(part.clone())
+    }
+}
+
+/// Calls `end`, which may block, after a time or when the node stops, unless the part is gone by then.
+fn expire(rest: &RestState, part: Weak<OpenPart>, after: Duration, end: fn(&OpenPart)) {
+    let closing = rest.closing.clone();
+    rest.runtime.spawn(async move {
+        drop(timeout(after, closing.cancelled()).await);
+        if let Some(part) = part.upgrade() {
+            tokio::task::spawn_blocking(move || end(&part));
+        }
+    });
+}
+
+fn point_expired() -> String {
+    format!("the last changes were not downloaded within {} s", BACKUP_POINT_KEPT_FOR.as_secs())
+}
+
+/// A refusal that the coordinator does not retry.
+fn failed(why: &str) -> HttpProblem {
+    HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", format!("{why}: take the backup again"))
+        .retry_after(BACKUP_RETRY_AFTER)
+}

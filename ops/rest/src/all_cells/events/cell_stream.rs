@@ -1,0 +1,212 @@
+//! The events of a single cell, for an observer of all cells. A stream that ends, as it does with its node's lead, is resumed at the cell's
+//! next leader.
+
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use actix_web::HttpRequest;
+use bytes::BytesMut;
+use futures_util::future::LocalBoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _};
+use tokio::time::{Instant, sleep_until};
+use twin_cluster::event_ring::EventId;
+use twin_core::numbers::CellId;
+
+use super::EVENTS;
+use crate::RestState;
+use crate::limits::EVENTS_REJOIN_INTERVAL;
+use crate::request::problem::HttpProblem;
+use crate::routes::twins::events::ARRIVAL;
+use crate::routing::forward::{
+    CellFailure, CellRequest, ForwardedResponseBody, PART_HEADER, ask_cell_once, unavailable,
+};
+
+/// The client's request, which is sent on to each cell.
+pub(super) struct EventStreamRequest {
+    pub(super) rest: RestState,
+    pub(super) request: HttpRequest,
+}
+
+impl EventStreamRequest {
+    /// The request for a cell's part in one of its forms, with the client's path and filters.
+    pub(super) fn asked(&self, form: &str, position: Option<&str>) -> CellRequest {
+        let target = format!("{}?{}", self.request.path(), self.request.query_string());
+        let mut headers = vec![(PART_HEADER, form.to_owned())];
+        headers.extend(position.map(|position| ("last-event-id", position.to_owned())));
+        CellRequest { target, body: None, headers, is_stale: false, is_download: false }
+    }
+
+    /// Tries once to observe a cell, from a position or from now on.
+    pub(super) async fn connect(
+        &self,
+        cell: CellId,
+        position: Option<&str>,
+    ) -> Result<ForwardedResponseBody, CellFailure> {
+        let answer = ask_cell_once(&self.rest, &self.request, cell, &self.asked(EVENTS, position)).await?;
+        Ok(answer.body)
+    }
+}
+
+enum CellStreamState {
+    Open(ForwardedResponseBody),
+    Connecting(LocalBoxFuture<'static, ForwardedResponseBody>),
+}
+
+impl CellStreamState {
+    /// Tries until the cell answers. A token that has ended ends the whole stream elsewhere.
+    fn connecting(source: &Rc<EventStreamRequest>, cell: CellId, position: String) -> Self {
+        let source = Rc::clone(source);
+        Self::Connecting(Box::pin(async move {
+            loop {
+                sleep_until(Instant::now() + EVENTS_REJOIN_INTERVAL).await;
+                if let Ok(body) = source.connect(cell, Some(&position)).await {
+                    return body;
+                }
+            }
+        }))
+    }
+}
+
+/// The lines of a cell's stream up to an empty one.
+struct SseBlock {
+    id: Option<String>,
+    /// The lines `event` and `data`, and the empty one. Empty where there is no event.
+    event: String,
+}
+
+impl SseBlock {
+    /// Takes the first block off the bytes, if it is whole.
+    fn take(unread: &mut BytesMut) -> Option<Self> {
+        let block = unread.split_to(memchr::memmem::find(unread, b"\n\n")? + 2);
+        let block = String::from_utf8_lossy(&block);
+        let text = block.strip_prefix(':').and_then(|text| text.split_once('\n')).map_or(&*block, |(_, text)| text);
+        let id = text.strip_prefix("id: ").and_then(|text| text.split_once('\n'));
+        let event = id.map_or(text, |(_, event)| event).trim_start();
+        Some(Self { id: id.map(|(id, _)| id.to_owned()), event: event.to_owned() })
+    }
+}
+
+/// A cell's mark that a site has come from another one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SiteArrivalMark {
+    /// The mark's own id.
+    id: EventId,
+    pub(super) from: CellId,
+    /// The site's events in that cell end here.
+    pub(super) after: EventId,
+}
+
+impl SiteArrivalMark {
+    fn read(block: &SseBlock) -> Option<Self> {
+        let (from, after) = block.event.strip_prefix(ARRIVAL)?.trim_end().split_once(' ')?;
+        let (id, from) = (block.id.as_ref()?.parse().ok()?, CellId::new(from.parse().ok()?));
+        Some(Self { id, from, after: after.parse().ok()? })
+    }
+}
+
+/// The events of one cell.
+pub(super) struct CellEventStream {
+    source: Rc<EventStreamRequest>,
+    pub(super) cell: CellId,
+    /// The cell's id of the last block that was passed.
+    pub(super) position: String,
+    /// The position is from the open connection, and so of the cell's present life.
+    is_current: bool,
+    /// The mark at which the stream stands. The position is before it, so that an observer that resumes meets it again.
+    pub(super) arrival: Option<SiteArrivalMark>,
+    link: CellStreamState,
+    unread: BytesMut,
+}
+
+impl CellEventStream {
+    /// A stream behind a position. Without a body it connects by itself.
+    pub(super) fn resumed(
+        source: &Rc<EventStreamRequest>,
+        cell: CellId,
+        position: String,
+        body: Option<ForwardedResponseBody>,
+    ) -> Self {
+        let link =
+            body.map_or_else(|| CellStreamState::connecting(source, cell, position.clone()), CellStreamState::Open);
+        let (source, unread) = (Rc::clone(source), BytesMut::new());
+        Self { source, cell, position, is_current: false, arrival: None, link, unread }
+    }
+
+    /// A stream that was asked for without a position, and says one first.
+    ///
+    /// # Errors
+    /// 503: it ended before that.
+    pub(super) async fn begun(
+        source: &Rc<EventStreamRequest>,
+        cell: CellId,
+        mut body: ForwardedResponseBody,
+    ) -> Result<Self, HttpProblem> {
+        let mut unread = BytesMut::new();
+        loop {
+            while let Some(block) = SseBlock::take(&mut unread) {
+                if let Some(position) = block.id {
+                    return Ok(Self { unread, is_current: true, ..Self::resumed(source, cell, position, Some(body)) });
+                }
+            }
+            let Some(Ok(chunk)) = body.next().await else {
+                return Err(unavailable(&source.rest, cell, "the connection to the cell's leader was lost"));
+            };
+            unread.extend_from_slice(&chunk);
+        }
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        matches!(self.link, CellStreamState::Open(_))
+    }
+
+    /// Passes the next block, and gives its event's lines, which may be none. Stops at an arrival until [`Self::pass_arrival`].
+    pub(super) fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<String> {
+        loop {
+            if let Some(block) = SseBlock::take(&mut self.unread) {
+                self.arrival = SiteArrivalMark::read(&block);
+                if self.arrival.is_some() {
+                    return Poll::Ready(String::new());
+                }
+                if let Some(id) = block.id {
+                    (self.position, self.is_current) = (id, true);
+                }
+                return Poll::Ready(block.event);
+            }
+            match &mut self.link {
+                CellStreamState::Connecting(body) => {
+                    self.link = CellStreamState::Open(ready!(body.poll_unpin(context)));
+                }
+                CellStreamState::Open(body) => {
+                    if let Some(Ok(chunk)) = ready!(body.poll_next_unpin(context)) {
+                        self.unread.extend_from_slice(&chunk);
+                    } else {
+                        *self = Self::resumed(&self.source, self.cell, self.position.clone(), None);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Goes on behind the arrival at which the stream stands.
+    pub(super) fn pass_arrival(&mut self) {
+        if let Some(arrival) = self.arrival.take() {
+            (self.position, self.is_current) = (arrival.id.to_string(), true);
+        }
+    }
+
+    /// Has the observer had all that it will get of this cell up to an id?
+    pub(super) fn has_passed(&self, id: EventId) -> bool {
+        let kept = id.kept.unwrap_or_default();
+        // Kept events are sent ahead of the ring's. A site that went and came back would have two streams wait for each other.
+        let stands_behind = self.arrival.and_then(|arrival| arrival.id.kept);
+        if stands_behind.is_some_and(|mark| mark.life == kept.life && mark.no > kept.no) {
+            return true;
+        }
+        let Ok(EventId { start, number, kept: Some(had) }) = self.position.parse() else { return false };
+        if had.life != kept.life {
+            // The cluster was restored. Once the cell has answered, its `reset` has said that events are missing.
+            return self.is_current;
+        }
+        had.no >= kept.no && (start != id.start || number >= id.number)
+    }
+}

@@ -1,0 +1,157 @@
+//! Merges the event streams of all cells into one.
+//!
+//! **Invariant:** the events of a site that has moved keep their order. The new cell's stream stands at the site's [arrival](twin_cluster::arrival)
+//! until the old cell's has passed the id that the mark names. That id is older than the mark, so no two streams wait for each other.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use actix_web::web::Bytes;
+use futures_util::Stream;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio_util::sync::WaitForCancellationFutureOwned;
+use twin_cluster::event_ring::{EventId, StreamResetReason};
+
+use super::cell_stream::{CellEventStream, EventStreamRequest};
+use super::positions::write_id;
+use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_KEEP_ALIVE};
+use crate::routing::access::reset_event;
+
+/// The body of the answer. Reads the cells only as fast as the client reads, so that a slow observer lags at the cells, and is told so by them.
+pub(super) struct MergedEventStream {
+    source: Rc<EventStreamRequest>,
+    streams: Vec<CellEventStream>,
+    /// The next chunk.
+    chunk: String,
+    /// The observer has had a `reset` for a cell that is gone, and no event since.
+    knows_of_removal: bool,
+    keep_alive: Interval,
+    closing: Pin<Box<WaitForCancellationFutureOwned>>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl MergedEventStream {
+    /// `lacks_removed_cell`: the observer has not had all events of a cell that is no more.
+    pub(super) fn new(
+        source: Rc<EventStreamRequest>,
+        streams: Vec<CellEventStream>,
+        lacks_removed_cell: bool,
+        place: OwnedSemaphorePermit,
+    ) -> Self {
+        let mut keep_alive = interval_at(Instant::now() + EVENTS_KEEP_ALIVE, EVENTS_KEEP_ALIVE);
+        keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let closing = Box::pin(source.rest.closing.clone().cancelled_owned());
+        let chunk = ": observing\n\n".to_owned();
+        let mut merged = Self { source, streams, chunk, knows_of_removal: false, keep_alive, closing, _place: place };
+        if lacks_removed_cell {
+            merged.write_removal();
+        } else {
+            merged.write("\n");
+        }
+        merged
+    }
+
+    /// Writes the present id, and the rest of its block.
+    fn write(&mut self, event: &str) {
+        write_id(&mut self.chunk, self.streams.iter().map(|stream| (stream.cell, stream.position.as_str())));
+        self.chunk.push_str(event);
+    }
+
+    /// Says that a cell is gone with its kept events, of which the observer may lack some.
+    fn write_removal(&mut self) {
+        self.knows_of_removal = true;
+        self.write(&reset_event(StreamResetReason::Unknown, false));
+    }
+
+    /// Follows the cells that this node's copy of the registry has now.
+    fn look_for_cells(&mut self) {
+        let Some(cells) = self.source.rest.cluster.cell_ids().ok().filter(|cells| !cells.is_empty()) else { return };
+        for cell in &cells {
+            if self.streams.iter().all(|stream| stream.cell != *cell) {
+                self.streams.push(CellEventStream::resumed(&self.source, *cell, EventId::BEGINNING.to_string(), None));
+            }
+        }
+        let before = self.streams.len();
+        self.streams.retain(|stream| cells.contains(&stream.cell));
+        if self.streams.len() < before {
+            self.write_removal();
+        }
+    }
+
+    fn write_keep_alive(&mut self) {
+        for stream in self.streams.iter().filter(|stream| !stream.is_connected()) {
+            let name = self.source.rest.cluster.name_of_cell(stream.cell).unwrap_or_default();
+            self.chunk.extend([": waiting for cell ", &name, "\n"]);
+        }
+        self.chunk.push_str(": still here\n");
+        self.write("\n");
+    }
+
+    /// Writes about a chunk of what one stream has. Returns whether it got further.
+    fn take_turn(&mut self, at: usize, context: &mut Context<'_>) -> bool {
+        let (until, mut got_further) = (self.chunk.len() + EVENTS_CHUNK_BYTES, false);
+        while self.chunk.len() < until {
+            if let Some(arrival) = self.streams[at].arrival {
+                let old = self.streams.iter().find(|stream| stream.cell == arrival.from);
+                if old.is_some_and(|old| !old.has_passed(arrival.after)) {
+                    break;
+                }
+                if old.is_none() && !self.knows_of_removal {
+                    self.write_removal();
+                }
+                self.streams[at].pass_arrival();
+                got_further = true;
+            }
+            let Poll::Ready(event) = self.streams[at].poll_event(context) else { break };
+            got_further = true;
+            if self.streams[at].arrival.is_some() {
+                // The old cell may be one that is not followed yet, which is seen to between the turns.
+                break;
+            }
+            if !event.is_empty() {
+                self.write(&event);
+                self.knows_of_removal = false;
+            }
+        }
+        got_further
+    }
+
+    /// Does a stream stand at the arrival of a site from a cell that is not followed?
+    fn lacks_old_cell(&self) -> bool {
+        let mut arrivals = self.streams.iter().filter_map(|stream| stream.arrival);
+        arrivals.any(|arrival| self.streams.iter().all(|stream| stream.cell != arrival.from))
+    }
+}
+
+impl Stream for MergedEventStream {
+    type Item = Result<Bytes, Infallible>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let merged = self.get_mut();
+        if merged.closing.as_mut().poll(context).is_ready() {
+            return Poll::Ready(None);
+        }
+        if merged.keep_alive.poll_tick(context).is_ready() {
+            merged.look_for_cells();
+            merged.write_keep_alive();
+        }
+        loop {
+            if merged.lacks_old_cell() {
+                merged.look_for_cells();
+            }
+            let mut got_further = false;
+            for at in 0..merged.streams.len() {
+                got_further |= merged.take_turn(at, context);
+            }
+            if !merged.chunk.is_empty() {
+                return Poll::Ready(Some(Ok(std::mem::take(&mut merged.chunk).into())));
+            }
+            if !got_further {
+                return Poll::Pending;
+            }
+        }
+    }
+}

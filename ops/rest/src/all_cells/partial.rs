@@ -1,0 +1,103 @@
+//! `?partial=true`: an answer without the cells that are unavailable, which names them.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use actix_web::HttpRequest;
+use actix_web::http::StatusCode;
+use serde::Serialize;
+use twin_core::numbers::CellId;
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::request::problem::HttpProblem;
+use crate::request::query::parameters;
+use crate::routing::routes::API;
+
+/// The query parameter.
+pub(crate) const PARTIAL: &str = "partial";
+
+/// A cell that is missing from a partial answer.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(crate) struct MissingCell {
+    name: String,
+    /// Number of sites in the cell.
+    sites: usize,
+}
+
+/// The cells that one answer has to do without.
+pub(super) struct Omissions {
+    pub(super) are_allowed: bool,
+    /// The route has the parameter, which those on Azure's port do not.
+    are_offered: bool,
+    cells: RefCell<BTreeSet<CellId>>,
+}
+
+impl Omissions {
+    /// The handler has checked the parameter.
+    pub(super) fn of(request: &HttpRequest) -> Self {
+        let mut given = parameters(request.query_string()).filter_map(|(_, parameter)| parameter.ok());
+        let are_offered = request.match_info().as_str().starts_with(API);
+        let are_allowed = are_offered && given.any(|(name, value)| name == PARTIAL && value == "true");
+        Self { are_allowed, are_offered, cells: RefCell::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.cells.borrow().is_empty()
+    }
+
+    /// Awaits a cell's part. `None`: the cell is unavailable, and is omitted.
+    pub(super) async fn part<T>(
+        &self,
+        rest: &RestState,
+        (cell, is_stale): (CellId, bool),
+        part: impl Future<Output = Result<T, HttpProblem>>,
+    ) -> Result<Option<T>, HttpProblem> {
+        match self.unless_down(rest, (cell, is_stale), Box::pin(part)).await {
+            None => {}
+            Some(Err(problem)) if self.are_allowed && problem.status() == StatusCode::SERVICE_UNAVAILABLE => {}
+            Some(Err(problem)) if self.are_offered => return Err(suggest_partial(problem)),
+            Some(answer) => return answer.map(Some),
+        }
+        self.cells.borrow_mut().insert(cell);
+        Ok(None)
+    }
+
+    /// Awaits a request to a cell. `None`: the cell may be omitted, and is down or went down meanwhile.
+    pub(super) async fn unless_down<T>(
+        &self,
+        rest: &RestState,
+        (cell, is_stale): (CellId, bool),
+        request: impl Future<Output = T>,
+    ) -> Option<T> {
+        if self.are_allowed && !is_stale {
+            rest.cluster.unless_cell_is_down(cell, request).await
+        } else {
+            Some(request.await)
+        }
+    }
+
+    pub(super) fn into_missing(self, rest: &RestState) -> Result<Vec<MissingCell>, HttpProblem> {
+        missing_cells(rest, self.cells.into_inner())
+    }
+}
+
+/// Describes the cells that an answer lacks.
+pub(crate) fn missing_cells(
+    rest: &RestState,
+    cells: impl IntoIterator<Item = CellId>,
+) -> Result<Vec<MissingCell>, HttpProblem> {
+    let missing = |cell| {
+        let registry = rest.cluster.registry()?;
+        Ok(MissingCell { name: registry.name_of_cell(cell)?, sites: registry.site_count_of(cell)? })
+    };
+    cells.into_iter().map(missing).collect()
+}
+
+/// Mentions the parameter in the refusal for a cell that is unavailable.
+pub(crate) fn suggest_partial(problem: HttpProblem) -> HttpProblem {
+    if problem.code() != "unavailable" {
+        return problem;
+    }
+    problem.map_detail(|detail| format!("{detail}; to leave out unavailable cells, use ?partial=true"))
+}

@@ -1,0 +1,47 @@
+//! Joins connections to the routers that answer their requests.
+
+use std::future::{Ready, ready};
+
+use actix_http::ConnectionType;
+use actix_service::ServiceFactory;
+use actix_web::body::MessageBody;
+use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::web::{Data, to};
+use actix_web::{App, HttpRequest, HttpResponse};
+
+use super::azure::AzureRouterFactory;
+use super::connections::server::ServiceKind;
+use super::connections::starting::StartupState;
+use super::routes::monitoring::health::{alive, not_ready};
+use super::routing::dispatch::RouterFactory;
+
+/// Builds the application that answers for a service.
+pub(super) fn application(
+    serves: ServiceKind,
+) -> App<
+    impl ServiceFactory<
+        ServiceRequest,
+        Config = (),
+        Response = ServiceResponse<impl MessageBody>,
+        Error = actix_web::Error,
+        InitError = (),
+    >,
+> {
+    match serves {
+        ServiceKind::Node(rest) => App::new().app_data(rest.clone()).default_service(RouterFactory::new(rest)),
+        ServiceKind::Azure(rest) => App::new().app_data(rest.clone()).default_service(AzureRouterFactory::new(rest)),
+        ServiceKind::Starting(starting) => App::new().app_data(starting).default_service(to(answer_starting)),
+    }
+}
+
+/// Answers any request while the node starts.
+fn answer_starting(request: HttpRequest, starting: Data<StartupState>) -> Ready<HttpResponse> {
+    let mut response = if request.path() == "/healthz" {
+        alive().unwrap_or_else(|problem| problem.response())
+    } else {
+        not_ready(&starting.budgets, "the node is starting").response()
+    };
+    // The REST that comes next has connections of its own.
+    response.head_mut().set_connection_type(ConnectionType::Close);
+    ready(response)
+}

@@ -1,0 +1,274 @@
+//! Security events on their way to the audit log: counted all, written so that nobody can fill it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+use twin_core::ids::GatewayId;
+
+use super::edits::EditLineBudgets;
+use super::line::{Kind, Record};
+use super::writer::AuditLog;
+use crate::limits::{AUDIT_SENDERS_MAX, AUDIT_SOURCES_MAX, AUDIT_TARGETS_MAX};
+
+/// The kinds of security events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum SecurityEventKind {
+    /// A token that is none.
+    TokenRefused,
+    /// A token that has ended.
+    TokenExpired,
+    /// A token whose scope is not enough.
+    ScopeRefused,
+    /// A gateway's proof that does not hold.
+    CredentialRefused,
+    /// The node's certificate, refused by a gateway that trusts another CA.
+    CertificateDistrusted,
+    /// Two gateways with one credential.
+    CredentialConflict,
+    /// A device that nobody registered and that its site's list does not have, or that another site has.
+    DeviceRefused,
+    /// A batch of messages with some that are of no device of its gateway, or what a device sent by MQTT.
+    MessagesRefused,
+    /// A new member.
+    NodeJoined,
+    /// A node that may not become a member.
+    NodeRefused,
+}
+
+impl SecurityEventKind {
+    const ALL: [Self; 10] = [
+        Self::TokenRefused,
+        Self::TokenExpired,
+        Self::ScopeRefused,
+        Self::CredentialRefused,
+        Self::CertificateDistrusted,
+        Self::CredentialConflict,
+        Self::DeviceRefused,
+        Self::MessagesRefused,
+        Self::NodeJoined,
+        Self::NodeRefused,
+    ];
+
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::TokenRefused => "token-refused",
+            Self::TokenExpired => "token-expired",
+            Self::ScopeRefused => "scope-refused",
+            Self::CredentialRefused => "credential-refused",
+            Self::CertificateDistrusted => "certificate-distrusted",
+            Self::CredentialConflict => "credential-conflict",
+            Self::DeviceRefused => "device-refused",
+            Self::MessagesRefused => "messages-refused",
+            Self::NodeJoined => "node-joined",
+            Self::NodeRefused => "node-refused",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct EventLabels {
+    event: &'static str,
+}
+
+/// The source name under which all sources beyond the limit are counted.
+const OTHERS: &str = "others";
+
+/// Counts security events and writes them to the audit log. Cheap to clone.
+#[derive(Clone)]
+pub struct SecurityMonitor(Arc<SecurityMonitorInner>);
+
+struct SecurityMonitorInner {
+    audit: AuditLog,
+    counted: Family<EventLabels, Counter>,
+    /// The events seen since the last [`SecurityMonitor::gather`], by event and source.
+    window: Mutex<HashMap<(SecurityEventKind, String), RepeatedEvents>>,
+    edits: Mutex<EditLineBudgets>,
+}
+
+/// More of what was written once: by whom, how often, and what it was about, as far as there is room.
+#[derive(Default)]
+struct RepeatedEvents {
+    more: u64,
+    who: Option<String>,
+    from: Option<String>,
+    targets: Vec<String>,
+    /// Further ones were left out.
+    and_others: bool,
+}
+
+impl RepeatedEvents {
+    fn of(first: &Record) -> Self {
+        let targets = first.target.iter().cloned().collect();
+        Self { more: 0, who: first.who.clone(), from: first.from.clone(), targets, and_others: false }
+    }
+
+    fn add(&mut self, next: Record) {
+        self.more += 1;
+        if self.from != next.from {
+            self.from = Some(OTHERS.to_owned());
+        }
+        match next.target {
+            Some(target) if !self.targets.contains(&target) => {
+                if self.targets.len() < AUDIT_TARGETS_MAX {
+                    self.targets.push(target);
+                } else {
+                    self.and_others = true;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn into_record(self, event: SecurityEventKind) -> Record {
+        let mut record = Record::new(Kind::Security, event.as_str());
+        record.count = Some(self.more);
+        (record.who, record.from) = (self.who, self.from);
+        let others = if self.and_others { ", and others" } else { "" };
+        record.target = (!self.targets.is_empty()).then(|| self.targets.join(", ") + others);
+        record.detail = Some("repeated within a minute".to_owned());
+        record
+    }
+}
+
+impl SecurityMonitor {
+    /// Creates a monitor that writes to `audit`.
+    pub fn new(audit: AuditLog) -> Self {
+        let counted = Family::<EventLabels, Counter>::default();
+        for event in SecurityEventKind::ALL {
+            // Shown from the start, so that a first one is an increase.
+            drop(counted.get_or_create(&EventLabels { event: event.as_str() }));
+        }
+        Self(Arc::new(SecurityMonitorInner { audit, counted, window: Mutex::default(), edits: Mutex::default() }))
+    }
+
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "twinmesh_security_events",
+            "Security events: refused or duplicate credentials, distrusted node certificate, insufficient scope, unknown devices",
+            self.0.counted.clone(),
+        );
+    }
+
+    /// Counts and logs a security event. Of one `source` only the first in a while is written by itself.
+    pub fn seen(&self, event: SecurityEventKind, source: String, details: impl FnOnce(&mut Record)) {
+        self.0.counted.get_or_create(&EventLabels { event: event.as_str() }).inc();
+        let mut record = Record::new(Kind::Security, event.as_str());
+        details(&mut record);
+        record.clip();
+        {
+            let mut window = self.0.window.lock();
+            let senders = window.keys().filter(|(seen, _)| *seen == SecurityEventKind::MessagesRefused).count();
+            let full = window.len() >= AUDIT_SOURCES_MAX
+                || (event == SecurityEventKind::MessagesRefused && senders >= AUDIT_SENDERS_MAX);
+            if let Some(gathered) = window.get_mut(&(event, source.clone())) {
+                return gathered.add(record);
+            }
+            if full {
+                let others = window.entry((event, OTHERS.to_owned())).or_default();
+                others.from = Some(OTHERS.to_owned());
+                return others.add(record);
+            }
+            window.insert((event, source), RepeatedEvents::of(&record));
+        }
+        self.0.audit.note(record);
+    }
+
+    /// Logs an edit that came through a gateway, or only counts it if the gateway has used up its lines.
+    pub fn edited(&self, gateway: GatewayId, record: Record) {
+        if self.0.edits.lock().admit(gateway) {
+            self.0.audit.note(record);
+        }
+    }
+
+    /// Writes what came after each first one, and begins anew. Called once a minute, and at the end.
+    pub fn gather(&self) {
+        let window = std::mem::take(&mut *self.0.window.lock());
+        for ((event, _), gathered) in window {
+            if gathered.more > 0 {
+                self.0.audit.note(gathered.into_record(event));
+            }
+        }
+        let omitted = self.0.edits.lock().end_window();
+        for record in omitted {
+            self.0.audit.note(record);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use twin_core::clock::SystemClock;
+
+    #[tokio::test]
+    async fn a_flood_leaves_few_lines_and_all_is_counted() {
+        let dir = tempfile::tempdir().unwrap();
+        let audit =
+            AuditLog::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
+        let watch = SecurityMonitor::new(audit.clone());
+        for n in 0..10_000 {
+            let from = format!("10.0.{}.{}", n / 250 % 250, n % 250);
+            watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| record.from = Some(from));
+        }
+        for _ in 0..500 {
+            watch.seen(SecurityEventKind::TokenRefused, "10.0.0.1".to_owned(), |record| {
+                record.from = Some("10.0.0.1".to_owned());
+            });
+        }
+        watch.gather();
+        audit.stop().await;
+        let page = audit.read(vec![Kind::Security], u64::MAX, 10_000).await.unwrap();
+        assert!(page.lines.len() <= 2 * AUDIT_SOURCES_MAX + SecurityEventKind::ALL.len(), "{}", page.lines.len());
+        let told: u64 = page.lines.iter().map(|line| line.record.count.unwrap_or(1)).sum();
+        assert_eq!(told, 10_500, "each of them is told of");
+        assert_eq!(watch.0.counted.get_or_create(&EventLabels { event: "token-refused" }).get(), 10_500);
+    }
+
+    #[tokio::test]
+    async fn a_fleet_whose_messages_are_refused_leaves_room_for_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let audit =
+            AuditLog::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
+        let watch = SecurityMonitor::new(audit.clone());
+        for n in 0..2 * AUDIT_SOURCES_MAX {
+            let lamp = format!("lamp-{n}");
+            watch.seen(SecurityEventKind::MessagesRefused, lamp.clone(), |record| record.target = Some(lamp));
+        }
+        watch.seen(SecurityEventKind::TokenRefused, "10.0.0.1".to_owned(), |record| {
+            record.from = Some("10.0.0.1".to_owned());
+        });
+        audit.stop().await;
+        let page = audit.read(vec![Kind::Security], u64::MAX, 100).await.unwrap();
+        let written = |what: &str| page.lines.iter().filter(|line| line.record.what == what).count();
+        assert_eq!((written("messages-refused"), written("token-refused")), (AUDIT_SENDERS_MAX, 1));
+    }
+
+    #[tokio::test]
+    async fn what_came_after_the_first_says_who_it_was_and_what_was_tried() {
+        let dir = tempfile::tempdir().unwrap();
+        let audit =
+            AuditLog::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
+        let watch = SecurityMonitor::new(audit.clone());
+        let tried = ["GET /a", "POST /tokens", "POST /tokens", "DELETE /sites/s"].map(str::to_owned);
+        for target in tried.into_iter().chain((0..20).map(|n| format!("GET /{n}"))) {
+            watch.seen(SecurityEventKind::ScopeRefused, "ci".to_owned(), |record| {
+                (record.who, record.from) = (Some("ci".to_owned()), Some("10.0.0.1".to_owned()));
+                record.target = Some(target);
+            });
+        }
+        watch.gather();
+        audit.stop().await;
+        let page = audit.read(vec![Kind::Security], u64::MAX, 10).await.unwrap();
+        let more = &page.lines[0].record;
+        assert_eq!((more.who.as_deref(), more.from.as_deref()), (Some("ci"), Some("10.0.0.1")));
+        assert_eq!(more.count, Some(23));
+        let target = more.target.as_deref().unwrap();
+        assert!(target.starts_with("GET /a, POST /tokens, DELETE /sites/s, GET /0"), "{target}");
+        assert!(target.ends_with(", and others"), "{target}");
+    }
+}

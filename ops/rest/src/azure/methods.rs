@@ -1,0 +1,76 @@
+//! `/twins/{id}/methods`: a direct method.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+use twin_cluster::MethodCall;
+use twin_core::value::Value;
+
+use crate::RestState;
+use crate::limits::{
+    CONNECT_LOOK_INTERVAL, HUB_METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN,
+};
+use crate::request::body::{AcceptedContentType, read_text};
+use crate::request::call_body::split;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{parse_method, twin_id};
+use crate::routes::twins::methods::{call_device, seconds};
+use crate::routes::twins::wait::follow;
+
+/// Calls a method of the device. Where this is not connected, it is waited for as long as the caller says: not at all, unless it does.
+pub(super) async fn call(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let twin = twin_id(&request)?;
+    // What it does not know a hub passes over.
+    let (mut given, payload) = split(&read_text(&request, payload, AcceptedContentType::Json).await?)?;
+    let method = match given.remove("methodName") {
+        Some(Value::String(name)) => parse_method(name.into()).map_err(|problem| problem.at("/methodName"))?,
+        _ => {
+            return Err(HttpProblem::rule(
+                "missing-member",
+                "/methodName",
+                "methodName is required and must be a string",
+            ));
+        }
+    };
+    let mut time = |name, range| seconds(given.remove(name), name, range);
+    let timeout = time("responseTimeoutInSeconds", METHOD_TIMEOUT_MIN..=HUB_METHOD_TIMEOUT_MAX)?;
+    let timeout = timeout.unwrap_or(METHOD_TIMEOUT_DEFAULT);
+    let connects_within = time("connectTimeoutInSeconds", Duration::ZERO..=METHOD_TIMEOUT_MAX)?.unwrap_or_default();
+    let sent = CancellationToken::new();
+    let call = MethodCall { method, payload, timeout, sent: sent.clone(), site_limit: None };
+    if connects_within.is_zero() {
+        return call_device(&request, &rest, &twin, call).await;
+    }
+    let until = Instant::now() + connects_within;
+    // Before the first call: a device that connects behind it is not missed.
+    let mut follower = follow(&rest, &twin)?;
+    loop {
+        let mut calling = pin!(call_device(&request, &rest, &twin, call.clone()));
+        let answer = tokio::select! {
+            answer = &mut calling => answer,
+            () = sent.cancelled() => {
+                // The device may take an hour to answer.
+                drop((call, follower));
+                return calling.await;
+            }
+        };
+        match answer {
+            Err(problem) if problem.code() == "not-connected" && Instant::now() < until => {
+                // It may be served some time after its twin shows that it is there.
+                let look = until.min(Instant::now() + CONNECT_LOOK_INTERVAL);
+                let _late = timeout_at(look, follower.stirred()).await;
+            }
+            answer => return answer,
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The policy that a request is signed by, which stands in the place of an admin token.
+
+use actix_web::dev::ServiceRequest;
+use actix_web::http::{StatusCode, header};
+use twin_cluster::tokens::{AuthenticatedAdmin, TokenRejection, TokenScope};
+use twin_core::ids::{SiteId, TokenName};
+use twin_mqtt::SasToken;
+
+use crate::RestState;
+use crate::audit::{Record, SecurityEventKind};
+use crate::connections::unauthenticated::AnonymousConnection;
+use crate::request::problem::HttpProblem;
+use crate::routing::auth::source;
+
+/// The facts that handlers need about the caller's policy. In the request's extensions.
+#[derive(Clone, Debug)]
+pub(super) struct AzureAccessPolicy {
+    pub(super) name: TokenName,
+    /// The site of the devices that the policy registers.
+    pub(super) site: SiteId,
+    /// The policy may register devices, and so sees their keys.
+    pub(super) sees_keys: bool,
+}
+
+fn unauthorized(detail: impl Into<String>) -> HttpProblem {
+    HttpProblem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail)
+}
+
+fn token(request: &ServiceRequest) -> Result<SasToken<'_>, HttpProblem> {
+    let mut given = request.headers().get_all(header::AUTHORIZATION);
+    let token = match (given.next(), given.next()) {
+        (Some(value), None) => value.to_str().ok().and_then(SasToken::parse),
+        _ => None,
+    };
+    token.ok_or_else(|| {
+        unauthorized(
+            "send exactly one SAS token, as `Authorization: SharedAccessSignature sr=...&sig=...&se=...&skn=...`; `twinctl azure policy` \
+             creates the signing key",
+        )
+    })
+}
+
+fn tell(rest: &RestState, request: &ServiceRequest, event: SecurityEventKind, details: impl FnOnce(&mut Record)) {
+    let from = source(request);
+    rest.watch.seen(event, from.clone(), |record| {
+        record.from = Some(from);
+        record.target = Some(format!("{} {}", request.method(), request.path()));
+        details(record);
+    });
+}
+
+/// Was the token made for one of this node's names? One that was made for another service is of no use here.
+pub(super) fn made_for_this(rest: &RestState, request: &ServiceRequest) -> Result<(), HttpProblem> {
+    let token = token(request)?;
+    let host = token.resource();
+    if rest.names.iter().any(|name| is_host(host, name)) {
+        return Ok(());
+    }
+    let why = format!("the token is for host {host:?}, which is not a name of this node; add the name with --tls-name");
+    tell(rest, request, SecurityEventKind::TokenRefused, |record| record.detail = Some(why.clone()));
+    Err(unauthorized(why))
+}
+
+/// Is the given host this name, with or without a port?
+fn is_host(given: &str, name: &str) -> bool {
+    let port = given.len().checked_sub(name.len()).and_then(|_| given.get(name.len()..));
+    given.get(..name.len()).is_some_and(|host| host.eq_ignore_ascii_case(name))
+        && port.is_some_and(|port| {
+            port.is_empty() || port.strip_prefix(':').is_some_and(|port| port.bytes().all(|b| b.is_ascii_digit()))
+        })
+}
+
+/// Authenticates a request, and returns its caller and policy.
+pub(super) async fn admit(
+    rest: &RestState,
+    request: &ServiceRequest,
+) -> Result<(AuthenticatedAdmin, AzureAccessPolicy), HttpProblem> {
+    let token = token(request)?;
+    let named = token.policy().unwrap_or_default();
+    let unknown = || {
+        let why = format!("policy {named:?} does not exist, or the token is signed with a different key");
+        tell(rest, request, SecurityEventKind::TokenRefused, |record| record.detail = Some(why.clone()));
+        unauthorized(why)
+    };
+    let ended = |name: &str, what: &str| {
+        tell(rest, request, SecurityEventKind::TokenExpired, |record| record.who = Some(name.to_owned()));
+        HttpProblem::new(
+            StatusCode::UNAUTHORIZED,
+            "token-expired",
+            format!("{what} has expired according to this node's clock"),
+        )
+    };
+    let name = TokenName::new(named).map_err(|_| unknown())?;
+    let admitted = rest.cluster.registry()?.admit_policy(&name, |key| token.is_signed_by(key)).await;
+    let (admin, site) = admitted.map_err(|not| match not {
+        TokenRejection::Unknown | TokenRejection::ForBoxes { .. } => unknown(),
+        TokenRejection::Expired { name } => ended(name.as_str(), &format!("policy {name}")),
+        TokenRejection::Unavailable(refusal) => refusal.into(),
+    })?;
+    if token.has_ended(rest.clock.wall()) {
+        return Err(ended(admin.name.as_str(), "the token"));
+    }
+    request.conn_data::<AnonymousConnection>().inspect(|stranger| stranger.known());
+    let sees_keys = admin.scope >= TokenScope::Operate;
+    let name = admin.name.clone();
+    Ok((admin, AzureAccessPolicy { name, site, sees_keys }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_one_of_ours_with_or_without_its_port() {
+        for host in ["hub.example", "HUB.example", "hub.example:8444"] {
+            assert!(is_host(host, "hub.example"), "{host}");
+        }
+        for host in [
+            "",
+            "hub",
+            "hub.example.org",
+            "hub.example/devices/a",
+            "hub.example:x",
+            "a.hub.example",
+            "\u{fc}ub.example",
+        ] {
+            assert!(!is_host(host, "hub.example"), "{host}");
+        }
+    }
+}

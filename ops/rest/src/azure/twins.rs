@@ -1,0 +1,105 @@
+//! `/twins/{id}`: what the admin REST does, with twins in Azure's form, which are made with their devices and never by a PUT.
+
+use actix_web::http::StatusCode;
+use actix_web::http::header::IF_MATCH;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use twin_core::command::TwinCommand;
+use twin_core::value::Value;
+
+use super::document::{answered, shown};
+use crate::RestState;
+use crate::request::body::{AcceptedContentType, JsonBody, read_json};
+use crate::request::document::answer_read;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::twin_id;
+use crate::routes::twins::documents;
+use crate::routes::twins::documents::document_of;
+
+/// Shows a twin.
+pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let (document, _) = document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
+    answer_read(&request, &document, &shown(&rest, &document)?)
+}
+
+/// Changes `tags` and `desired` by a merge patch.
+pub(super) async fn patch(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let any = is_for_any(&request);
+    let body = read(&request, payload, AcceptedContentType::MergePatch).await?;
+    let answer = documents::patch_with(request, body, &rest).await.map_err(|problem| of_none(problem, any))?;
+    answered(&rest, answer).await
+}
+
+/// Replaces `tags` and `desired` of a twin that there is.
+pub(super) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let any = is_for_any(&request);
+    // What there is not would be made otherwise.
+    document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
+    let body = read(&request, payload, AcceptedContentType::Json).await?;
+    let answer = documents::put_with(request, body, &rest).await.map_err(|problem| of_none(problem, any))?;
+    answered(&rest, answer).await
+}
+
+/// Members of a twin that are read. The last two say of a document that it was read here.
+const KNOWN: [&str; 7] = ["deviceId", "etag", "tags", "properties", "desired", "site", "incarnation"];
+
+async fn read(request: &HttpRequest, payload: Payload, accepts: AcceptedContentType) -> Result<JsonBody, HttpProblem> {
+    let JsonBody { value, bytes } = read_json(request, payload, accepts).await?;
+    Ok(JsonBody { value: as_read_by_a_hub(value), bytes })
+}
+
+/// A hub passes over members that it does not know, and takes those that are null for unset: some SDKs send all that their classes have.
+/// The exception is `properties.desired`, where null removes all properties.
+fn as_read_by_a_hub(mut value: Value) -> Value {
+    if let Value::Object(members) = &mut value {
+        members.retain(|name, member| KNOWN.contains(&&**name) && *member != Value::Null);
+        if let Some(Value::Object(properties)) = members.get_mut("properties") {
+            properties.retain(|name, _| name.as_ref() == "desired");
+        }
+    }
+    value
+}
+
+fn is_for_any(request: &HttpRequest) -> bool {
+    request.headers().get(IF_MATCH).is_some_and(|given| given == "*")
+}
+
+/// `If-Match: *` fails only where there is no twin, and Azure says so.
+fn of_none(problem: HttpProblem, any: bool) -> HttpProblem {
+    if any && problem.code() == "precondition-failed" {
+        return HttpProblem::new(StatusCode::NOT_FOUND, "twin-not-found", "device not found");
+    }
+    problem
+}
+
+#[cfg(test)]
+mod tests {
+    use twin_core::json::{parse, to_compact};
+
+    use super::*;
+
+    #[test]
+    fn what_is_unknown_or_unset_is_passed_over_and_what_is_removed_is_not() {
+        for (sent, read) in [
+            (
+                r#"{"deviceId":"a","moduleId":null,"tags":null,"properties":{"desired":{"x":null},"reported":null},"x":1}"#,
+                r#"{"deviceId":"a","properties":{"desired":{"x":null}}}"#,
+            ),
+            (r#"{"tags":{"a":null},"properties":null}"#, r#"{"tags":{"a":null}}"#),
+            (r#"{"tags":null,"properties":{"desired":null}}"#, r#"{"properties":{"desired":null}}"#),
+            ("[1]", "[1]"),
+        ] {
+            assert_eq!(to_compact(&as_read_by_a_hub(parse(sent.as_bytes(), "test").unwrap())), read);
+        }
+    }
+}

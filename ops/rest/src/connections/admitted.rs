@@ -1,0 +1,146 @@
+//! A connection that has its place among the strangers, from before TLS on.
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use actix_web::rt::net::{ActixStream, Ready, TcpStream};
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::unauthenticated::AnonymousConnection;
+use crate::limits::BACKUP_UNREAD_TIMEOUT;
+
+/// The stream, and the stranger who came by it.
+#[derive(Debug)]
+pub(crate) struct TrackedStream {
+    stream: TcpStream,
+    stranger: AnonymousConnection,
+}
+
+impl TrackedStream {
+    pub(crate) fn new(stream: TcpStream, stranger: AnonymousConnection) -> Self {
+        Self { stream, stranger }
+    }
+
+    /// The connection by itself, which is no stranger of the REST any more.
+    pub(crate) fn into_stream(self) -> TcpStream {
+        self.stream
+    }
+
+    pub(crate) fn peer(&self) -> Option<SocketAddr> {
+        self.stream.peer_addr().ok()
+    }
+
+    pub(crate) fn stranger(&self) -> AnonymousConnection {
+        self.stranger.clone()
+    }
+
+    /// Resolves once it has sent something, which stays to be read. It is a stranger from now on.
+    ///
+    /// # Errors
+    /// It has gone, or ended without a word.
+    pub(crate) async fn speaks(self) -> io::Result<Self> {
+        self.stranger.is_heard(|| self.stream.peer_addr())?;
+        let first = poll_fn(|cx| {
+            self.stranger.may_stay(cx)?;
+            self.stream.poll_peek(cx, &mut ReadBuf::new(&mut [0]))
+        });
+        match first.await? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(self),
+        }
+    }
+
+    /// The stream, while it may stay.
+    fn stream(self: Pin<&mut Self>, cx: &Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
+        let Self { stream, stranger } = self.get_mut();
+        stranger.may_stay(cx)?;
+        if stranger.begins_backup() {
+            SockRef::from(&*stream).set_tcp_user_timeout(Some(BACKUP_UNREAD_TIMEOUT))?;
+        }
+        Ok(Pin::new(stream))
+    }
+}
+
+impl AsyncRead for TrackedStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.stranger.is_heard(|| self.stream.peer_addr())?;
+        let before = buf.filled().len();
+        let read = ready!(self.as_mut().stream(cx)?.poll_read(cx, buf));
+        if read.is_err() || (buf.filled().len() == before && buf.remaining() > 0) {
+            self.stranger.leaves();
+        }
+        Poll::Ready(read)
+    }
+}
+
+impl AsyncWrite for TrackedStream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.stream(cx)?.poll_write(cx, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream(cx)?.poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream(cx)?.poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.stream(cx)?.poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
+
+impl ActixStream for TrackedStream {
+    fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<Ready>> {
+        ActixStream::poll_read_ready(&self.stream, cx)
+    }
+
+    fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<Ready>> {
+        ActixStream::poll_write_ready(&self.stream, cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{ErrorKind, Read as _};
+    use std::net::TcpListener;
+    use std::time::Duration;
+
+    use crate::connections::unauthenticated::AnonymousConnections;
+    use crate::limits::STRANGERS_MAX;
+
+    #[tokio::test]
+    async fn whoever_says_nothing_and_has_to_go_is_disconnected_at_once() {
+        const SOON: Duration = Duration::from_secs(60);
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        client.set_read_timeout(Some(SOON)).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
+        accepted.set_nonblocking(true).unwrap();
+        let strangers = AnonymousConnections::default();
+        let entered = strangers.enter(tokio::net::TcpStream::from_std(accepted).unwrap());
+        let speaks = tokio::spawn(entered.speaks());
+        // It waits for its first byte, and is the oldest.
+        tokio::task::yield_now().await;
+        let crowd: Vec<_> = (0..STRANGERS_MAX).map(|_| strangers.stranger()).collect();
+        for place in &crowd {
+            place.is_heard(|| Ok(([127, 0, 0, 1], 1).into())).unwrap();
+        }
+        let ended = tokio::time::timeout(SOON, speaks).await.expect("nobody told it").unwrap();
+        assert_eq!(ended.unwrap_err().kind(), ErrorKind::ConnectionAborted);
+        assert_eq!(client.read(&mut [0]).unwrap(), 0);
+    }
+}

@@ -1,0 +1,308 @@
+//! Runs the REST on threads of its own, so that nothing it does can hold up sessions, grains or the log.
+
+use std::future::ready;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use actix_http::error::DispatchError;
+use actix_http::{HttpService, Protocol};
+use actix_server::{GracefulShutdownSignal, Server, ServerHandle};
+use actix_service::{IntoServiceFactory as _, ServiceFactory, ServiceFactoryExt as _, fn_service, map_config};
+use actix_tls::accept::TlsError;
+use actix_tls::accept::rustls_0_23::TlsStream;
+use actix_web::dev::AppConfig;
+use actix_web::rt::net::TcpStream;
+use actix_web::web::Data;
+use futures_util::FutureExt as _;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
+use twin_transports::server::{GatewayTcpConnection, ServerHandle as Gateways, is_for_gateways};
+
+use super::admitted::TrackedStream;
+use super::forwarded::{self, ForwardedClientStream, ForwardedStreams, FromStandbyMarker};
+use super::starting::StartupState;
+use super::unauthenticated::{AnonymousConnection, AnonymousConnections};
+use super::workers::HttpWorkers;
+use crate::application::application;
+use crate::limits::{
+    BACKLOG, BODY_TIMEOUT, CONNECTIONS_MAX, HEAD_TIMEOUT, KEEP_ALIVE, STOP_TIMEOUT, TLS_TIMEOUT, UNREAD_TIMEOUT,
+    WORKERS,
+};
+use crate::{RestOptions, RestState};
+
+/// The running REST.
+#[derive(Debug)]
+pub struct RestServer {
+    handle: ServerHandle,
+    workers: HttpWorkers,
+    forwarded: ForwardedStreams,
+    azure: ForwardedStreams,
+    /// `None`: it was stopped.
+    thread: Option<JoinHandle<io::Result<()>>>,
+}
+
+/// A server that is dropped without a whole stop leaves no threads and no socket behind.
+impl Drop for RestServer {
+    fn drop(&mut self) {
+        if self.thread.is_some() {
+            // The call is enough; its end need not be waited for.
+            drop(self.handle.stop(false));
+        }
+    }
+}
+
+/// TLS of the REST.
+#[derive(Clone)]
+pub struct RestTls {
+    /// The server's configuration.
+    pub config: Arc<rustls::ServerConfig>,
+    /// Gateways that come by TCP are handed over to them, where their port has the same number.
+    pub gateways: Option<Gateways>,
+}
+
+/// The service that answers requests.
+#[derive(Clone)]
+pub(crate) enum ServiceKind {
+    /// All of the REST.
+    Node(Data<RestState>),
+    /// The API for Azure's back offices.
+    Azure(Data<RestState>),
+    /// The placeholder that answers while the node starts.
+    Starting(Data<StartupState>),
+}
+
+impl ServiceKind {
+    pub(crate) fn strangers(&self) -> AnonymousConnections {
+        match self {
+            Self::Node(rest) | Self::Azure(rest) => rest.metrics.strangers.clone(),
+            Self::Starting(starting) => starting.strangers.clone(),
+        }
+    }
+
+    fn unread_timeout(&self) -> Duration {
+        match self {
+            Self::Node(rest) | Self::Azure(rest) => rest.unread_timeout,
+            Self::Starting(_) => UNREAD_TIMEOUT,
+        }
+    }
+
+    /// The service for clients on the port of Azure's back offices.
+    fn for_azure(&self) -> Self {
+        match self {
+            Self::Node(rest) => Self::Azure(rest.clone()),
+            other => other.clone(),
+        }
+    }
+}
+
+impl RestServer {
+    /// Serves the API on a bound listener; over TLS if a configuration is given.
+    pub async fn start(options: RestOptions, listener: TcpListener, tls: Option<RestTls>) -> io::Result<Self> {
+        let state = Data::new(RestState::new(options));
+        let server = Self::start_service(ServiceKind::Node(state.clone()), listener, tls).await?;
+        let _set_once = state.own.set(server.forwarded.clone());
+        Ok(server)
+    }
+
+    pub(super) async fn start_service(
+        serves: ServiceKind,
+        listener: TcpListener,
+        tls: Option<RestTls>,
+    ) -> io::Result<Self> {
+        let (started, handle) = oneshot::channel();
+        let workers = HttpWorkers::default();
+        let theirs = workers.clone();
+        let ((forwarded, of_standbys), (azure, of_azure)) = (ForwardedStreams::new(), ForwardedStreams::new());
+        let thread = std::thread::Builder::new().name("twinmesh-rest".to_owned()).spawn(move || {
+            actix_web::rt::System::new().block_on(serve(
+                serves,
+                listener,
+                tls,
+                (of_standbys, of_azure),
+                theirs,
+                started,
+            ))
+        })?;
+        match handle.await {
+            Ok(handle) => Ok(Self { handle, workers, forwarded, azure, thread: Some(thread) }),
+            Err(_) => Err(match thread.join() {
+                Ok(Err(error)) => error,
+                Ok(Ok(())) | Err(_) => io::Error::other("the REST server thread exited during startup"),
+            }),
+        }
+    }
+
+    /// The threads that serve.
+    pub fn workers(&self) -> &HttpWorkers {
+        &self.workers
+    }
+
+    /// The entry point for streams that other nodes open to this REST.
+    pub fn forwarded(&self) -> &ForwardedStreams {
+        &self.forwarded
+    }
+
+    /// The entry point for connections that Azure's back offices open.
+    pub fn azure(&self) -> &ForwardedStreams {
+        &self.azure
+    }
+
+    /// Accepts nothing more, lets requests in flight finish, ends its threads.
+    pub async fn stop(mut self) {
+        self.handle.stop(true).await;
+        let Some(thread) = self.thread.take() else { return };
+        let joined = tokio::task::spawn_blocking(|| thread.join()).await;
+        if !matches!(joined, Ok(Ok(Ok(())))) {
+            tracing::warn!(?joined, "the REST server did not stop cleanly");
+        }
+    }
+}
+
+async fn serve(
+    serves: ServiceKind,
+    listener: TcpListener,
+    tls: Option<RestTls>,
+    (of_standbys, of_azure): (mpsc::Receiver<ForwardedClientStream>, mpsc::Receiver<ForwardedClientStream>),
+    workers: HttpWorkers,
+    started: oneshot::Sender<ServerHandle>,
+) -> io::Result<()> {
+    // Inherited by what is accepted. actix waits for ever for a client that reads nothing; the system does not.
+    socket2::SockRef::from(&listener).set_tcp_user_timeout(Some(serves.unread_timeout()))?;
+    // Once more, as the library's own queue of those to be accepted is short, and who finds it full asks again a second later.
+    socket2::SockRef::from(&listener).listen(BACKLOG)?;
+    let builder = Server::build()
+        .workers(WORKERS)
+        .worker_max_blocking_threads(1)
+        .max_concurrent_connections(CONNECTIONS_MAX / WORKERS)
+        .shutdown_timeout(STOP_TIMEOUT.as_secs())
+        .disable_signals();
+    let stopping = builder.graceful_shutdown_signal();
+    let forwarded = forwarded::serve::<true>(of_standbys, serves.clone(), stopping.clone(), workers.clone());
+    let azure = forwarded::serve::<false>(of_azure, serves.for_azure(), stopping.clone(), workers.clone());
+    let is_stopping = stopping.clone();
+    let server = match tls {
+        None => builder.listen("rest", listener, move || {
+            workers.enter();
+            plain(&serves, stopping.clone())
+        })?,
+        Some(tls) => builder.listen("rest", listener, move || {
+            workers.enter();
+            over_tls(&serves, stopping.clone(), tls.clone())
+        })?,
+    }
+    .run();
+    // Fails only if the caller has given up the start.
+    let _ = started.send(server.handle());
+    let forwarded = actix_web::rt::spawn(async { tokio::join!(forwarded, azure) });
+    let served = server.await;
+    // A forced stop waits for nobody.
+    if is_stopping.notified().now_or_never().is_some() {
+        let _ended = forwarded.await;
+    }
+    served
+}
+
+/// Like what actix-web's own server does for a plain listener, but that a connection [enters](super::admitted) first.
+fn plain(
+    serves: &ServiceKind,
+    stopping: GracefulShutdownSignal,
+) -> impl ServiceFactory<TcpStream, Config = (), Response = (), Error = DispatchError, InitError = ()> + use<> {
+    let strangers = serves.strangers();
+    fn_service(move |stream: TcpStream| {
+        let stream = strangers.enter(stream);
+        let peer = stream.peer();
+        ready(Ok((stream, Protocol::Http1, peer)))
+    })
+    .and_then(http(serves.clone(), stopping))
+}
+
+/// Builds the HTTP service for connections over TLS. **Invariant:** a connection that does not end its handshake is a stranger like any
+/// other. Nothing of TLS is set up before it has sent something: most of a crowd never does, or has gone by the time it is accepted.
+fn over_tls(
+    serves: &ServiceKind,
+    stopping: GracefulShutdownSignal,
+    tls: RestTls,
+) -> impl ServiceFactory<TcpStream, Config = (), Response = (), Error = TlsError<io::Error, DispatchError>, InitError = ()>
++ use<> {
+    let strangers = serves.strangers();
+    fn_service(move |stream: TcpStream| {
+        let (speaks, tls) = (timeout(TLS_TIMEOUT, strangers.enter(stream).speaks()), tls.clone());
+        async move {
+            let entered = speaks.await.map_err(|_| TlsError::Timeout)?.map_err(TlsError::Tls)?;
+            let agreed = timeout(TLS_TIMEOUT, agree(entered, tls)).await;
+            agreed.map_err(|_| TlsError::Timeout)?.map_err(TlsError::Tls)
+        }
+    })
+    .and_then(|stream: TlsStream<TrackedStream>| {
+        let (entered, tls) = stream.get_ref();
+        let protocol = if tls.alpn_protocol() == Some(b"h2") { Protocol::Http2 } else { Protocol::Http1 };
+        let peer = entered.peer();
+        ready(Ok((stream, protocol, peer)))
+    })
+    .and_then(http(serves.clone(), stopping).map_err(TlsError::Service))
+}
+
+/// Agrees on TLS with a client.
+///
+/// # Errors
+/// Also where it is a gateway, which is handed over.
+async fn agree(entered: TrackedStream, tls: RestTls) -> io::Result<TlsStream<TrackedStream>> {
+    let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), entered).await?;
+    if let Some(gateways) = tls.gateways.filter(|_| is_for_gateways(&hello.client_hello())) {
+        let stream = hello.io.into_stream().into_std()?;
+        gateways.hand_over(GatewayTcpConnection { hello: hello.accepted, stream });
+        return Err(io::Error::other("the connection was handed over to the gateway listener"));
+    }
+    Ok(hello.into_stream(tls.config).await?.into())
+}
+
+/// A connection that HTTP is served on.
+pub(crate) trait HttpConnection: AsyncRead + AsyncWrite + Unpin + 'static {
+    /// A standby sends requests on by it. It closes its side only when the client is gone, so that ends what is under way.
+    const IS_FORWARDED: bool = false;
+
+    /// The client's entry among the unauthenticated connections.
+    fn stranger(&self) -> AnonymousConnection;
+}
+
+impl HttpConnection for TrackedStream {
+    fn stranger(&self) -> AnonymousConnection {
+        self.stranger()
+    }
+}
+
+impl HttpConnection for TlsStream<TrackedStream> {
+    fn stranger(&self) -> AnonymousConnection {
+        self.get_ref().0.stranger()
+    }
+}
+
+/// HTTP over a connection.
+pub(crate) fn http<T: HttpConnection>(
+    serves: ServiceKind,
+    stopping: GracefulShutdownSignal,
+) -> impl ServiceFactory<(T, Protocol, Option<SocketAddr>), Config = (), Response = (), Error = DispatchError, InitError = ()>
+{
+    let application = application(serves).into_factory().map_err(|error| error.error_response());
+    HttpService::build()
+        .graceful_shutdown_signal(move || {
+            let stopping = stopping.clone();
+            async move { stopping.notified().await }
+        })
+        .keep_alive(KEEP_ALIVE)
+        .client_request_timeout(HEAD_TIMEOUT)
+        .client_disconnect_timeout(BODY_TIMEOUT)
+        .h1_allow_half_closed(!T::IS_FORWARDED)
+        .on_connect_ext(move |connection: &T, extensions| {
+            extensions.insert(connection.stranger());
+            if T::IS_FORWARDED {
+                extensions.insert(FromStandbyMarker);
+            }
+        })
+        .finish(map_config(application, |()| AppConfig::default()))
+}

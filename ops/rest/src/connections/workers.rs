@@ -1,0 +1,68 @@
+//! Whether the REST's threads get on, for a watchdog.
+//!
+//! Each of them has a runtime of its own, so one that is stuck shows nowhere else: the node goes on, and a part of its clients waits.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+/// The threads that serve.
+#[derive(Clone, Debug, Default)]
+pub struct HttpWorkers(Arc<Mutex<Vec<Handle>>>);
+
+impl HttpWorkers {
+    /// To be called by each thread as it begins.
+    pub(crate) fn enter(&self) {
+        if let Ok(handle) = Handle::try_current() {
+            self.0.lock().push(handle);
+        }
+    }
+
+    /// Resolves once each thread has polled something that was given to it now.
+    pub async fn progress(&self) {
+        let workers = self.0.lock().clone();
+        for worker in workers {
+            // Where it has ended, whatever took its place has entered by itself.
+            let _ended = worker.spawn(async {}).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+    use std::time::Duration;
+
+    use crate::connections::server::{RestServer, ServiceKind};
+    use crate::connections::starting::StartupState;
+    use crate::connections::unauthenticated::AnonymousConnections;
+    use crate::limits::WORKERS;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_thread_that_is_stuck_is_seen_and_one_that_goes_on_again_too() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let storage = twin_storage::Storage::open(twin_storage::StorageOptions::in_directory(dir.path())).unwrap();
+        let starting = StartupState { budgets: storage.budgets(), strangers: AnonymousConnections::default() };
+        let serves = ServiceKind::Starting(actix_web::web::Data::new(starting));
+        let server = RestServer::start_service(serves, listener, None).await.unwrap();
+        let workers = server.workers().clone();
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        while workers.0.lock().len() < WORKERS {
+            assert!(tokio::time::Instant::now() < deadline, "{workers:?}");
+            tokio::task::yield_now().await;
+        }
+        workers.progress().await;
+        let (release, stuck) = std::sync::mpsc::channel::<()>();
+        let worker = workers.0.lock().last().cloned().unwrap();
+        // Not awaited: it blocks the thread, as no future should.
+        drop(worker.spawn(async move { stuck.recv() }));
+        let progress = workers.progress();
+        tokio::pin!(progress);
+        assert!(tokio::time::timeout(Duration::from_millis(300), &mut progress).await.is_err(), "nobody noticed");
+        drop(release);
+        tokio::time::timeout(Duration::from_secs(60), progress).await.unwrap();
+        server.stop().await;
+    }
+}

@@ -1,0 +1,23 @@
+//! Notices that a client has left, so that the work for it can end.
+
+use actix_web::HttpRequest;
+use actix_web::http::StatusCode;
+use tokio::time::{Instant, sleep_until};
+
+use crate::connections::unauthenticated::AnonymousConnection;
+use crate::limits::UNHEARD_MAX;
+use crate::request::problem::HttpProblem;
+
+/// Resolves when nobody waits for the answer any more. A client may close its sending side and still read: it has some time for that.
+pub(crate) async fn has_gone(request: &HttpRequest) {
+    match request.conn_data::<AnonymousConnection>() {
+        Some(stranger) => stranger.left().await,
+        None => std::future::pending().await,
+    }
+    sleep_until(Instant::now() + UNHEARD_MAX).await;
+}
+
+/// The response for a client that has only closed its sending side.
+pub(crate) fn client_left() -> HttpProblem {
+    HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", "the client has closed the connection")
+}

@@ -1,0 +1,124 @@
+//! Bounds the memory of all answers to queries and lists together: how many are built at a time, and how many bytes wait for their clients.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use actix_web::HttpResponse;
+use actix_web::body::SizedStream;
+use actix_web::http::StatusCode;
+use actix_web::web::Bytes;
+use futures_util::stream;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use twin_cluster::limits::QUESTION_WAIT;
+use twin_core::numbers::CellId;
+
+use crate::RestState;
+use crate::limits::{
+    ANSWER_CHUNK_BYTES, ANSWERS_BUILT_MAX, ANSWERS_UNSENT_BYTES_MAX, BUSY_RETRY_AFTER, SITE_TOKENS_SHARE,
+};
+use crate::request::body::JSON;
+use crate::request::problem::HttpProblem;
+
+/// The node's budgets for answers.
+pub(crate) struct AnswerMemory {
+    /// Slots for answers that are being built.
+    slots: Mutex<BTreeMap<Queue, Arc<Semaphore>>>,
+    /// Bytes of answers that are not sent yet.
+    unsent: Arc<Semaphore>,
+}
+
+/// Requests that wait for the same slots. Each queue can stall alone: a cell may lack its majority, and a merge waits for its parts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Queue {
+    /// `None`: all cells.
+    cell: Option<CellId>,
+    is_stale: bool,
+    is_site_token: bool,
+}
+
+impl Default for AnswerMemory {
+    fn default() -> Self {
+        Self { slots: Mutex::default(), unsent: Arc::new(Semaphore::new(ANSWERS_UNSENT_BYTES_MAX)) }
+    }
+}
+
+impl AnswerMemory {
+    async fn slot(&self, queue: Queue) -> Result<OwnedSemaphorePermit, HttpProblem> {
+        let count = if queue.is_site_token { ANSWERS_BUILT_MAX / SITE_TOKENS_SHARE } else { ANSWERS_BUILT_MAX };
+        let slots = self.slots.lock().entry(queue).or_insert_with(|| Arc::new(Semaphore::new(count))).clone();
+        let slot = timeout(QUESTION_WAIT, slots.acquire_owned()).await.ok().and_then(Result::ok);
+        slot.ok_or_else(|| busy(format!("the limit of {count} concurrent queries and list requests is reached"), count))
+    }
+}
+
+/// Waits for a slot in which to build an answer from one cell; `None`: from all cells.
+///
+/// # Errors
+/// 429 after [`QUESTION_WAIT`].
+pub(crate) async fn answer_slot(
+    rest: &RestState,
+    cell: Option<CellId>,
+    is_stale: bool,
+) -> Result<OwnedSemaphorePermit, HttpProblem> {
+    rest.answers.slot(Queue { cell, is_stale, is_site_token: rest.cluster.site_limit().is_some() }).await
+}
+
+/// A response with status 200, whose JSON counts against [`ANSWERS_UNSENT_BYTES_MAX`] until it is sent.
+///
+/// # Errors
+/// 429 while that budget is used up.
+pub(crate) fn counted_response(rest: &RestState, mut json: Vec<u8>) -> Result<HttpResponse, HttpProblem> {
+    let mut response = HttpResponse::Ok();
+    response.content_type(JSON);
+    let length = json.len();
+    if length <= ANSWER_CHUNK_BYTES {
+        return Ok(response.body(json));
+    }
+    let is_site_token = rest.cluster.site_limit().is_some();
+    let limit = if is_site_token { ANSWERS_UNSENT_BYTES_MAX / SITE_TOKENS_SHARE } else { ANSWERS_UNSENT_BYTES_MAX };
+    let unsent = &rest.answers.unsent;
+    let fits = ANSWERS_UNSENT_BYTES_MAX - unsent.available_permits() + length <= limit;
+    let Some(permit) = fits.then(|| unsent.clone().try_acquire_many_owned(length as u32).ok()).flatten() else {
+        return Err(busy(
+            format!("the memory for responses that clients have not read yet has reached its limit of {limit} bytes"),
+            limit,
+        ));
+    };
+    json.shrink_to_fit();
+    // In chunks: the server copies each whole into a buffer that it keeps as long as the connection.
+    let chunks = (0..length).step_by(ANSWER_CHUNK_BYTES).map(move |from| {
+        let _counted = &permit;
+        Ok::<_, Infallible>(Bytes::copy_from_slice(&json[from..length.min(from + ANSWER_CHUNK_BYTES)]))
+    });
+    Ok(response.body(SizedStream::new(length as u64, stream::iter(chunks))))
+}
+
+fn busy(cause: String, limit: usize) -> HttpProblem {
+    let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", format!("{cause}; try again later"));
+    problem.with_limit(limit as u64).retry_after(BUSY_RETRY_AFTER)
+}
+
+#[cfg(test)]
+mod tests {
+    use twin_cluster::FIRST_CELL;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_queue_refuses_until_a_slot_is_free_and_delays_no_other() {
+        let memory = AnswerMemory::default();
+        let stores = Queue { cell: Some(FIRST_CELL), is_stale: false, is_site_token: true };
+        let mut held = Vec::new();
+        for _ in 0..ANSWERS_BUILT_MAX / SITE_TOKENS_SHARE {
+            held.push(memory.slot(stores).await.unwrap());
+        }
+        assert_eq!(memory.slot(stores).await.unwrap_err().code(), "busy");
+        assert!(memory.slot(Queue { is_site_token: false, ..stores }).await.is_ok());
+        assert!(memory.slot(Queue { cell: Some(FIRST_CELL.next()), ..stores }).await.is_ok());
+        held.pop();
+        assert!(memory.slot(stores).await.is_ok());
+    }
+}

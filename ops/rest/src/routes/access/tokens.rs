@@ -1,0 +1,284 @@
+//! `/api/v1/tokens`: making, listing and revoking admin tokens.
+
+use std::time::Duration;
+
+use actix_web::http::{StatusCode, header};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::tokens::{NewToken, TokenError, TokenRequest, TokenScope, TokenView};
+use twin_core::ids::SiteId;
+use twin_core::value::{Members, Number, Value};
+use twin_storage::ClusterFeature;
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::limits::TOKEN_LIFE_MAX;
+use crate::request::body::{AcceptedContentType, members, read_json};
+use crate::request::document::{json, render, time};
+use crate::request::idempotency::{keyed, keyless};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{parse_site, parse_token, token_name};
+use crate::routing::auth::admitted;
+use crate::routing::guard::audit_detail;
+
+/// The permissions of a token. Each scope but `edit` includes those before it.
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[schema(as = Scope)]
+pub(crate) enum ScopeBody {
+    /// Read twins and sites.
+    Read,
+    /// Also update twins and call device methods.
+    Steer,
+    /// Also manage sites, gateways and tokens, and read nodes and the audit log.
+    Operate,
+    /// For a handheld: edit twins on the boxes of the token's `site`. Nodes refuse such a token.
+    Edit,
+}
+
+impl From<TokenScope> for ScopeBody {
+    fn from(scope: TokenScope) -> Self {
+        match scope {
+            TokenScope::Read => Self::Read,
+            TokenScope::Steer => Self::Steer,
+            TokenScope::Operate => Self::Operate,
+            TokenScope::Edit => Self::Edit,
+        }
+    }
+}
+
+/// The request body for creating a token.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = TokenPost)]
+pub(crate) struct PostBody {
+    /// The token's name, shown in listings and in the audit log.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
+    name: String,
+    /// The token's permissions.
+    scope: ScopeBody,
+    /// The token expires this many seconds from now, by the node's clock; never by default.
+    #[schema(minimum = 1, maximum = 316_224_000)]
+    expires_in_seconds: Option<u64>,
+    /// Creates a shared access policy for an Azure back office, which signs requests with the token instead of sending it. The value is the
+    /// site in which the policy registers devices.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
+    azure_site: Option<String>,
+    /// Limits the token to the twins of this site; deleting the site revokes the token. Not allowed with scope `operate` or with
+    /// `azureSite`.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
+    site: Option<String>,
+}
+
+/// A token's metadata, without its secret.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Token)]
+pub(crate) struct TokenBody {
+    name: String,
+    scope: ScopeBody,
+    #[schema(format = DateTime)]
+    created_at: Option<String>,
+    /// When the token expires; null if it never does.
+    #[schema(format = DateTime)]
+    expires_at: Option<String>,
+    /// Whether the token has expired.
+    expired: bool,
+    /// Only for an Azure policy: the site in which it registers devices.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    azure_site: Option<String>,
+    /// Only for a console token: the admin token that it was derived from, and that it is revoked with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    console_of: Option<String>,
+    /// The only site that the token can access; absent if it can access all sites.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    site: Option<String>,
+}
+
+/// A new token.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = NewToken)]
+pub(crate) struct NewTokenBody {
+    #[serde(flatten)]
+    about: TokenBody,
+    /// The token's secret. It is shown only once and is not stored.
+    token: String,
+}
+
+impl From<NewToken> for NewTokenBody {
+    fn from(made: NewToken) -> Self {
+        Self { about: made.view.into(), token: made.text }
+    }
+}
+
+/// All tokens.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Tokens)]
+pub(crate) struct TokensBody {
+    /// The tokens, ordered by name.
+    tokens: Vec<TokenBody>,
+}
+
+impl From<TokenView> for TokenBody {
+    fn from(token: TokenView) -> Self {
+        Self {
+            name: token.name.to_string(),
+            scope: token.scope.into(),
+            created_at: time(token.created_at),
+            expires_at: token.expires_at.and_then(time),
+            expired: token.expired,
+            azure_site: token.policy_site.map(|site| site.to_string()),
+            console_of: token.console_of.map(|name| name.to_string()),
+            site: token.site.map(|site| site.to_string()),
+        }
+    }
+}
+
+impl From<TokenError> for HttpProblem {
+    fn from(error: TokenError) -> Self {
+        let detail = error.to_string();
+        match error {
+            TokenError::Exists { .. } => Self::new(StatusCode::CONFLICT, "token-exists", detail),
+            TokenError::NotFound { .. } => Self::new(StatusCode::NOT_FOUND, "token-not-found", detail),
+            TokenError::Last { .. } => Self::new(StatusCode::CONFLICT, "last-token", detail),
+            TokenError::TooMany | TokenError::TooManyOfSites => {
+                Self::new(StatusCode::CONFLICT, "too-many-tokens", detail)
+            }
+            TokenError::Refused(refusal) => refusal.into(),
+        }
+    }
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/token", tag = "access", operation_id = "getOwnToken", summary = "Reads the name and permissions of the request's own token",
+    responses((status = 200, description = "The token", body = TokenBody)),
+)]
+pub(crate) async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let admin = admitted(&rest, &request)?;
+    let own = rest.cluster.own_token(&admin).await?;
+    json(StatusCode::OK, &TokenBody::from(own.ok_or(TokenError::NotFound { name: admin.name })?))
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/tokens", tag = "access", operation_id = "listTokens", summary = "Lists all admin tokens, without their secrets",
+    responses((status = 200, description = "The tokens", body = TokensBody)),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let tokens = rest.cluster.registry()?.tokens().await?.into_iter().map(Into::into).collect();
+    json(StatusCode::OK, &TokensBody { tokens })
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/tokens", tag = "access", operation_id = "addToken", summary = "Creates an admin token",
+    request_body(content = PostBody, content_type = "application/json"),
+    responses(
+        (status = 201, description = "The token, shown once", body = NewTokenBody),
+        (status = 404, description = "Site not found"),
+        (status = 409, description = "The name is taken, the site is being deleted, the limit of tokens is reached, or a node runs a release that does not support scope `edit`"),
+    ),
+)]
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["name", "scope", "expiresInSeconds", "azureSite", "site"], "a new token")?;
+    let name = parse_token(text(&given, "name", "the name of the new token")?).map_err(|p| p.at("/name"))?;
+    let scope = text(&given, "scope", "\"read\", \"steer\", \"operate\" or \"edit\"")?;
+    let scope = TokenScope::from_text(scope).ok_or_else(|| {
+        HttpProblem::rule("not-a-scope", "/scope", "scope must be \"read\", \"steer\", \"operate\" or \"edit\"")
+    })?;
+    let lives_for = life(given.get("expiresInSeconds"))?;
+    let ends = lives_for.map_or_else(|| "never ends".to_owned(), |life| format!("ends in {} s", life.as_secs()));
+    let (policy_site, site) = (site_in(&given, "azureSite")?, site_in(&given, "site")?);
+    if site.is_some() && (scope == TokenScope::Operate || policy_site.is_some()) {
+        let detail = "a token limited to a site must have scope \"read\", \"steer\" or \"edit\", and no azureSite";
+        return Err(HttpProblem::rule("token-of-site", "/site", detail));
+    }
+    if site.is_none() && scope == TokenScope::Edit {
+        return Err(HttpProblem::rule(
+            "token-of-site",
+            "/site",
+            "a token of scope \"edit\" must be limited to a site: set `site`",
+        ));
+    }
+    let limited = site.as_ref().map(|site| format!(", site {site}"));
+    let mut asked = vec![name.as_str(), scope.as_str(), &ends];
+    asked.extend(policy_site.as_ref().map(SiteId::as_str));
+    asked.extend(limited.as_deref());
+    let once = keyed(&request, "token 1", &asked)?;
+    let what = if policy_site.is_some() { "policy" } else { "token" };
+    audit_detail(&request, format!("{what} {name}, scope {}{}, {ends}", scope.as_str(), limited.unwrap_or_default()));
+    if let Some(site) = site.as_ref().filter(|_| scope == TokenScope::Edit) {
+        let registry = rest.cluster.registry()?;
+        // A request for an unknown site is refused below, and must not close the way back to an earlier release.
+        if registry.cell_of_site(site)?.is_some() {
+            registry.require_feature(ClusterFeature::STORE_EDITS).await?;
+        }
+    }
+    let made =
+        rest.cluster.registry()?.add_token(TokenRequest { name, scope, lives_for, policy_site, site }, once).await?;
+    let body = NewTokenBody::from(made);
+    Ok(HttpResponse::build(StatusCode::CREATED)
+        .insert_header((header::CACHE_CONTROL, "no-store"))
+        .content_type(crate::request::body::JSON)
+        .body(render(&body)?))
+}
+
+#[utoipa::path(
+    delete, path = "/api/v1/tokens/{name}", tag = "access", operation_id = "revokeToken",
+    summary = "Revokes an admin token, and closes the streams that were opened with it",
+    params(("name" = String, Path, description = "The token's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    responses(
+        (status = 204, description = "Revoked"),
+        (status = 404, description = "There is no such token"),
+        (status = 409, description = "The token cannot be revoked: it is the last one that can create tokens"),
+    ),
+)]
+pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "revoking a token (a retry gets 404 once the token is revoked)")?;
+    rest.cluster.registry()?.revoke_token(&token_name(&request)?).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+fn text<'a>(given: &'a Members, name: &str, what: &str) -> Result<&'a str, HttpProblem> {
+    match given.get(name) {
+        Some(Value::String(text)) => Ok(text),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{name}"), format!("{name} must be a string"))),
+        None => Err(HttpProblem::rule("missing-member", format!("/{name}"), format!("{name} is required: {what}"))),
+    }
+}
+
+/// The site that a member names, if it is given.
+fn site_in(given: &Members, name: &str) -> Result<Option<SiteId>, HttpProblem> {
+    if matches!(given.get(name), None | Some(Value::Null)) {
+        return Ok(None);
+    }
+    parse_site(text(given, name, "a site id")?).map(Some).map_err(|problem| problem.at(format!("/{name}")))
+}
+
+fn life(given: Option<&Value>) -> Result<Option<Duration>, HttpProblem> {
+    let longest = TOKEN_LIFE_MAX.as_secs();
+    match given {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::Number(Number::Integer(seconds))) if (1..=longest.cast_signed()).contains(seconds) => {
+            Ok(Some(Duration::from_secs(seconds.cast_unsigned())))
+        }
+        Some(_) => {
+            let detail = format!("expiresInSeconds must be an integer from 1 to {longest}");
+            Err(HttpProblem::rule("out-of-range", "/expiresInSeconds", detail).with_limit(longest))
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! `/api/v1/alarms`, and the actions on an open alarm.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_automation::{AlarmAction, AlarmSelector, AlarmSource, Stamp};
+use twin_automation_engine::limits::ALARM_PAGE_MAX;
+use twin_automation_engine::{AlarmQuery, ListedAlarm};
+use twin_core::alarm::Severity;
+use twin_core::ids::TwinId;
+use twin_core::time_text::rfc3339;
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::all_cells::{MissingCell, PARTIAL, missing_cells, suggest_partial};
+use crate::request::body::bodiless;
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{alarm_action, collection, parse_site, site_id, twin_id};
+use crate::routes::twins::history::author;
+
+const PAGE_DEFAULT: u64 = 100;
+
+/// An occurrence of an alarm, from its opening to its clearing.
+#[derive(Serialize, ToSchema)]
+#[schema(as = AlarmOccurrence)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AlarmBody<'a> {
+    /// The site.
+    site: &'a str,
+    /// The twin; null for an alarm of the site itself, such as an offline gateway.
+    device_id: Option<&'a str>,
+    /// The name of the rule, or the name that the device gave.
+    name: &'a str,
+    /// `device`, `rule`, `behaviour` or `system`.
+    source: &'static str,
+    /// Identifies the occurrence within its twin or site.
+    number: u64,
+    /// `warning`, `major` or `critical`.
+    severity: &'static str,
+    /// `open` or `cleared`.
+    state: &'static str,
+    /// When the alarm opened.
+    opened_at: String,
+    /// Whether the alarm was detected in a backlog of reports, and so was raised after `openedAt`.
+    late: bool,
+    /// True if the alarm's times are estimates, because the gateway had no trustworthy clock. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    approximate: bool,
+    /// Number of times that the alarm was raised.
+    count: u64,
+    /// The device's payload, or the values that the rule read.
+    #[schema(value_type = serde_json::Value)]
+    details: &'a Value,
+    /// Whether `details` is null because it exceeded 256 bytes.
+    details_cut: bool,
+    acknowledged: Option<StampBody<'a>>,
+    cleared: Option<StampBody<'a>>,
+}
+
+/// When an alarm was acknowledged or cleared, and by whom.
+#[derive(Serialize, ToSchema)]
+#[schema(as = AlarmStamp)]
+struct StampBody<'a> {
+    /// The time of the action.
+    at: String,
+    /// The operator's token; null if the alarm's source cleared it.
+    by: Option<&'a str>,
+}
+
+/// A page of alarms.
+#[derive(Serialize, ToSchema)]
+#[schema(as = AlarmPage)]
+pub(crate) struct AlarmPageBody<'a> {
+    /// The alarms, ordered by site, twin and number. A page may be short or empty even if more pages follow.
+    items: Vec<AlarmBody<'a>>,
+    /// The `cursor` for the next page; null on the last page.
+    next: Option<String>,
+    /// With `partial`: the cells that were left out. Absent if there are none.
+    #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    missing: Vec<MissingCell>,
+}
+
+impl<'a> From<&'a ListedAlarm> for AlarmBody<'a> {
+    fn from(ListedAlarm { site, twin, alarm }: &'a ListedAlarm) -> Self {
+        let stamp = |stamp: &'a Stamp| StampBody { at: rfc3339(stamp.at), by: stamp.by.as_deref() };
+        Self {
+            site: site.as_str(),
+            device_id: twin.as_ref().map(TwinId::as_str),
+            name: &alarm.name,
+            source: alarm.source.name(),
+            number: alarm.number,
+            severity: alarm.severity.name(),
+            state: if alarm.is_open() { "open" } else { "cleared" },
+            opened_at: rfc3339(alarm.opened_at),
+            late: alarm.is_late,
+            approximate: alarm.is_approximate,
+            count: alarm.count,
+            details: &alarm.details,
+            details_cut: alarm.is_cut,
+            acknowledged: alarm.acknowledged.as_ref().map(stamp),
+            cleared: alarm.cleared.as_ref().map(stamp),
+        }
+    }
+}
+
+/// Reads a query parameter that names one of `choices`.
+fn choice<T: Copy>(query: &QueryParameters, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, HttpProblem> {
+    let Some(text) = query.get(name) else { return Ok(None) };
+    choices.iter().find(|(word, _)| *word == text).map(|(_, value)| Some(*value)).ok_or_else(|| {
+        let words = choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(", ");
+        HttpProblem::bad_request(
+            "bad-parameter",
+            format!("query parameter {name:?} must be one of {words}, not {text:?}"),
+        )
+    })
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/alarms", tag = "automation", operation_id = "listAlarms", summary = "Lists open or recently cleared alarms",
+    params(
+        ("state" = Option<String>, Query, description = "`open` (the default), or `cleared` for the last eight cleared alarms of each twin and site", pattern = "^(open|cleared)?$"),
+        ("site" = Option<String>, Query, description = "Only alarms of this site"),
+        ("twin" = Option<String>, Query, description = "Only alarms of this twin"),
+        ("severity" = Option<String>, Query, description = "Only alarms of at least this severity", pattern = "^(info|warning|major|critical)?$"),
+        ("acknowledged" = Option<String>, Query, description = "Only acknowledged (`true`) or unacknowledged (`false`) alarms", pattern = "^(true|false)?$"),
+        ("limit" = Option<String>, Query, description = "Maximum number of alarms per page, 1 to 1000 (default: 100)", pattern = "^[0-9]*$"),
+        ("cursor" = Option<String>, Query, description = "`next` from the previous page"),
+        ("partial" = Option<bool>, Query, description = "`true`: leave out cells (Raft groups) that are unavailable, and name them in `missingCells`"),
+    ),
+    responses((status = 200, description = "One page of results", body = AlarmPageBody<'_>), (status = 404, description = "Site not found")),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(
+        &request,
+        &["state", "site", "twin", "severity", "acknowledged", "limit", "cursor", PARTIAL],
+    )?;
+    let is_partial = query.flag(PARTIAL)? == Some(true);
+    let twin = query.get("twin").map(TwinId::new).transpose();
+    let after = query.get("cursor").map(str::parse).transpose();
+    let query = AlarmQuery {
+        is_cleared: choice(&query, "state", &[("open", false), ("cleared", true)])?.unwrap_or(false),
+        site: query.get("site").map(parse_site).transpose()?,
+        twin: twin.map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))?,
+        severity: choice(&query, "severity", &Severity::ALL.map(|severity| (severity.name(), severity)))?,
+        is_acknowledged: query.flag("acknowledged")?,
+        after: after.map_err(|()| {
+            HttpProblem::bad_request(
+                "bad-cursor",
+                "invalid cursor: use the `next` value of the previous page of alarms",
+            )
+        })?,
+        limit: Some(query.number("limit", 1..=ALARM_PAGE_MAX as u64)?.unwrap_or(PAGE_DEFAULT) as usize),
+    };
+    let could_be_partial = !is_partial && query.site.is_none() && rest.cluster.has_further_cells();
+    let listed = rest.cluster.automation().alarms(query, is_partial).await.map_err(HttpProblem::from);
+    let (page, missing) =
+        listed.map_err(|problem| if could_be_partial { suggest_partial(problem) } else { problem })?;
+    let (items, next) =
+        (page.alarms.iter().map(AlarmBody::from).collect(), page.next.as_ref().map(ToString::to_string));
+    json(StatusCode::OK, &AlarmPageBody { items, next, missing: missing_cells(&rest, missing)? })
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/{owner}s/{id}/alarms/{name}/{action}", tag = "automation", operation_id = "{action}{Owner}Alarm",
+    summary = "{Action}s an open alarm of a {owner}",
+    description = "An acknowledged alarm stays open. If the rule of a cleared alarm is still active, it reopens the alarm after its \
+                   `for` duration.",
+    params(
+        ("name" = String, Path, description = "The alarm's name, percent-encoded", min_length = 1, pattern = r"^(?!\.{1,2}$)"),
+        ("source" = Option<String>, Query, description = "The alarm's source. Required if several sources (device, rule, system) have an open alarm with this name", pattern = "^(device|rule|behaviour|system)?$"),
+        ("number" = Option<String>, Query, description = "The alarm's `number`. If given, a delayed request cannot affect a later alarm with the same name", pattern = "^[0-9]*$"),
+    ),
+    responses(
+        (status = 200, description = "The updated alarm", body = AlarmBody<'_>),
+        (status = 404, description = "The {owner} or the open alarm was not found"),
+        (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
+    ),
+)]
+pub(crate) async fn act(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["source", "number"])?;
+    keyless(&request, "acknowledging or clearing an alarm (use `number` instead)")?;
+    bodiless(payload, "acknowledging or clearing an alarm").await?;
+    let (name, action) = alarm_action(&request)?;
+    let missing = HttpProblem::new(
+        StatusCode::NOT_FOUND,
+        "alarm-not-found",
+        format!("no open alarm {name:?} matches the request"),
+    );
+    let source = choice(&query, "source", &AlarmSource::ALL.map(|source| (source.name(), source)))?;
+    let selector = AlarmSelector { name, source, number: query.number("number", 0..=u64::MAX)? };
+    let action = (if action == "clear" { AlarmAction::Clear } else { AlarmAction::Acknowledge }, selector);
+    let author = author(&request, &rest);
+    let (automation, by) = (
+        rest.cluster.automation(),
+        author.parent.as_deref().or(author.token.as_deref()).unwrap_or_default().to_owned(),
+    );
+    let alarm = match collection(&request)?.as_str() {
+        "sites" => automation.act_on_site_alarm(&site_id(&request)?, action, by).await?,
+        _ => automation.act_on_alarm(&twin_id(&request)?, action, by).await?,
+    };
+    json(StatusCode::OK, &AlarmBody::from(&alarm.ok_or(missing)?))
+}

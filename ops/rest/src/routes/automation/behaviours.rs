@@ -1,0 +1,252 @@
+//! Uploads, rollbacks, logs and dry runs of behaviours, a twin's behaviour, and messages. Listing, reading and deleting are in `definitions`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+use serde_json::Value as Json;
+use twin_automation::{DefinitionKind, invalid};
+use twin_automation_engine::{Automation, Code, PutOutcome};
+use twin_core::ids::DefinitionName;
+use twin_core::json::to_compact;
+use twin_core::refusal::Refusal;
+use twin_core::rules::check_name;
+use twin_core::time_text::rfc3339;
+use twin_core::value::{Members, Value};
+use utoipa::ToSchema;
+
+use super::definitions::{DefinitionBody, not_found};
+use crate::RestState;
+use crate::request::body::{AcceptedContentType, bodiless, members, read_json};
+use crate::request::document::json;
+use crate::request::idempotency::{keyed, keyless, tell_outcome};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{definition_name, twin_id, twin_item_name};
+use crate::routing::guard::audit_detail;
+
+/// The members of a PUT. A GET adds the last three, which are ignored.
+const PUT_MEMBERS: [&str; 10] =
+    ["where", "on", "fromSites", "run", "script", "code", "module", "language", "sha256", "previous"];
+const TEST_MEMBERS: [&str; 10] =
+    ["script", "code", "module", "state", "reported", "desired", "tags", "event", "reminder", "message"];
+
+/// A twin's behaviour.
+#[derive(Serialize, ToSchema)]
+#[schema(as = TwinBehaviour)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TwinBehaviourBody {
+    /// The behaviour's name; null if none selects the twin.
+    behaviour: Option<String>,
+    /// The state that the code last returned; null if it runs in the store, where the box keeps it.
+    #[schema(value_type = serde_json::Value)]
+    state: Json,
+    /// The number of turns (runs of the code) that succeeded.
+    turns: u64,
+    /// The error of the latest turn that failed.
+    last_error: Option<String>,
+    /// When that turn failed.
+    last_error_at: Option<String>,
+}
+
+/// The result of a test run, which commits nothing.
+#[derive(Serialize, ToSchema)]
+#[schema(as = BehaviourTest)]
+pub(crate) struct DryRunBody {
+    /// The input that the code was called with.
+    #[schema(value_type = serde_json::Value)]
+    input: Json,
+    /// The output; null if there is none.
+    #[schema(value_type = serde_json::Value)]
+    output: Json,
+    /// Why the turn would fail; null if the output is valid.
+    error: Option<String>,
+    /// The lines that the code logged.
+    logs: Vec<String>,
+}
+
+/// A line that a behaviour logged, or the error that ended a turn.
+#[derive(Serialize, ToSchema)]
+#[schema(as = BehaviourLogLine)]
+#[serde(rename_all = "camelCase")]
+struct LogLineBody {
+    /// When the turn ran.
+    at: String,
+    /// The twin.
+    device_id: String,
+    /// Whether the line is an error.
+    error: bool,
+    /// The text.
+    text: String,
+}
+
+/// A behaviour's latest log lines.
+#[derive(Serialize, ToSchema)]
+#[schema(as = BehaviourLog)]
+pub(crate) struct LogBody {
+    /// The lines, oldest first.
+    items: Vec<LogLineBody>,
+}
+
+/// A message that is durably queued for a twin's behaviour.
+#[derive(Serialize, ToSchema)]
+#[schema(as = AcceptedMessage)]
+pub(crate) struct MessageBody {
+    /// The id that the behaviour sees.
+    id: String,
+}
+
+/// Stores the behaviour in the body of a PUT.
+pub(super) async fn put(
+    automation: &Automation,
+    name: &DefinitionName,
+    body: Value,
+) -> Result<PutOutcome, HttpProblem> {
+    let mut members = members(body, &PUT_MEMBERS, "a behaviour")?;
+    let script = take_code(&mut members, name.as_str())?;
+    members.retain(|member, _| PUT_MEMBERS[..4].contains(&&**member));
+    Ok(automation.put_behaviour(name, members, script).await?)
+}
+
+/// Takes the script's name and the code out of a body.
+fn take_code(members: &mut Members, default_name: &str) -> Result<Option<(String, Code)>, Refusal> {
+    let mut take = |member: &str| match members.remove(member) {
+        None => Ok(None),
+        Some(Value::String(text)) => Ok(Some(text.into_string())),
+        Some(_) => Err(invalid(format!("/{member}"), format!("{member} must be a string"))),
+    };
+    let script = take("script")?.unwrap_or_else(|| default_name.to_owned());
+    check_name(&script, "script").map_err(|refusal| invalid("/script", refusal.to_string()))?;
+    let bytes = match (take("code")?, take("module")?) {
+        (None, None) => return Ok(None),
+        (Some(code), None) => code.into_bytes(),
+        (None, Some(module)) => STANDARD.decode(module).map_err(|_| invalid("/module", "`module` must be base64"))?,
+        (Some(_), Some(_)) => return Err(invalid("/module", "send either `code` or `module`, not both")),
+    };
+    let code = Code::new(&script, bytes.into()).map_err(|failure| invalid("/code", failure.to_string()))?;
+    Ok(Some((script, code)))
+}
+
+fn parsed(text: Option<&[u8]>) -> Json {
+    text.and_then(|text| serde_json::from_slice(text).ok()).unwrap_or_default()
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/behaviours/{name}/rollback", tag = "automation", operation_id = "rollBackBehaviour",
+    summary = "Restores the previous version of a behaviour", description = "Each twin keeps the state that the behaviour has stored. The newer version of the code is discarded.",
+    responses(
+        (status = 200, description = "Restored", body = DefinitionBody<'_>),
+        (status = 404, description = "Behaviour not found"),
+        (status = 422, description = "The behaviour has no previous version"),
+    ),
+)]
+pub(crate) async fn roll_back(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "rolling back a behaviour")?;
+    bodiless(payload, "rolling back a behaviour").await?;
+    let (name, automation) = (definition_name(&request)?, rest.cluster.automation().of_all_sites()?);
+    let restored = automation.roll_back_behaviour(&name).await?;
+    let restored = restored.ok_or_else(|| not_found(DefinitionKind::Behaviour, &name))?;
+    audit_detail(&request, format!("revision {}", restored.revision));
+    json(StatusCode::OK, &DefinitionBody::new(&restored, &automation.status().await.unwrap_or_default()))
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/behaviours/{name}/logs", tag = "automation", operation_id = "getBehaviourLog",
+    summary = "Reads a behaviour's latest log lines", description = "The lines are kept in the memory of each cell's leader, and are lost at a failover.",
+    responses((status = 200, description = "The log lines", body = LogBody), (status = 404, description = "Behaviour not found")),
+)]
+pub(crate) async fn logs(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let (name, automation) = (definition_name(&request)?, rest.cluster.automation().of_all_sites()?);
+    let lines = automation.behaviour_logs(&name).await?.ok_or_else(|| not_found(DefinitionKind::Behaviour, &name))?;
+    let items = lines.into_iter().map(|line| LogLineBody {
+        at: rfc3339(line.at),
+        device_id: line.twin.to_string(),
+        error: line.is_error,
+        text: line.text,
+    });
+    json(StatusCode::OK, &LogBody { items: items.collect() })
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/twins/{id}/behaviour", tag = "automation", operation_id = "getTwinBehaviour",
+    summary = "Reads the state and the last error of a twin's behaviour",
+    responses((status = 200, description = "The twin's behaviour", body = TwinBehaviourBody), (status = 404, description = "Twin not found")),
+)]
+pub(crate) async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let view = rest.cluster.automation().behaviour(&twin_id(&request)?).await?;
+    let (view, error) = (view.as_ref(), view.as_ref().and_then(|view| view.last_error.as_ref()));
+    let body = TwinBehaviourBody {
+        behaviour: view.map(|view| view.name.to_string()),
+        state: parsed(view.and_then(|view| view.state.as_deref()).map(str::as_bytes)),
+        turns: view.map_or(0, |view| view.turns),
+        last_error: error.map(|(_, error)| error.clone()),
+        last_error_at: error.map(|(at, _)| rfc3339(*at)),
+    };
+    json(StatusCode::OK, &body)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/twins/{id}/behaviour/test", tag = "automation", operation_id = "testBehaviour",
+    summary = "Tests behaviour code on a copy of a twin, and commits nothing",
+    request_body(content = ref("#/components/schemas/BehaviourTestInput"), content_type = "application/json"),
+    responses((status = 200, description = "The test's result, even if the code failed", body = DryRunBody), (status = 404, description = "Twin not found")),
+)]
+pub(crate) async fn dry_run(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "testing a behaviour")?;
+    let (twin, body) = (twin_id(&request)?, read_json(&request, payload, AcceptedContentType::Json).await?.value);
+    let mut trial = members(body, &TEST_MEMBERS, "a test")?;
+    let (_, code) = take_code(&mut trial, "test")?
+        .ok_or_else(|| invalid("/code", "a test needs `code` (JavaScript) or `module` (WebAssembly)"))?;
+    let run = rest.cluster.automation().of_this_cell()?.dry_run(&twin, &code, &Value::Object(trial)).await?;
+    let (input, output) = (parsed(Some(run.input.as_bytes())), parsed(run.output.as_deref()));
+    json(StatusCode::OK, &DryRunBody { input, output, error: run.error, logs: run.logs })
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/twins/{id}/messages/{name}", tag = "automation", operation_id = "sendMessage",
+    summary = "Sends a message to a twin's behaviour", description = "An accepted message runs exactly once. Without an idempotency key, repeating the request sends a second message.",
+    request_body(content = ref("#/components/schemas/MessageInput"), content_type = "application/json"),
+    responses(
+        (status = 202, description = "The message is durably queued for the behaviour", body = MessageBody),
+        (status = 404, description = "Twin not found"),
+        (status = 409, description = "The twin has no behaviour (user script) that handles messages"),
+    ),
+)]
+pub(crate) async fn send(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;
+    let content = members(body, &["payload"], "a message")?.remove("payload").unwrap_or_default();
+    let once = keyed(&request, "message 1", &[twin.as_str(), name.as_str(), &to_compact(&content)])?;
+    let has_key = once.is_some();
+    let sent = rest.cluster.automation().send_message(&twin, (name, &content), once).await?;
+    let (id, is_replayed) = sent.ok_or_else(|| {
+        let detail = format!("twin {twin} has no behaviour (user script) that handles messages: deploy one that runs in the cluster, with `message` in its `on` list");
+        HttpProblem::new(StatusCode::CONFLICT, "undeliverable", detail)
+    })?;
+    // An id contains neither quotes nor backslashes.
+    let outcome = format!("id=\"{id}\"");
+    let mut response = json(StatusCode::ACCEPTED, &MessageBody { id })?;
+    if has_key {
+        tell_outcome(&mut response, &outcome, is_replayed);
+    }
+    Ok(response)
+}

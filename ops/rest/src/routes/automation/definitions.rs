@@ -1,0 +1,246 @@
+//! `/api/v1/rules`, `/filters`, `/series`, `/sinks` and `/behaviours`, which share their handlers.
+
+use std::collections::BTreeMap;
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_automation::{DefinitionKind, StoredDefinition};
+use twin_automation_engine::CellStatus;
+use twin_core::ids::DefinitionName;
+use twin_core::time_text::rfc3339;
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::request::body::{AcceptedContentType, bodiless, read_json};
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{collection, definition_name};
+use crate::routing::guard::audit_detail;
+
+/// The path segment of each kind.
+const COLLECTIONS: [(&str, DefinitionKind); 5] = [
+    ("rules", DefinitionKind::Rule),
+    ("filters", DefinitionKind::Filter),
+    ("series", DefinitionKind::Series),
+    ("sinks", DefinitionKind::Sink),
+    ("behaviours", DefinitionKind::Behaviour),
+];
+
+/// Members that a GET adds. A PUT ignores them, so that a definition can be read, edited and put back.
+const READ_ONLY: [&str; 5] = ["name", "revision", "cells", "endpoint", "paused"];
+
+/// A rule, filter, series, sink or behaviour: the members of its PUT request, except `url`, `token`, `clientKey` and code, and its state.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Definition)]
+pub(crate) struct DefinitionBody<'a> {
+    /// The definition's name.
+    name: &'a str,
+    #[serde(flatten)]
+    #[schema(ignore, value_type = Object)]
+    members: &'a Value,
+    /// The revision at which the definition was last edited, from a counter shared by all definitions.
+    revision: u64,
+    /// The scheme, host and port of a sink's URL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    endpoint: Option<&'a str>,
+    /// Why a sink is paused. Its items are still queued.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    paused: Option<&'a str>,
+    /// The key that signs a webhook's requests. Returned only by the PUT that generated it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret: Option<&'a str>,
+    /// The state in each cell, by the cell's name.
+    cells: BTreeMap<&'a str, MaybeCellBody<'a>>,
+}
+
+/// The state of a definition in one cell; null if the cell did not respond.
+#[derive(Serialize, ToSchema)]
+#[schema(as = DefinitionInCellOrNull)]
+struct MaybeCellBody<'a>(Option<CellBody<'a>>);
+
+/// The state of a definition in one cell.
+#[derive(Serialize, ToSchema)]
+#[schema(as = DefinitionInCell)]
+#[serde(rename_all = "camelCase")]
+struct CellBody<'a> {
+    /// The latest revision of the definitions that the cell has loaded.
+    revision: u64,
+    /// Number of sites whose twins still have to be re-evaluated after a rule or a series was edited.
+    sites_to_sweep: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    queue: Option<QueueBody<'a>>,
+}
+
+/// A sink's queue in one cell.
+#[derive(Serialize, ToSchema)]
+#[schema(as = SinkQueue)]
+#[serde(rename_all = "camelCase")]
+struct QueueBody<'a> {
+    /// Number of items queued for delivery.
+    items: u64,
+    /// Size of the queued items in bytes.
+    bytes: u64,
+    /// Number of dropped items that the receiver has not yet been notified of (by an item of type `gap`).
+    dropped: u64,
+    /// The latest error; null unless deliveries are failing.
+    error: Option<&'a str>,
+    /// When deliveries started failing.
+    failing_since: Option<String>,
+    /// The dropped items; null unless one was dropped within the last 24 hours.
+    drops: Option<DropsBody<'a>>,
+}
+
+/// The items that a sink has dropped in one cell.
+#[derive(Serialize, ToSchema)]
+#[schema(as = SinkDrops)]
+#[serde(rename_all = "camelCase")]
+struct DropsBody<'a> {
+    /// Number of items that the cell's sites have dropped since the sink was created.
+    total: u64,
+    /// When the latest item was dropped.
+    last_at: String,
+    /// Why the latest item was dropped; null if the cell's leader has changed since.
+    reason: Option<&'a str>,
+}
+
+/// All definitions of one kind.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Definitions)]
+pub(crate) struct DefinitionsBody<'a> {
+    /// The definitions, ordered by name.
+    items: Vec<DefinitionBody<'a>>,
+}
+
+impl<'a> DefinitionBody<'a> {
+    pub(super) fn new(definition: &'a StoredDefinition, cells: &'a [(String, Option<CellStatus>)]) -> Self {
+        let in_cell = |cell: &'a CellStatus| {
+            let sink =
+                cell.sinks.iter().find(|sink| definition.kind == DefinitionKind::Sink && sink.name == definition.name);
+            let queue = sink.map(|sink| QueueBody {
+                items: sink.queued_items,
+                bytes: sink.queued_bytes,
+                dropped: sink.dropped_items,
+                error: sink.failure.as_ref().map(|(error, _)| error.as_str()),
+                failing_since: sink.failure.as_ref().map(|(_, since)| rfc3339(*since)),
+                drops: sink.drops.as_ref().map(|drops| DropsBody {
+                    total: drops.total,
+                    last_at: rfc3339(drops.last_at),
+                    reason: drops.reason.as_deref(),
+                }),
+            });
+            CellBody { revision: cell.revision, sites_to_sweep: cell.sites_to_sweep, queue }
+        };
+        Self {
+            name: definition.name.as_str(),
+            members: &definition.body,
+            revision: definition.revision,
+            endpoint: definition.target.as_ref().map(|target| target.endpoint.as_str()),
+            paused: definition.paused.as_deref(),
+            secret: None,
+            cells: cells
+                .iter()
+                .map(|(name, status)| (name.as_str(), MaybeCellBody(status.as_ref().map(in_cell))))
+                .collect(),
+        }
+    }
+}
+
+fn kind(request: &HttpRequest) -> Result<DefinitionKind, HttpProblem> {
+    QueryParameters::read(request, &[])?;
+    let collection = collection(request)?;
+    let found = COLLECTIONS.into_iter().find(|(name, _)| *name == collection);
+    found
+        .map(|(_, kind)| kind)
+        .ok_or_else(|| HttpProblem::internal(format!("internal error: unknown resource type {collection}")))
+}
+
+pub(super) fn not_found(kind: DefinitionKind, name: &DefinitionName) -> HttpProblem {
+    HttpProblem::new(StatusCode::NOT_FOUND, "definition-not-found", format!("{kind} {name} not found"))
+}
+
+/// Reads the body of a definition.
+pub(super) async fn read_definition(request: &HttpRequest, payload: Payload) -> Result<Value, HttpProblem> {
+    let mut body = read_json(request, payload, AcceptedContentType::Json).await?.value;
+    if let Value::Object(members) = &mut body {
+        members.retain(|name, _| !READ_ONLY.contains(&&**name));
+    }
+    Ok(body)
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/{kinds}", tag = "automation", operation_id = "list{Kinds}", summary = "Lists the {kinds}",
+    responses((status = 200, description = "The {kinds}", body = DefinitionsBody<'_>)),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let (kind, automation) = (kind(&request)?, rest.cluster.automation().of_all_sites()?);
+    let mut definitions = automation.definitions().await?.all;
+    definitions.retain(|definition| definition.kind == kind);
+    let cells = if definitions.is_empty() { Vec::new() } else { automation.status().await? };
+    let items = definitions.iter().map(|definition| DefinitionBody::new(definition, &cells)).collect();
+    json(StatusCode::OK, &DefinitionsBody { items })
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/{kinds}/{name}", tag = "automation", operation_id = "get{Kind}", summary = "Reads a {kind}",
+    responses((status = 200, description = "The {kind}", body = DefinitionBody<'_>), (status = 404, description = "{Kind} not found")),
+)]
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let (kind, name) = (kind(&request)?, definition_name(&request)?);
+    let automation = rest.cluster.automation().of_all_sites()?;
+    let definitions = automation.definitions().await?;
+    let definition = definitions.get(kind, &name).ok_or_else(|| not_found(kind, &name))?;
+    json(StatusCode::OK, &DefinitionBody::new(definition, &automation.status().await?))
+}
+
+#[utoipa::path(
+    put, path = "/api/v1/{kinds}/{name}", tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
+    description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing.",
+    request_body(content = ref("#/components/schemas/{Kind}Input"), content_type = "application/json"),
+    responses(
+        (status = 200, description = "Replaced", body = DefinitionBody<'_>),
+        (status = 201, description = "Created", body = DefinitionBody<'_>),
+        (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
+    ),
+)]
+pub(crate) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let (kind, name) = (kind(&request)?, definition_name(&request)?);
+    keyless(&request, "storing a definition (the request is safe to retry)")?;
+    let (body, automation) = (read_definition(&request, payload).await?, rest.cluster.automation().of_all_sites()?);
+    let outcome = match kind {
+        DefinitionKind::Behaviour => super::behaviours::put(&automation, &name, body).await?,
+        kind => automation.put(kind, &name, body).await?,
+    };
+    // The definition is stored, and its secret must reach the caller.
+    let cells = automation.status().await.unwrap_or_default();
+    let body =
+        DefinitionBody { secret: outcome.new_secret.as_deref(), ..DefinitionBody::new(&outcome.definition, &cells) };
+    let to = body.endpoint.map(|endpoint| format!(", to {endpoint}")).unwrap_or_default();
+    audit_detail(&request, format!("revision {}{to}", body.revision));
+    json(if outcome.is_created { StatusCode::CREATED } else { StatusCode::OK }, &body)
+}
+
+#[utoipa::path(
+    delete, path = "/api/v1/{kinds}/{name}", tag = "automation", operation_id = "delete{Kind}", summary = "Deletes a {kind}",
+    responses((status = 204, description = "Deleted"), (status = 404, description = "{Kind} not found")),
+)]
+pub(crate) async fn delete(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let (kind, name) = (kind(&request)?, definition_name(&request)?);
+    keyless(&request, "deleting a definition")?;
+    bodiless(payload, "deleting a definition").await?;
+    let existed = rest.cluster.automation().of_all_sites()?.remove(kind, &name).await?;
+    if existed { Ok(HttpResponse::NoContent().finish()) } else { Err(not_found(kind, &name)) }
+}

@@ -1,0 +1,295 @@
+//! Automation in the OpenAPI description: the request bodies, and the paths that share a handler.
+
+#![allow(dead_code, reason = "the types document bodies that `twin-automation` parses")]
+
+use utoipa::openapi::path::{ParameterIn, PathItem};
+use utoipa::openapi::{OpenApi, RefOr};
+use utoipa::{Modify, PartialSchema as _, ToSchema};
+
+use crate::openapi::description::{operations, text_parameter};
+
+/// Sets `desired` and opens an alarm while a condition holds. It needs `when` or `silentFor`, and `desired` or `alarm`.
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct RuleInput {
+    /// Selects the twins by their id, site and tags; all by default.
+    #[schema(nullable = false, example = "tags.kind = 'fridge'")]
+    r#where: Option<String>,
+    /// The condition that starts the rule.
+    #[schema(nullable = false, example = "properties.reported.temperature > 8")]
+    when: Option<String>,
+    /// How long `when` must hold.
+    #[schema(
+        nullable = false,
+        example = "PT5M",
+        max_length = 32,
+        pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$"
+    )]
+    r#for: Option<String>,
+    /// The condition that ends the rule. By default, the rule ends once its `when` condition has been false for the `for` duration.
+    #[schema(nullable = false)]
+    until: Option<String>,
+    /// Instead of `when`: starts the rule when the device has sent nothing for this long.
+    #[schema(nullable = false, max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    silent_for: Option<String>,
+    /// Merge patch of `desired`, applied when the rule starts.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    desired: Option<()>,
+    /// Values to set for the same properties when the rule ends. If omitted, the properties keep their values.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    otherwise: Option<()>,
+    #[schema(nullable = false, inline)]
+    alarm: Option<RuleAlarm>,
+    /// `store`: the rule runs on the box that serves a twin, also while the store is offline. `cluster` by default.
+    #[schema(nullable = false, pattern = "^(cluster|store)$")]
+    run: Option<String>,
+}
+
+/// The alarm that is open while the rule is active.
+#[derive(ToSchema)]
+struct RuleAlarm {
+    #[schema(nullable = false, pattern = "^(warning|major|critical)$")]
+    severity: Option<String>,
+}
+
+/// Refuses invalid `tags` and `desired` from any writer. It needs `desired`, `tags` or `require`.
+#[derive(ToSchema)]
+struct FilterInput {
+    /// Selects the twins by their id, site and tags; all by default.
+    #[schema(nullable = false)]
+    r#where: Option<String>,
+    /// JSON Schema with `type`, `enum`, `minimum`, `maximum`, `maxLength`, `required`, `properties` and `additionalProperties`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    desired: Option<()>,
+    /// JSON Schema for `tags`, with the same keywords as `desired`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    tags: Option<()>,
+    /// A condition on `tags` and `desired` that must be true after a write.
+    #[schema(nullable = false, example = "properties.desired.price >= tags.lowestPrice")]
+    require: Option<String>,
+}
+
+/// Records the minimum and maximum of a numeric reported property for each of the last 288 time steps.
+#[derive(ToSchema)]
+struct SeriesInput {
+    /// Selects the twins by their id, site and tags; all by default.
+    #[schema(nullable = false)]
+    r#where: Option<String>,
+    /// The reported property.
+    #[schema(example = "properties.reported.temperature")]
+    path: String,
+    /// The length of a step, from 10 seconds to a day; `PT5M` by default.
+    #[schema(nullable = false, max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    step: Option<String>,
+}
+
+/// Delivers alarms, events, reminders and readings to another system.
+#[derive(ToSchema)]
+#[schema(rename_all = "camelCase")]
+struct SinkInput {
+    /// The protocol.
+    #[schema(pattern = "^(webhook|chat|alertmanager|influx|mqtt)$")]
+    format: String,
+    /// The receiver's URL, whose host must be in `--sink-hosts`. Never returned. If omitted, an existing sink keeps its URL.
+    #[schema(nullable = false, max_length = 2048)]
+    url: Option<String>,
+    /// Sent in the `Authorization` header. Never returned.
+    #[schema(nullable = false, max_length = 2048)]
+    token: Option<String>,
+    /// Selects the twins by their id, site and tags; all by default.
+    #[schema(nullable = false)]
+    r#where: Option<String>,
+    /// Any of `alarm`, `event` and `reminder`. Without `send`, a sink with `readings` sends no alarms, and any other sends only alarms.
+    #[schema(nullable = false)]
+    send: Option<Vec<String>>,
+    /// Reported properties to send whenever they are reported.
+    #[schema(nullable = false, max_items = 16)]
+    readings: Option<Vec<String>>,
+    /// The reported property that holds the time of a reading.
+    #[schema(nullable = false)]
+    time: Option<String>,
+    /// The topic of an MQTT sink; `twinmesh/{site}/{twin}/{type}` by default.
+    #[schema(nullable = false)]
+    topic: Option<String>,
+    /// PEM certificates to trust in place of the system's: those of a CA, or the receiver's own.
+    #[schema(nullable = false)]
+    ca: Option<String>,
+    /// The PEM certificate that the sink shows to its receiver, followed by its chain.
+    #[schema(nullable = false)]
+    client_certificate: Option<String>,
+    /// The PEM key of `clientCertificate`. Never returned. If omitted, a sink with the same URL keeps its key.
+    #[schema(nullable = false, max_length = 8192)]
+    client_key: Option<String>,
+}
+
+/// A site's edit policy: what may be edited on its boxes, even offline. Omitted members stay as they are.
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct EditPolicyInput {
+    /// JSON pointers to the desired properties that the store may edit, such as `/price`; none in a new site.
+    #[schema(nullable = false, max_items = 16)]
+    editable: Option<Vec<String>>,
+    /// JSON pointers to the desired properties that guard a person's edit: it is overruled if one has changed meanwhile. `/sku` in a new site.
+    #[schema(nullable = false, max_items = 16)]
+    guards: Option<Vec<String>>,
+    /// How long a box accepts handhelds' tokens while offline, from an hour to 7 days; `P7D` in a new site.
+    #[schema(nullable = false, max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    offline_for: Option<String>,
+}
+
+/// A reminder. It needs `in`, `every` or both.
+#[derive(ToSchema)]
+struct ReminderInput {
+    /// The delay until the reminder first fires; defaults to the `every` interval.
+    #[schema(
+        nullable = false,
+        example = "PT15M",
+        max_length = 32,
+        pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$"
+    )]
+    r#in: Option<String>,
+    /// The repeat interval, at least 10 seconds.
+    #[schema(
+        nullable = false,
+        example = "PT6H",
+        max_length = 32,
+        pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$"
+    )]
+    every: Option<String>,
+    /// Any JSON of up to 512 bytes.
+    payload: Option<serde_json::Value>,
+}
+
+/// Runs code for each twin that it selects. A new behaviour needs `code` or `module`; an existing one keeps its code without them.
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct BehaviourInput {
+    /// Selects the twins by their id, site and tags; all by default.
+    #[schema(nullable = false)]
+    r#where: Option<String>,
+    /// The triggers of the code: any of `reported`, `desired`, `tags`, `event`, `reminder` and `message`; by default `reported`,
+    /// `message` and `reminder`.
+    #[schema(nullable = false)]
+    on: Option<Vec<String>>,
+    /// The other sites whose messages are accepted, or `["*"]` for all; none by default.
+    #[schema(nullable = false)]
+    from_sites: Option<Vec<String>>,
+    /// `cluster`, the default, or `store`: on the box that serves the twin, for the causes `reported` (the default) and `event`.
+    #[schema(nullable = false)]
+    run: Option<String>,
+    /// The code's file name, shown in error messages.
+    #[schema(nullable = false)]
+    script: Option<String>,
+    /// JavaScript that defines the function `turn`.
+    #[schema(nullable = false)]
+    code: Option<String>,
+    /// A WebAssembly module, in base64.
+    #[schema(nullable = false)]
+    module: Option<String>,
+}
+
+/// A test run: `code` or `module`, and at most one cause (trigger), which is an empty report by default.
+#[derive(ToSchema)]
+struct BehaviourTestInput {
+    /// The code's file name, shown in error messages.
+    #[schema(nullable = false)]
+    script: Option<String>,
+    /// JavaScript that defines the function `turn`.
+    #[schema(nullable = false)]
+    code: Option<String>,
+    /// A WebAssembly module, in base64.
+    #[schema(nullable = false)]
+    module: Option<String>,
+    /// The behaviour's state before the run; by default the state stored in the twin.
+    state: Option<serde_json::Value>,
+    /// A merge patch of `reported`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    reported: Option<()>,
+    /// A merge patch of `desired`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    desired: Option<()>,
+    /// A merge patch of `tags`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    tags: Option<()>,
+    /// An event, with `name` and `payload`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    event: Option<()>,
+    /// A reminder, with `name` and `payload`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    reminder: Option<()>,
+    /// A message, with `name`, `payload` and `from`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    message: Option<()>,
+}
+
+/// A message to a twin's behaviour.
+#[derive(ToSchema)]
+struct MessageInput {
+    /// Any JSON of up to 16 KiB.
+    payload: Option<serde_json::Value>,
+}
+
+/// Adds the request bodies, and expands the paths that are described as templates.
+pub(crate) struct AddAutomationPaths;
+
+impl Modify for AddAutomationPaths {
+    fn modify(&self, openapi: &mut OpenApi) {
+        let inputs = [
+            (RuleInput::name(), RuleInput::schema()),
+            (EditPolicyInput::name(), EditPolicyInput::schema()),
+            (FilterInput::name(), FilterInput::schema()),
+            (SeriesInput::name(), SeriesInput::schema()),
+            (SinkInput::name(), SinkInput::schema()),
+            (ReminderInput::name(), ReminderInput::schema()),
+            (BehaviourInput::name(), BehaviourInput::schema()),
+            (BehaviourTestInput::name(), BehaviourTestInput::schema()),
+            (MessageInput::name(), MessageInput::schema()),
+        ];
+        let schemas = &mut openapi.components.get_or_insert_default().schemas;
+        schemas.extend(inputs.map(|(name, schema)| (name.into_owned(), schema)));
+
+        let kinds = [
+            ("rule", "rules"),
+            ("filter", "filters"),
+            ("series", "series"),
+            ("sink", "sinks"),
+            ("behaviour", "behaviours"),
+        ];
+        let kinds = kinds.map(|(one, many)| [("kind", one), ("kinds", many)]);
+        expand(openapi, "/api/v1/{kinds}", &kinds);
+        expand(openapi, "/api/v1/{kinds}/{name}", &kinds);
+        let actions =
+            ["twin", "site"].map(|owner| ["acknowledge", "clear"].map(|action| [("owner", owner), ("action", action)]));
+        expand(openapi, "/api/v1/{owner}s/{id}/alarms/{name}/{action}", actions.as_flattened());
+
+        let named =
+            openapi.paths.paths.iter_mut().filter(|(path, _)| path.contains("{name}") && !path.contains("/alarms/"));
+        for operation in named.flat_map(|(_, item)| operations(item)) {
+            if operation.tags.iter().flatten().any(|tag| tag == "automation") {
+                let name = text_parameter(
+                    "name",
+                    ParameterIn::Path,
+                    "The name of the definition, reminder or message",
+                    (1, 64, r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$"),
+                );
+                operation.parameters.get_or_insert_default().push(RefOr::T(name));
+            }
+        }
+    }
+}
+
+/// Replaces a path by one copy for each variant. `{word}` stands for a variant's value, and `{Word}` for the same capitalised.
+fn expand(openapi: &mut OpenApi, path: &str, variants: &[[(&str, &str); 2]]) {
+    let Some(template) = openapi.paths.paths.remove(path) else { return };
+    let capitalised = |word: &str| word[..1].to_uppercase() + &word[1..];
+    for variant in variants {
+        let fill = |text: &str| {
+            variant.iter().fold(text.to_owned(), |text, (word, value)| {
+                text.replace(&format!("{{{word}}}"), value)
+                    .replace(&format!("{{{}}}", capitalised(word)), &capitalised(value))
+            })
+        };
+        let filled = serde_json::to_string(&template).and_then(|text| serde_json::from_str::<PathItem>(&fill(&text)));
+        openapi.paths.paths.extend(filled.map(|item| (fill(path), item)));
+    }
+}

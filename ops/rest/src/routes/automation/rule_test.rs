@@ -1,0 +1,68 @@
+//! `/api/v1/rules/{name}/test`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_core::ids::DefinitionName;
+use utoipa::ToSchema;
+
+use super::definitions::read_definition;
+use crate::RestState;
+use crate::request::document::json;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::definition_name;
+
+/// The result of a rule's dry run.
+#[derive(Serialize, ToSchema)]
+#[schema(as = RuleTest)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RuleTestBody<'a> {
+    /// Number of twins that `where` selects.
+    matches: u64,
+    /// Selected twins for which the condition holds now, ignoring `for`.
+    holds_now: u64,
+    /// Selected twins for which the condition is unknown, because a value is missing or has a different type.
+    unknown: u64,
+    /// Up to ten twins for which the condition holds.
+    examples: &'a [String],
+    /// Other rules that write one of the same properties of one of the same twins.
+    conflicts: Vec<&'a str>,
+    /// Up to ten properties that a store rule writes and that a site of its twins may not edit, such as `/fan in store-17`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    not_editable: Vec<&'a str>,
+    /// Up to ten twins for which a store rule would not run, because their gateway is not `twin-agent`, or they have none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    without_agent: Vec<&'a str>,
+    /// Likely mistakes in the conditions, such as versions that are compared as text.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<&'a str>,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/rules/{name}/test", tag = "automation", operation_id = "testRule",
+    summary = "Shows what a rule would do now, without storing it",
+    request_body(content = ref("#/components/schemas/RuleInput"), content_type = "application/json"),
+    responses((status = 200, description = "The counts", body = RuleTestBody<'_>)),
+)]
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let (name, rule) = (definition_name(&request)?, read_definition(&request, payload).await?);
+    let preview = rest.cluster.automation().of_all_sites()?.preview_rule(&name, rule).await?;
+    let body = RuleTestBody {
+        matches: preview.matches,
+        holds_now: preview.holds_now,
+        unknown: preview.unknown,
+        examples: &preview.examples,
+        conflicts: preview.conflicts.iter().map(DefinitionName::as_str).collect(),
+        not_editable: preview.not_editable.iter().map(String::as_str).collect(),
+        without_agent: preview.without_agent.iter().map(String::as_str).collect(),
+        warnings: preview.warnings.iter().map(String::as_str).collect(),
+    };
+    json(StatusCode::OK, &body)
+}

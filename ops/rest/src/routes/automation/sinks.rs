@@ -1,0 +1,92 @@
+//! Routes that only sinks have: test, resume, and the list of allowed hosts.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_automation::DefinitionKind;
+use twin_core::ids::DefinitionName;
+use utoipa::ToSchema;
+
+use super::definitions::not_found;
+use crate::RestState;
+use crate::request::body::bodiless;
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::definition_name;
+
+/// The outcome of sending a test message.
+#[derive(Serialize, ToSchema)]
+#[schema(as = SinkTest)]
+pub(crate) struct SinkTestBody {
+    /// Whether the receiver accepted the test message.
+    delivered: bool,
+    /// The receiver's HTTP status; null without a response, and for MQTT.
+    status: Option<u16>,
+    /// Why the test message was not delivered.
+    error: Option<String>,
+}
+
+/// A node's `--sink-hosts`.
+#[derive(Serialize, ToSchema)]
+#[schema(as = SinkHosts)]
+pub(crate) struct SinkHostsBody {
+    /// The allowed hosts, each as `HOST` or `HOST:PORT`, sorted.
+    hosts: Vec<String>,
+}
+
+async fn sink_of_action(request: &HttpRequest, payload: Payload) -> Result<DefinitionName, HttpProblem> {
+    QueryParameters::read(request, &[])?;
+    keyless(request, "testing or resuming a sink")?;
+    bodiless(payload, "testing or resuming a sink").await?;
+    definition_name(request)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/sinks/{name}/test", tag = "automation", operation_id = "testSink", summary = "Sends a test message to a sink, such as a webhook",
+    description = "The active node immediately sends one item of type `test`, bypassing the queue, even if the sink is paused. If the receiver accepts it, failed deliveries are retried at once.",
+    responses((status = 200, description = "Whether the test message was delivered", body = SinkTestBody), (status = 404, description = "Sink not found")),
+)]
+pub(crate) async fn test(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let name = sink_of_action(&request, payload).await?;
+    let outcome = rest.cluster.automation().of_all_sites()?.test_sink(&name).await?;
+    let body = match outcome.ok_or_else(|| not_found(DefinitionKind::Sink, &name))? {
+        Ok(status) => SinkTestBody { delivered: true, status, error: None },
+        Err(error) => SinkTestBody { delivered: false, status: error.status(), error: Some(error.to_string()) },
+    };
+    json(StatusCode::OK, &body)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/sinks/{name}/resume", tag = "automation", operation_id = "resumeSink", summary = "Resumes delivery to a paused sink, such as a webhook",
+    description = "Failed deliveries are retried at once.",
+    responses((status = 204, description = "The sink is resumed, or was not paused"), (status = 404, description = "Sink not found")),
+)]
+pub(crate) async fn resume(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let name = sink_of_action(&request, payload).await?;
+    let exists = rest.cluster.automation().of_all_sites()?.resume_sink(&name).await?;
+    if exists { Ok(HttpResponse::NoContent().finish()) } else { Err(not_found(DefinitionKind::Sink, &name)) }
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/sink-hosts", tag = "automation", operation_id = "getSinkHosts",
+    summary = "Lists the hosts that sinks on this node may connect to",
+    responses((status = 200, description = "The allowed hosts", body = SinkHostsBody)),
+)]
+pub(crate) async fn hosts(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let mut hosts: Vec<String> =
+        rest.cluster.automation().settings()?.sink_hosts.iter().map(ToString::to_string).collect();
+    hosts.sort_unstable();
+    json(StatusCode::OK, &SinkHostsBody { hosts })
+}

@@ -1,0 +1,307 @@
+//! `POST /api/v1/imports`: making or replacing many twins, from the lines of an export.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
+use twin_cluster::CellHandle;
+use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
+use twin_core::history::Author;
+use twin_core::ids::{GatewayName, SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::value::{Members, Value};
+use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
+use utoipa::ToSchema;
+
+use super::item::{bad, key_of, of_twin, parse};
+use super::job::{BadItem, BatchItemRemarks, BatchOperation, ParsedItem};
+use super::open::open;
+use super::result::ChangedVersions;
+use super::take_over::CredentialImportAudit;
+use super::update::BatchResult;
+use crate::RestState;
+use crate::limits::IMPORT_LINE_BYTES_MAX;
+use crate::openapi::section_schema::SectionInput;
+use crate::request::body::without_reserved;
+use crate::request::idempotency::once;
+use crate::request::problem::HttpProblem;
+use crate::request::segments::parse_site;
+use crate::routes::twins::documents::at_site;
+use crate::routes::twins::history::author;
+use crate::routes::twins::twin_formats::{IdentityMembers, NormalizedTwin, in_our_form};
+use crate::routing::authentication::DeviceAuthentication;
+
+/// A line of an import: the target state of one twin. Other fields that an export contains are accepted and ignored.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct ImportItem {
+    /// The twin's id.
+    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
+    id: String,
+    /// The twin's site, which must exist; if absent, the site is unchanged, or `default` for a new twin.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
+    site: Option<String>,
+    /// Replaces the twin's tags; `{}` clears them. If absent or null, the tags are unchanged.
+    #[schema(value_type = Option<SectionInput>)]
+    tags: (),
+    /// Replaces the desired properties; `{}` clears them. If absent or null, they are unchanged.
+    #[schema(value_type = Option<SectionInput>)]
+    desired: (),
+    /// Ignored: only devices write reported properties.
+    #[schema(value_type = Option<serde_json::Value>)]
+    reported: (),
+    /// Ignored.
+    version: Option<u64>,
+    /// Ignored.
+    etag: Option<String>,
+    /// Ignored: a history contains only changes made in this cluster.
+    #[schema(value_type = Option<serde_json::Value>)]
+    history: (),
+    /// Works like the `Idempotency-Key` header of a PUT: a retried item takes effect only once. Deleting a twin deletes its keys, so an
+    /// item that is retried after a DELETE recreates the twin.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[!#-\[\]-~]+$")]
+    idempotency_key: Option<String>,
+}
+
+const MEMBERS: [&str; 9] =
+    ["id", "site", "tags", "desired", "reported", "version", "etag", "history", "idempotencyKey"];
+
+#[utoipa::path(
+    post, path = "/api/v1/imports", tag = "bulk", operation_id = "import",
+    summary = "Creates or replaces any number of twins from an export, streaming one result per line",
+    description = "The request body is NDJSON: an unmodified export, or lines that you generate. Each line creates its twin, or replaces \
+                   `tags` and `desired` of the existing twin. A section that the line omits is unchanged. `reported` is never imported, \
+                   since only devices write it. A line from an Azure IoT Hub bulk export also carries the device's keys or thumbprints \
+                   and whether it is disabled: if the token has scope `operate`, these are imported, and the device can authenticate \
+                   with its existing credentials. A certificate already registered in this cluster is kept. The results list members \
+                   that were not imported (`ignored`) and devices that cannot authenticate (`lockedOut`). The response is NDJSON with \
+                   exactly one result per item, in request order, streamed while the request is still being read; an export's end marker \
+                   is not an item. After a broken connection, resend from the first item without a result: reimporting an item changes \
+                   nothing, not even a version. (A concurrent write to the same twin may be overwritten again, unless the item has an \
+                   `idempotencyKey`.) Sites are not created: an item whose site does not exist is refused. Read the response while \
+                   sending: if results are not read, the node stops accepting items, and closes the connection after 30 s. Up to 4,096 \
+                   items totalling 2 MiB can be sent before reading any result. A JSON array is refused with a single result \
+                   (`not-ndjson`), and none of its items is applied.",
+    request_body(content = ImportItem, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 512 KiB each"),
+    responses((status = 200, description = "NDJSON: one result per line; status 201 means that the twin was created", body = BatchResult<'_>, content_type = "application/x-ndjson")),
+)]
+pub(crate) async fn import(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let counts = rest.metrics.batches.imports.clone();
+    let admin = request.extensions().get::<AuthenticatedAdmin>().cloned();
+    let admin = admin.filter(|admin| admin.scope >= TokenScope::Operate);
+    let take_over = admin.map(|admin| CredentialImportAudit::new(&request, &admin, rest.audit.clone()));
+    let author = author(&request, &rest);
+    let import = BatchImport { cluster: rest.cluster.cell()?.clone(), author, take_over, served: BTreeSet::new() };
+    open(&request, payload, &rest, import, counts)
+}
+
+struct BatchImport {
+    cluster: CellHandle,
+    author: Arc<Author>,
+    /// `None`: the caller may not say what lets devices in.
+    take_over: Option<CredentialImportAudit>,
+    /// Sites whose devices the node serves.
+    served: BTreeSet<SiteId>,
+}
+
+impl BatchOperation for BatchImport {
+    type Outcome = ChangedVersions;
+
+    const LINE_BYTES_MAX: usize = IMPORT_LINE_BYTES_MAX;
+    const OUTCOME_BYTES_MAX: usize = 0;
+
+    fn read(&self, line: &[u8]) -> Result<Option<ParsedItem>, BadItem> {
+        let item = read(line, |twin, identity| self.credentials(twin, identity))?;
+        Ok(item.map(|item| item.by(&self.author)))
+    }
+
+    /// Makes the node the gateway of a site's devices, where one of them is to sign in.
+    async fn prepare(&mut self, item: &ParsedItem) -> Result<(), Refusal> {
+        let Some(take_over) = self.take_over.as_mut().filter(|_| item.command.registers()) else { return Ok(()) };
+        take_over.begin().await?;
+        let site = match item.command.names_site() {
+            Some(site) => site.clone(),
+            None => self.cluster.mqtt_devices().site_of_device(&item.twin)?.unwrap_or_else(SiteId::default_site),
+        };
+        if !self.served.contains(&site) {
+            let name =
+                GatewayName::new(GATEWAY_NAME).map_err(|error| Refusal::Invalid { message: error.to_string() })?;
+            self.cluster.mqtt_devices().serve_mqtt_devices(&site, &name, PRODUCT_KEY).await?;
+            self.served.insert(site);
+        }
+        Ok(())
+    }
+
+    async fn end(self, registered: u64, are_all: bool) {
+        if let Some(take_over) = self.take_over {
+            take_over.end(registered, are_all).await;
+        }
+    }
+
+    fn settle(&self, answer: CommandAnswer) -> Result<ChangedVersions, HttpProblem> {
+        ChangedVersions::of(answer)
+    }
+
+    fn refused(&self, refusal: Refusal) -> HttpProblem {
+        at_site(refusal.into())
+    }
+
+    fn write(
+        &self,
+        twin: &TwinId,
+        outcome: &ChangedVersions,
+        remarks: &BatchItemRemarks,
+        out: &mut Vec<u8>,
+    ) -> Result<(), HttpProblem> {
+        outcome.write(twin, remarks, out)
+    }
+}
+
+impl BatchImport {
+    /// The device's new credentials, and the reason if it is locked out.
+    fn credentials(&self, twin: &TwinId, identity: &IdentityMembers) -> Result<ImportedCredentials, HttpProblem> {
+        let present = self.cluster.mqtt_devices().device_credentials(twin)?;
+        let proof = |given: Option<DeviceAuthentication>| {
+            given.filter(|given| !given.is_placeholder()).and_then(DeviceAuthentication::proof)
+        };
+        let (proof, why) = match identity.authentication().map(proof) {
+            Ok(None) => (None, or_new_key("the document does not contain the device's credentials")),
+            Ok(proof) if self.take_over.is_some() => (proof, String::new()),
+            Ok(_) => (None, "importing device credentials requires a token with scope `operate`".to_owned()),
+            Err(problem) => (None, or_new_key(problem.detail())),
+        };
+        // That was registered here, in place of keys.
+        let proof = proof.filter(|_| !matches!(present.proof, AuthenticationMethod::Certificate(_)));
+        // One that was locked out here is let in here alone: it may have been stolen since the export.
+        let is_disabled = identity.is_disabled() || present.is_disabled;
+        let has_any = proof.is_some() || present.proof != AuthenticationMethod::DerivedKey;
+        let locked_out =
+            if is_disabled { Some("the device is disabled".to_owned()) } else { (!has_any).then_some(why) };
+        let credentials = match proof {
+            Some(proof) => Some(DeviceCredentials { proof, is_disabled }),
+            // A document without keys enables nobody.
+            None => (is_disabled && self.take_over.is_some()).then_some(DeviceCredentials { is_disabled, ..present }),
+        };
+        Ok((credentials, locked_out))
+    }
+}
+
+type ImportedCredentials = (Option<DeviceCredentials>, Option<String>);
+
+/// Why a device cannot sign in with what it had, and how it gets something else.
+fn or_new_key(why: &str) -> String {
+    format!("{why}; run `twinctl azure device ID` to give the device a key")
+}
+
+/// Reads a line. How its device signs in is looked at where the line has it.
+fn read(
+    line: &[u8],
+    credentials: impl FnOnce(&TwinId, &IdentityMembers) -> Result<ImportedCredentials, HttpProblem>,
+) -> Result<Option<ParsedItem>, BadItem> {
+    let value = parse(line)?;
+    if let Some(end) = value.as_object().and_then(|members| members.get("end")) {
+        return end_mark(end);
+    }
+    let NormalizedTwin { value, identity, mut ignored, .. } = in_our_form(value);
+    let (twin, mut given) = of_twin(value, &MEMBERS, "an item")?;
+    ignored.extend(given.remove("history").map(|_| "history"));
+    let key = key_of(&twin, &mut given)?;
+    let (credentials, locked_out) = match &identity {
+        Some(identity) => credentials(&twin, identity).map_err(|problem| bad(&twin, problem))?,
+        None => (None, None),
+    };
+    let registers = credentials.is_some();
+    let command = put(given, credentials.map(Box::new)).map_err(|problem| bad(&twin, problem))?;
+    let remarks = BatchItemRemarks { ignored, locked_out: locked_out.map(Into::into), registers };
+    Ok(Some(ParsedItem { twin, command: once(command, key), remarks }))
+}
+
+fn put(mut given: Members, credentials: Option<Box<DeviceCredentials>>) -> Result<TwinCommand, HttpProblem> {
+    let site = match given.remove("site") {
+        None | Some(Value::Null) => None,
+        Some(Value::String(text)) => Some(parse_site(&text).map_err(|problem| problem.at("/site"))?),
+        Some(_) => return Err(HttpProblem::rule("not-a-string", "/site", "site must be a string (a site id)")),
+    };
+    let mut section = |name: &str| match given.remove(name) {
+        None | Some(Value::Null) => None,
+        Some(value) => Some(without_reserved(value)),
+    };
+    let (tags, desired) = (section("tags"), section("desired"));
+    Ok(TwinCommand::PutBriefly { site, tags, desired, precondition: Precondition::None, credentials })
+}
+
+/// The last line of an export.
+fn end_mark(end: &Value) -> Result<Option<ParsedItem>, BadItem> {
+    if *end == Value::from(true) {
+        return Ok(None);
+    }
+    let detail =
+        "the export is incomplete: it was interrupted at this line; export again, starting after its last twin";
+    Err(BadItem { id: None, problem: HttpProblem::rule("incomplete-export", "/end", detail) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use twin_core::ids::SiteId;
+    use twin_core::json;
+
+    /// Id, code and pointer.
+    type Bad = (Option<String>, &'static str, Option<String>);
+
+    fn read(line: &str) -> Result<Option<TwinCommand>, Bad> {
+        let read = super::read(line.as_bytes(), |_, _| Ok((None, None)));
+        read.map(|item| item.map(|item| item.command)).map_err(|BadItem { id, problem }| {
+            let told = serde_json::to_value(problem.of_item()).unwrap();
+            (id.map(String::from), problem.code(), told["pointer"].as_str().map(str::to_owned))
+        })
+    }
+
+    #[test]
+    fn a_line_is_a_twin_as_it_shall_be() {
+        let json = |text: &str| json::parse(text.as_bytes(), "x").unwrap();
+        let put = |site: Option<&str>, tags: Option<&str>, desired: Option<&str>| TwinCommand::PutBriefly {
+            site: site.map(|site| SiteId::new(site).unwrap()),
+            tags: tags.map(json),
+            desired: desired.map(json),
+            precondition: Precondition::None,
+            credentials: None,
+        };
+        let exported =
+            r#"{"id":"t","site":"s","version":3,"etag":"1-1-1","tags":{"a":1},"desired":{"p":2},"reported":{"p":1}}"#;
+        assert_eq!(read(exported), Ok(Some(put(Some("s"), Some(r#"{"a":1}"#), Some(r#"{"p":2}"#)))));
+        assert_eq!(read(r#"{"id":"t"}"#), Ok(Some(put(None, None, None))));
+        assert_eq!(read(r#"{"id":"t","tags":null,"desired":{"$version":3}}"#), Ok(Some(put(None, None, Some("{}")))));
+        // A hub's bulk export has no `properties` where a twin is empty.
+        let exported =
+            r#"{"id":"t","eTag":"MQ==","status":"enabled","authentication":{"type":"sas"},"twinETag":"AAAAAAAAAAE="}"#;
+        assert_eq!(read(exported), Ok(Some(put(None, None, None))));
+    }
+
+    #[test]
+    fn the_end_mark_is_no_item_and_an_incomplete_export_is_told() {
+        assert_eq!(read(r#"{"end":true,"twins":7}"#), Ok(None));
+        assert_eq!(
+            read(r#"{"end":false,"status":503,"code":"unavailable"}"#),
+            Err((None, "document-rule", Some("/end".into())))
+        );
+    }
+
+    #[test]
+    fn what_is_wrong_with_a_line_is_named() {
+        let of_t = |code, pointer: &str| Err((Some("t".to_owned()), code, Some(pointer.to_owned())));
+        assert_eq!(read(r#"{"id":"t","site":"a/b"}"#), of_t("bad-id", "/site"));
+        assert_eq!(read(r#"{"id":"t","site":3}"#), of_t("document-rule", "/site"));
+        assert_eq!(read(r#"{"id":"t","ifMatch":"x"}"#), of_t("document-rule", "/ifMatch"));
+        assert_eq!(read(r#"{"id":"t","idempotencyKey":""}"#), of_t("bad-idempotency-key", "/idempotencyKey"));
+        assert_eq!(read(r#"{"tags":{}}"#), Err((None, "document-rule", Some("/id".into()))));
+    }
+}

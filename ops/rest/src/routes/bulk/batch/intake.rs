@@ -1,0 +1,125 @@
+//! Reads the items of a batch that is for several cells, as far ahead as its window allows.
+
+use std::sync::Arc;
+
+use actix_web::http::StatusCode;
+use tokio::sync::mpsc::{Receiver, Sender};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+
+use super::feed::BodyFeedEvent;
+use super::item;
+use super::job::{BadItem, BatchOperation};
+use super::lines::{BodyLine, LineSplitter};
+use super::run::BatchFraming;
+use super::window::ResultSubject;
+use crate::limits::{BATCH_IDLE_TIMEOUT, BATCH_ITEM_BYTES, BATCH_PATIENCE, BATCH_WINDOW_BYTES_MAX};
+use crate::request::problem::HttpProblem;
+
+/// A line that is owed a result.
+pub(super) struct QueuedLine {
+    /// Number of the line in the client's body, from 1.
+    pub(super) line: u64,
+    pub(super) item: Result<CellItem, (ResultSubject, HttpProblem)>,
+    /// The line's bytes in the window.
+    _room: OwnedSemaphorePermit,
+}
+
+/// An item that a cell has to carry out.
+pub(super) struct CellItem {
+    pub(super) twin: TwinId,
+    /// The site into which the item puts its twin, if it names one.
+    pub(super) site: Option<SiteId>,
+    /// The line as the client sent it.
+    pub(super) text: Box<[u8]>,
+}
+
+/// Cuts a body into items, and refuses bad lines as a cell would.
+pub(super) struct BatchIntake<J> {
+    job: J,
+    lines: LineSplitter,
+    form: BatchFraming,
+    room: Arc<Semaphore>,
+    queue: Sender<QueuedLine>,
+}
+
+impl<J: BatchOperation> BatchIntake<J> {
+    pub(super) fn new(job: J, queue: Sender<QueuedLine>) -> Self {
+        let room = Arc::new(Semaphore::new(BATCH_WINDOW_BYTES_MAX));
+        Self { job, lines: LineSplitter::new(J::LINE_BYTES_MAX), form: BatchFraming::Unknown, room, queue }
+    }
+
+    /// Reads until the body ends, the node stops, or nobody takes items any more.
+    pub(super) async fn run(mut self, mut chunks: Receiver<BodyFeedEvent>, closing: CancellationToken) {
+        let broken = loop {
+            let fed = tokio::select! {
+                () = self.queue.closed() => return,
+                () = closing.cancelled() => break Some(stopping()),
+                fed = timeout(BATCH_IDLE_TIMEOUT, chunks.recv()) => fed,
+            };
+            match fed {
+                Ok(Some(BodyFeedEvent::Chunk(chunk))) => self.lines.push(chunk),
+                Ok(Some(BodyFeedEvent::End)) => break None,
+                Ok(Some(BodyFeedEvent::Broken(why))) => break Some(broken_body(&why)),
+                Ok(None) => break Some(broken_body("the connection was closed")),
+                Err(_) => break Some(late_line()),
+            }
+            while let Some((number, line)) = self.lines.next() {
+                self.take_line(number, line).await;
+            }
+        };
+        match (self.lines.last(), broken) {
+            (None, _) => {}
+            (Some((number, line)), None) => self.take_line(number, line).await,
+            (Some((_, BodyLine::Whole(text))), Some(_)) if item::is_blank(&text) => {}
+            (Some((number, _)), Some(problem)) => self.enqueue(number, Err((ResultSubject::Nobody, problem))).await,
+        }
+    }
+
+    async fn take_line(&mut self, number: u64, line: BodyLine) {
+        let read = match self.form.item_of(line, J::LINE_BYTES_MAX) {
+            None => return,
+            Some(Err(problem)) => Err((ResultSubject::Nobody, problem)),
+            Some(Ok(text)) => match self.job.read(&text) {
+                Ok(None) => return,
+                // A copy, as a slice would keep its whole chunk in memory.
+                Ok(Some(read)) => {
+                    Ok(CellItem { site: read.command.names_site().cloned(), twin: read.twin, text: text[..].into() })
+                }
+                Err(BadItem { id, problem }) => {
+                    Err((id.map_or(ResultSubject::Nobody, ResultSubject::Text), problem.shortened()))
+                }
+            },
+        };
+        self.enqueue(number, read).await;
+    }
+
+    /// Waits for room in the window, which is what holds the client back.
+    async fn enqueue(&mut self, line: u64, item: Result<CellItem, (ResultSubject, HttpProblem)>) {
+        let bytes = BATCH_ITEM_BYTES + item.as_ref().map_or(0, |item| item.text.len());
+        if let Ok(room) = Arc::clone(&self.room).acquire_many_owned(bytes as u32).await {
+            // Where nobody takes items any more, the next look at the queue ends the reading.
+            let _ = self.queue.send(QueuedLine { line, item, _room: room }).await;
+        }
+    }
+}
+
+/// Refusal of the line in which the body broke off.
+pub(super) fn broken_body(why: &str) -> HttpProblem {
+    HttpProblem::bad_request("broken-body", format!("the request body was interrupted in this line: {why}"))
+}
+
+/// Refusal of a line whose end did not come in time.
+pub(super) fn late_line() -> HttpProblem {
+    let detail = format!("timed out after {} s waiting for the rest of this batch line", BATCH_IDLE_TIMEOUT.as_secs());
+    HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
+}
+
+/// Refusal of the line that was arriving when the node began to stop.
+pub(super) fn stopping() -> HttpProblem {
+    let (message, retry_after_ms) = ("the node is stopping".to_owned(), BATCH_PATIENCE.as_millis() as u64);
+    Refusal::Unavailable { message, retry_after_ms }.into()
+}

@@ -1,0 +1,138 @@
+//! The form that the lines of all batches share: an object that names its twin.
+
+use twin_core::ids::{IdempotencyKey, TwinId};
+use twin_core::json::{self, JsonError};
+use twin_core::limits::TWIN_ID_BYTES_MAX;
+use twin_core::value::{Members, Value};
+
+use super::job::BadItem;
+use crate::request::body::{malformed, members};
+use crate::request::idempotency::key_of_text;
+use crate::request::problem::HttpProblem;
+
+/// Does the line have nothing to say?
+pub(crate) fn is_blank(line: &[u8]) -> bool {
+    line.trim_ascii().is_empty()
+}
+
+/// Is this first line an array, or the beginning of one JSON text over many lines? Of such a text the last item alone would be a line by itself.
+pub(crate) fn begins_a_text(line: &[u8]) -> bool {
+    let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii();
+    let goes_on = matches!(line.last(), Some(b'[' | b'{' | b',' | b':'));
+    line.starts_with(b"[") || goes_on && json::parse(line, "the line").is_err()
+}
+
+/// The problem for a body that is a JSON array or multi-line JSON instead of one object per line.
+pub(crate) fn not_ndjson() -> HttpProblem {
+    let detail = "the body is a JSON array or multi-line JSON, so nothing was applied: send one object per line, without enclosing \
+                  brackets or separating commas (jq -c '.[]' converts an array)";
+    HttpProblem::bad_request("not-ndjson", detail)
+}
+
+/// UTF-8's.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// Reads a line as JSON.
+pub(crate) fn parse(line: &[u8]) -> Result<Value, BadItem> {
+    json::parse(line, "the line").map_err(|error| {
+        let problem = match &error {
+            // The result has the line's number.
+            JsonError::Syntax { message, column, .. } => {
+                let detail = format!("the line is not valid JSON: {message} at column {column}");
+                HttpProblem::bad_request("malformed-json", detail)
+            }
+            error => malformed(error),
+        };
+        BadItem { id: None, problem }
+    })
+}
+
+/// The twin that an item names, and the item's other members, of which there may be those `known` (`id` among them) and no others.
+pub(crate) fn of_twin(value: Value, known: &[&str], what: &str) -> Result<(TwinId, Members), BadItem> {
+    let id = value.as_object().and_then(|members| members.get("id")).and_then(Value::as_str);
+    let twin = id.map(TwinId::new);
+    // An id of any length is not repeated.
+    let shown = id.filter(|id| id.len() <= TWIN_ID_BYTES_MAX).map(Box::from);
+    let bad = |problem| BadItem { id: shown, problem };
+    if let Some(name) = module_member(&value) {
+        let detail = "this line describes a device module; only devices are supported, not modules";
+        return Err(bad(HttpProblem::rule("not-served", format!("/{name}"), detail)));
+    }
+    let given = match members(value, known, what) {
+        Ok(given) => given,
+        Err(problem) => return Err(bad(problem)),
+    };
+    match (twin, given.contains_key("id")) {
+        (Some(Ok(twin)), _) => Ok((twin, given)),
+        (Some(Err(error)), _) => Err(bad(HttpProblem::bad_request("bad-id", error.to_string()).at("/id"))),
+        (None, true) => Err(bad(HttpProblem::rule("not-a-string", "/id", "id must be a string (a twin id)"))),
+        (None, false) => Err(bad(HttpProblem::rule(
+            "missing-member",
+            "/id",
+            format!("{what} must have the member id (the twin's id)"),
+        ))),
+    }
+}
+
+/// Returns the member that marks a value as a module of a device, which Azure IoT Hub exports beside the devices.
+fn module_member(value: &Value) -> Option<&'static str> {
+    let members = value.as_object()?;
+    ["moduleId", "managedBy"].into_iter().find(|name| matches!(members.get(*name), Some(Value::String(_))))
+}
+
+/// The key with which the item takes effect once, if it has one.
+pub(super) fn key_of(twin: &TwinId, given: &mut Members) -> Result<Option<IdempotencyKey>, BadItem> {
+    let key = match given.remove("idempotencyKey") {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::String(text)) => key_of_text(&text).map(Some),
+        Some(_) => Err(HttpProblem::rule("not-a-string", "", "idempotencyKey must be a string")),
+    };
+    key.map_err(|problem| bad(twin, problem.at("/idempotencyKey")))
+}
+
+/// A problem of an item whose twin is known.
+pub(super) fn bad(twin: &TwinId, problem: HttpProblem) -> BadItem {
+    BadItem { id: Some(twin.as_str().into()), problem }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_array_and_a_text_over_many_lines_are_known_by_the_first_line() {
+        for first in [
+            "[",
+            " [ ",
+            "[{\"id\":\"a\"},",
+            "[{\"id\":\"a\"}]",
+            "[]",
+            "{\"id\":\"a\"},",
+            "{",
+            "{\"items\": [",
+            "\u{feff}[",
+            "{\"items\":",
+        ] {
+            assert!(begins_a_text(first.as_bytes()), "{first}");
+        }
+        for first in ["{\"id\":\"a\"}", "{\"id\":\"a\",\"des", "nonsense", "\u{feff}{}"] {
+            assert!(!begins_a_text(first.as_bytes()), "{first}");
+        }
+    }
+
+    #[test]
+    fn a_module_of_a_device_is_not_taken_for_the_device() {
+        for member in ["moduleId", "managedBy"] {
+            let module = json::parse(format!(r#"{{"id":"cam-1","{member}":"x"}}"#).as_bytes(), "x").unwrap();
+            let BadItem { id, problem } = of_twin(module, &["id"], "an item").unwrap_err();
+            assert_eq!(id.as_deref(), Some("cam-1"));
+            assert!(problem.detail().contains("only devices are supported"), "{problem}");
+        }
+    }
+
+    #[test]
+    fn white_space_alone_is_blank() {
+        assert!(is_blank(b"") && is_blank(b" \t\r"));
+        assert!(!is_blank(b"\0"));
+    }
+}

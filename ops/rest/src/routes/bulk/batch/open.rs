@@ -1,0 +1,82 @@
+//! The request's head, and what answers it: the same for every kind of batch.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use actix_web::http::{StatusCode, header};
+use actix_web::web::{Bytes, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use tokio::sync::mpsc;
+
+use super::feed::feed;
+use super::intake::BatchIntake;
+use super::job::BatchOperation;
+use super::rounds::MultiCellBatch;
+use super::run::BatchRun;
+use super::tally::BatchTally;
+use crate::RestState;
+use crate::limits::{BATCH_CHUNKS_MAX, BATCH_RETRY_AFTER, BATCH_WINDOW_ITEMS_MAX, BATCHES_MAX};
+use crate::metrics::ItemCounts;
+use crate::request::body::{AcceptedContentType, NDJSON, check_content_type};
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::routing::guard::audit_end;
+
+/// Begins a batch.
+pub(super) fn open(
+    request: &HttpRequest,
+    payload: Payload,
+    rest: &RestState,
+    job: impl BatchOperation,
+    counts: ItemCounts,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(request, &[])?;
+    keyless(request, "a batch (set idempotencyKey on each write item instead)")?;
+    check_content_type(request, AcceptedContentType::Ndjson)?;
+    let places = if rest.is_for_all_cells { &rest.split_batches } else { &rest.batches };
+    let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
+        let detail = format!("the limit of {BATCHES_MAX} concurrent batches is reached; try again later");
+        let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(BATCHES_MAX as u64);
+        return Err(problem.retry_after(BATCH_RETRY_AFTER));
+    };
+    let (to_batch, chunks) = mpsc::channel(BATCH_CHUNKS_MAX);
+    let (to_client, results) = mpsc::channel(BATCH_CHUNKS_MAX);
+    let (tally, ended) = BatchTally::new();
+    audit_end(request, ended);
+    actix_web::rt::spawn(feed(payload, to_batch));
+    if rest.is_for_all_cells {
+        let (to_rounds, queue) = mpsc::channel(BATCH_WINDOW_ITEMS_MAX);
+        rest.runtime.spawn(BatchIntake::new(job, to_rounds).run(chunks, rest.closing.clone()));
+        let registry = rest.cluster.registry()?.clone();
+        let rounds = MultiCellBatch::new(rest, request, (counts, tally), to_client);
+        actix_web::rt::spawn(async move {
+            rounds.run(registry, queue).await;
+            drop(permit);
+        });
+        return Ok(streamed(results));
+    }
+    let batch = BatchRun::new(job, rest.cluster.cell()?.clone(), rest, (counts, tally), chunks, to_client);
+    // Not on this worker, whose other requests would wait for it; only the body cannot leave it.
+    let (pace, cluster) = (Arc::clone(&rest.pace), rest.cluster.cell()?.clone());
+    rest.runtime.spawn(async move {
+        let _open = pace.enter(&cluster);
+        batch.run().await;
+        drop(permit);
+    });
+    Ok(streamed(results))
+}
+
+/// Builds a response that streams lines as they come.
+pub(crate) fn streamed(chunks: mpsc::Receiver<Bytes>) -> HttpResponse {
+    let lines = futures_util::stream::unfold(chunks, async |mut chunks: mpsc::Receiver<Bytes>| {
+        let chunk = chunks.recv().await?;
+        Some((Ok::<_, Infallible>(chunk), chunks))
+    });
+    HttpResponse::Ok()
+        .content_type(NDJSON)
+        .insert_header((header::CACHE_CONTROL, "no-store"))
+        // Proxies of nginx's kind would hold lines back.
+        .insert_header(("X-Accel-Buffering", "no"))
+        .streaming(lines)
+}

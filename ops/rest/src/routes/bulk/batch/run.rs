@@ -1,0 +1,476 @@
+//! The task that works on one batch: the only one that knows its items.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use actix_web::web::Bytes;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::mpsc::{Receiver, Sender};
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_util::sync::{CancellationToken, PollSemaphore};
+use twin_cluster::CellHandle;
+use twin_core::command::CommandAnswer;
+use twin_core::grain::ReplyHandle;
+use twin_core::refusal::Refusal;
+use twin_storage::StorageBudgets;
+use twin_transports::server::SubmittedMessage;
+
+use super::answers::{BatchAnswerQueue, BatchItemAnswer, ItemChunk};
+use super::feed::BodyFeedEvent;
+use super::intake::{broken_body, late_line, stopping};
+use super::job::{BadItem, BatchOperation, ParsedItem};
+use super::lines::{BodyLine, LineSplitter};
+use super::pace::BatchPacer;
+use super::stall::BusyRetry;
+use super::tally::BatchTally;
+use super::window::{BatchWindow, ResultSubject};
+use super::{item, result};
+use crate::RestState;
+use crate::limits::{BATCH_CHUNK_ITEMS_MAX, BATCH_IDLE_TIMEOUT, BATCH_PATIENCE, BATCH_RESULT_BYTES, REQUEST_BYTES};
+use crate::metrics::{BatchMetrics, ItemCounts};
+use crate::request::problem::HttpProblem;
+use crate::routing::forward::{another_leads, until_another_leads};
+
+/// An item that can be given to the core.
+struct ReadyItem {
+    item: u64,
+    read: ParsedItem,
+    line_bytes: usize,
+}
+
+/// The body's format, as its first non-blank line shows it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum BatchFraming {
+    /// No such line has come yet.
+    Unknown,
+    /// An item a line.
+    Lines,
+    /// A single JSON text over many lines, none of which is an item.
+    OneText,
+}
+
+impl BatchFraming {
+    /// Takes the body's next line, and gives its text or why it is refused. `None`: the line gets no result.
+    pub(super) fn item_of(&mut self, line: BodyLine, line_bytes_max: usize) -> Option<Result<Bytes, HttpProblem>> {
+        let (form, text) = match line {
+            _ if *self == Self::OneText => return None,
+            BodyLine::TooLong(bytes) => {
+                let detail = format!("the line has {bytes} bytes, which exceeds the limit of {line_bytes_max}");
+                let problem = HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail);
+                (Self::Lines, Err(problem.with_limit(line_bytes_max as u64)))
+            }
+            BodyLine::Whole(text) if item::is_blank(&text) => return None,
+            BodyLine::Whole(text) if *self == Self::Unknown && item::begins_a_text(&text) => {
+                (Self::OneText, Err(item::not_ndjson()))
+            }
+            BodyLine::Whole(text) => (Self::Lines, Ok(text)),
+        };
+        *self = form;
+        Some(text)
+    }
+}
+
+/// The state of a running batch.
+pub(super) struct BatchRun<J: BatchOperation> {
+    job: J,
+    cluster: CellHandle,
+    budgets: Arc<StorageBudgets>,
+    metrics: BatchMetrics,
+    counts: ItemCounts,
+    tally: BatchTally,
+    closing: CancellationToken,
+    unread_timeout: Duration,
+    chunks: Receiver<BodyFeedEvent>,
+    results: Sender<Bytes>,
+    answers: Arc<BatchAnswerQueue>,
+    /// Empty but for a moment; kept for its memory.
+    taken: Vec<BatchItemAnswer>,
+    lines: LineSplitter,
+    form: BatchFraming,
+    /// Members that were said to be ignored.
+    ignored: BTreeSet<&'static str>,
+    window: BatchWindow<J::Outcome>,
+    /// Items that are read and not given to the core, in their order: a chunk at most, and those that the core was too busy for.
+    ready: VecDeque<ReadyItem>,
+    pace: Arc<BatchPacer>,
+    /// This batch's place among those that wait for room.
+    room: PollSemaphore,
+    /// The number of items for which the batch waits for room.
+    wanted: Option<u32>,
+    /// Room for a chunk.
+    granted: Option<OwnedSemaphorePermit>,
+    stall: BusyRetry,
+    /// No node leads: nothing is given to the core before one does, or the wait is over.
+    hold_until: Option<Instant>,
+    /// The body may have more.
+    is_open: bool,
+    /// Deadline for the next part of the body, while it is waited for.
+    idle_at: Option<Instant>,
+    out: Vec<u8>,
+    /// Deadline by which `out` must be taken, while it is not.
+    unread_at: Option<Instant>,
+    /// The client no longer reads results. The items that it sent are still carried out.
+    is_unread: bool,
+}
+
+impl<J: BatchOperation> BatchRun<J> {
+    pub(super) fn new(
+        job: J,
+        cluster: CellHandle,
+        rest: &RestState,
+        (counts, tally): (ItemCounts, BatchTally),
+        chunks: Receiver<BodyFeedEvent>,
+        results: Sender<Bytes>,
+    ) -> Self {
+        let (metrics, pace) = (rest.metrics.batches.clone(), Arc::clone(&rest.pace));
+        let window = BatchWindow::new(J::OUTCOME_BYTES_MAX, metrics.in_flight.clone());
+        Self {
+            job,
+            cluster,
+            budgets: Arc::clone(&rest.budgets),
+            metrics,
+            counts,
+            tally,
+            closing: rest.closing.clone(),
+            unread_timeout: rest.unread_timeout,
+            chunks,
+            results,
+            answers: Arc::default(),
+            taken: Vec::new(),
+            lines: LineSplitter::new(J::LINE_BYTES_MAX),
+            form: BatchFraming::Unknown,
+            ignored: BTreeSet::new(),
+            window,
+            ready: VecDeque::new(),
+            room: PollSemaphore::new(pace.room()),
+            pace,
+            wanted: None,
+            granted: None,
+            stall: BusyRetry::default(),
+            hold_until: None,
+            is_open: true,
+            idle_at: None,
+            out: Vec::new(),
+            unread_at: None,
+            is_unread: false,
+        }
+    }
+
+    /// Runs the batch until everything is answered, or nobody reads the answer.
+    pub(super) async fn run(mut self) {
+        let are_all_counted = self.answer().await;
+        self.job.end(self.tally.registered, are_all_counted).await;
+    }
+
+    /// `false`: nobody reads the answer, and some items were carried out that are not counted.
+    async fn answer(&mut self) -> bool {
+        loop {
+            self.collect();
+            self.retry();
+            self.read();
+            self.prepare().await;
+            let has_given = self.give();
+            self.write();
+            let has_lines = self.lines.has_more();
+            if !self.is_open && !has_lines && self.window.is_empty() && self.out.is_empty() {
+                return true;
+            }
+            if has_given {
+                // A chunk is some work for this thread, and others wait for it.
+                tokio::task::yield_now().await;
+                continue;
+            }
+            // What was sent made room: nobody else would wake this up for lines that are here already.
+            let has_more_to_do = has_lines && self.takes_items();
+            if !has_more_to_do && !self.wait().await {
+                tracing::warn!(
+                    timeout_s = self.unread_timeout.as_secs(),
+                    "REST batch request aborted: the client is not reading the results"
+                );
+                return false;
+            }
+        }
+    }
+
+    /// Puts what the core answered into the window.
+    fn collect(&mut self) {
+        let mut taken = std::mem::take(&mut self.taken);
+        self.answers.take(&mut taken);
+        for (item, answer) in taken.drain(..) {
+            self.settle(item, answer);
+        }
+        self.taken = taken;
+    }
+
+    fn settle(&mut self, item: u64, answer: Result<CommandAnswer, Refusal>) {
+        let outcome = match answer {
+            Ok(answer) => self.job.settle(answer),
+            Err(refusal) => {
+                let now = Instant::now();
+                let is_pressed = matches!(refusal, Refusal::Busy { .. } | Refusal::Unavailable { .. });
+                // Room on a disk is made by people, so a batch gets the refusal at once, as a single change does.
+                let will_pass = !self.closing.is_cancelled() && !self.budgets.disk_is_full();
+                let waits = is_pressed && will_pass && self.stall.has_patience(now, BATCH_PATIENCE);
+                match (&refusal, refusal.retry_after()) {
+                    // Busy means that nothing was done.
+                    (Refusal::Busy { .. }, Some(after)) if waits && !self.window.is_overtaken(item) => {
+                        self.window.not_taken(item);
+                        if self.stall.add(item, now + after) {
+                            self.metrics.stalls.inc();
+                        }
+                        return;
+                    }
+                    // This one's outcome may be unknown, so it is the client's to try again; but the next ones can wait. Not for a
+                    // node that has given the lead away: sent again they go to the one that has it.
+                    (Refusal::Unavailable { .. }, _) if waits && !another_leads(&self.cluster) => {
+                        self.hold_until = Some(now + BATCH_PATIENCE);
+                    }
+                    _ => {}
+                }
+                if !is_pressed {
+                    self.stall.is_over();
+                }
+                Err(self.job.refused(refusal))
+            }
+        };
+        let mut outcome_bytes = 0;
+        if let Ok(outcome) = &outcome {
+            self.stall.is_over();
+            outcome_bytes = self.job.weigh(outcome);
+        }
+        self.window.finish(item, outcome, outcome_bytes);
+    }
+
+    /// Makes ready what the core was too busy for, before all that came later.
+    fn retry(&mut self) {
+        if !self.stall.is_waiting() {
+            return;
+        }
+        for item in self.stall.take_due(Instant::now()).into_iter().rev() {
+            let Some(text) = self.window.text(item) else { continue };
+            let line_bytes = text.len();
+            match self.job.read(text) {
+                Ok(Some(read)) => self.ready.push_front(ReadyItem { item, read, line_bytes }),
+                // It was read before.
+                Ok(None) => self.window.finish(
+                    item,
+                    Err(HttpProblem::internal("internal error: a batch line parsed differently when it was retried")),
+                    0,
+                ),
+                Err(BadItem { problem, .. }) => self.window.finish(item, Err(problem), 0),
+            }
+        }
+    }
+
+    /// Reads items while there is room for them.
+    fn read(&mut self) {
+        while self.takes_items() && self.lines.has_more() {
+            if let Some((number, line)) = self.lines.next() {
+                self.take_line(number, line);
+            }
+        }
+    }
+
+    /// Prepares the ready items, and refuses those that lack what they need.
+    async fn prepare(&mut self) {
+        let mut at = 0;
+        while let Some(ready) = self.ready.get(at) {
+            match self.job.prepare(&ready.read).await {
+                Ok(()) => at += 1,
+                Err(refusal) => {
+                    let item = ready.item;
+                    self.ready.remove(at);
+                    self.settle(item, Err(refusal));
+                }
+            }
+        }
+    }
+
+    /// May items be given to the core now?
+    fn may_give(&self) -> bool {
+        !self.ready.is_empty() && !self.stall.is_waiting() && self.hold_until.is_none()
+    }
+
+    /// Gives a chunk to the core, if there is one and it is its turn. Whether it did.
+    fn give(&mut self) -> bool {
+        if !self.may_give() {
+            // Others can use it meanwhile.
+            self.granted = None;
+            return false;
+        }
+        let Some(room) = self.granted.take().or_else(|| self.room_now()) else { return false };
+        let items = self.ready.len().min(room.num_permits());
+        let given: Vec<ReadyItem> = self.ready.drain(..items).collect();
+        let turn = self.pace.begin(room);
+        let chunk = ItemChunk::new(given.iter().map(|ready| ready.item).collect(), turn, &self.answers);
+        let submissions = given.into_iter().zip(0..).map(|(ReadyItem { item, read, line_bytes }, index)| {
+            self.window.given(item);
+            let ParsedItem { twin, command, .. } = read;
+            SubmittedMessage {
+                twin,
+                command,
+                bytes: REQUEST_BYTES + line_bytes,
+                reply: ReplyHandle::shared(chunk.clone(), index),
+            }
+        });
+        self.cluster.submit_all(submissions.collect());
+        // Looked at before the next item is given: what is behind a refused one must not overtake it.
+        if self.answers.take_pressure() {
+            self.collect();
+        }
+        true
+    }
+
+    /// Room for the chunk that is ready, if nobody waits for it.
+    fn room_now(&mut self) -> Option<OwnedSemaphorePermit> {
+        if self.wanted.is_some() {
+            return None;
+        }
+        let items = self.ready.len().min(BATCH_CHUNK_ITEMS_MAX) as u32;
+        let room = self.pace.room().try_acquire_many_owned(items).ok();
+        if room.is_none() {
+            self.wanted = Some(items);
+        }
+        room
+    }
+
+    fn takes_items(&self) -> bool {
+        self.window.has_room()
+            && self.ready.len() < BATCH_CHUNK_ITEMS_MAX
+            && !self.stall.is_waiting()
+            && self.hold_until.is_none()
+    }
+
+    fn take_line(&mut self, number: u64, line: BodyLine) {
+        let text = match self.form.item_of(line, J::LINE_BYTES_MAX) {
+            None => return,
+            Some(Err(problem)) => return self.window.push_refused(number, ResultSubject::Nobody, problem),
+            Some(Ok(text)) => text,
+        };
+        match self.job.read(&text) {
+            Ok(None) => {}
+            Ok(Some(mut read)) => {
+                let item = self.window.push(number, read.twin.clone(), &text);
+                self.window.remark(item, std::mem::take(&mut read.remarks));
+                self.ready.push_back(ReadyItem { item, read, line_bytes: text.len() });
+            }
+            Err(BadItem { id, problem }) => {
+                self.window.push_refused(number, id.map_or(ResultSubject::Nobody, ResultSubject::Text), problem);
+            }
+        }
+    }
+
+    /// Sends what is finished, as far as it is taken. The rest stays in the window, which may fill up meanwhile: so a client that
+    /// sends no more than a window holds may send it all before it reads.
+    fn write(&mut self) {
+        loop {
+            while self.out.len() < BATCH_RESULT_BYTES
+                && let Some(mut finished) = self.window.pop()
+            {
+                match &finished.outcome {
+                    Ok(_) => {
+                        finished.remarks.ignored.retain(|name| self.ignored.insert(name));
+                        self.tally.registered += u64::from(finished.remarks.registers);
+                        self.tally.done += 1;
+                        self.counts.count_ok(1);
+                    }
+                    Err(problem) => {
+                        self.tally.refused += 1;
+                        self.counts.count_refused(problem.code());
+                    }
+                }
+                if !self.is_unread {
+                    result::write(&self.job, &finished, &mut self.out);
+                }
+            }
+            if self.out.is_empty() {
+                return;
+            }
+            match self.results.try_reserve() {
+                Ok(place) => {
+                    place.send(std::mem::take(&mut self.out).into());
+                    self.unread_at = None;
+                }
+                Err(TrySendError::Full(())) => {
+                    self.unread_at.get_or_insert_with(|| Instant::now() + self.unread_timeout);
+                    return;
+                }
+                Err(TrySendError::Closed(())) => {
+                    self.is_unread = true;
+                    self.unread_at = None;
+                    self.out.clear();
+                }
+            }
+        }
+    }
+
+    /// Waits until there is something to do. `false`: for too long nobody read.
+    async fn wait(&mut self) -> bool {
+        // Nothing is read that there is no room for: this is what holds a client back.
+        let reads = self.is_open && !self.lines.has_more() && self.takes_items();
+        let now = Instant::now();
+        self.idle_at = reads.then(|| self.idle_at.unwrap_or(now + BATCH_IDLE_TIMEOUT));
+        let (idle_at, retry_at, hold_until) = (self.idle_at, self.stall.retry_at(), self.hold_until);
+        let unread_at = self.unread_at;
+        let wanted = self.wanted.filter(|_| self.granted.is_none());
+        tokio::select! {
+            () = self.answers.some() => {}
+            // Dropped and polled again it keeps its place.
+            room = poll_fn(|context| self.room.poll_acquire_many(context, wanted.unwrap_or(1))), if wanted.is_some() => {
+                self.granted = room;
+                self.wanted = None;
+            }
+            fed = self.chunks.recv(), if reads => self.take(fed),
+            // There is room for results, or nobody to read them: either is found out by trying.
+            () = async { drop(self.results.reserve().await) }, if unread_at.is_some() => {}
+            () = sleep_until(unread_at.unwrap_or(now)), if unread_at.is_some() => return false,
+            () = sleep_until(idle_at.unwrap_or(now)), if idle_at.is_some() => self.close(Some(late_line())),
+            () = sleep_until(retry_at.unwrap_or(now)), if retry_at.is_some() => {}
+            _ = timeout_at(hold_until.unwrap_or(now), lead_settled(&self.cluster)), if hold_until.is_some() => {
+                self.hold_until = None;
+            }
+            () = self.closing.cancelled(), if self.is_open => self.close(Some(stopping())),
+        }
+        true
+    }
+
+    fn take(&mut self, fed: Option<BodyFeedEvent>) {
+        self.idle_at = None;
+        match fed {
+            Some(BodyFeedEvent::Chunk(chunk)) => self.lines.push(chunk),
+            Some(BodyFeedEvent::End) => self.close(None),
+            Some(BodyFeedEvent::Broken(why)) => self.close(Some(broken_body(&why))),
+            None => self
+                .close(Some(HttpProblem::bad_request("broken-body", "the request body was interrupted in this line"))),
+        }
+    }
+
+    /// Stops reading the body. What is not yet a whole line is the last item if the body is complete, and otherwise refused:
+    /// nobody knows what would have stood there.
+    fn close(&mut self, broken: Option<HttpProblem>) {
+        self.is_open = false;
+        self.chunks.close();
+        if self.lines.has_more() {
+            // Whole lines wait, and the node is stopping.
+            return;
+        }
+        match (self.lines.last(), broken) {
+            (None, _) => {}
+            (Some((number, line)), None) => self.take_line(number, line),
+            (Some((_, BodyLine::Whole(text))), Some(_)) if item::is_blank(&text) => {}
+            (Some((number, _)), Some(problem)) => self.window.push_refused(number, ResultSubject::Nobody, problem),
+        }
+    }
+}
+
+/// Resolves once this node takes commands, or another one leads.
+async fn lead_settled(cluster: &CellHandle) {
+    tokio::select! {
+        () = cluster.ready() => {}
+        () = until_another_leads(cluster) => {}
+    }
+}

@@ -1,0 +1,202 @@
+//! `POST /api/v1/twins:batchUpdate`: steering many twins.
+
+use std::sync::Arc;
+
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
+use twin_core::history::Author;
+use twin_core::ids::TwinId;
+use twin_core::path::Path;
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use super::item::{bad, key_of, of_twin, parse};
+use super::job::{BadItem, BatchItemRemarks, BatchOperation, ParsedItem};
+use super::open::open;
+use super::result::{BatchDone, BatchRefused, ChangedVersions};
+use crate::RestState;
+use crate::limits::BATCH_LINE_BYTES_MAX;
+use crate::openapi::section_schema::SectionInput;
+use crate::request::body::without_reserved;
+use crate::request::conditional::precondition_of_text;
+use crate::request::idempotency::once;
+use crate::request::problem::HttpProblem;
+use crate::routes::twins::history::author;
+use crate::routes::twins::twin_formats::{IdentityMembers, NormalizedTwin, as_patch};
+
+/// A line of a batch: an RFC 7396 merge patch of one twin's `tags` and `desired`.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct BatchItem {
+    /// The twin's id.
+    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
+    id: String,
+    /// Merged into desired; null empties it.
+    #[schema(value_type = Option<SectionInput>)]
+    desired: (),
+    /// Merged into tags; null empties them.
+    #[schema(value_type = Option<SectionInput>)]
+    tags: (),
+    /// Works like the `If-Match` header: one or more etags, or `*`.
+    if_match: Option<String>,
+    /// Works like the `Idempotency-Key` header: an item that is retried, in this batch or another, takes effect only once per incarnation
+    /// of the twin.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[!#-\[\]-~]+$")]
+    idempotency_key: Option<String>,
+}
+
+/// A response line: the outcome of an item, or an error.
+#[derive(Serialize, ToSchema)]
+#[allow(dead_code, reason = "documents what the results are")]
+#[serde(untagged)]
+pub(crate) enum BatchResult<'a> {
+    Done(BatchDone<'a>),
+    Refused(BatchRefused<'a>),
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/twins:batchUpdate", tag = "twins", operation_id = "batchUpdateTwins",
+    summary = "Updates any number of twins, streaming one result per line",
+    description = "The request body is NDJSON with one item per line, and any number of lines; blank lines are skipped. The response is \
+                   NDJSON with exactly one result per item, in request order, streamed while the request is still being read. The batch \
+                   is complete when every item has a result. A refused item changes nothing and does not end the stream. Items for the \
+                   same twin are applied in order. Read the response while sending: if results are not read, the node stops accepting \
+                   items, and closes the connection after 30 s. Up to 4,096 items totalling 2 MiB can be sent before reading any result. \
+                   A JSON array is refused with a single result (`not-ndjson`), and none of its items is applied.",
+    request_body(content = BatchItem, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 256 KiB each"),
+    responses((status = 200, description = "NDJSON: one JSON object per line", body = BatchResult<'_>, content_type = "application/x-ndjson")),
+)]
+pub(crate) async fn update(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let counts = rest.metrics.batches.updates.clone();
+    open(&request, payload, &rest, BatchUpdate(author(&request, &rest)), counts)
+}
+
+struct BatchUpdate(Arc<Author>);
+
+impl BatchOperation for BatchUpdate {
+    type Outcome = ChangedVersions;
+
+    const LINE_BYTES_MAX: usize = BATCH_LINE_BYTES_MAX;
+    const OUTCOME_BYTES_MAX: usize = 0;
+
+    fn read(&self, line: &[u8]) -> Result<Option<ParsedItem>, BadItem> {
+        read(line).map(|item| Some(item.by(&self.0)))
+    }
+
+    fn settle(&self, answer: CommandAnswer) -> Result<ChangedVersions, HttpProblem> {
+        ChangedVersions::of(answer)
+    }
+
+    fn write(
+        &self,
+        twin: &TwinId,
+        outcome: &ChangedVersions,
+        remarks: &BatchItemRemarks,
+        out: &mut Vec<u8>,
+    ) -> Result<(), HttpProblem> {
+        outcome.write(twin, remarks, out)
+    }
+}
+
+fn read(line: &[u8]) -> Result<ParsedItem, BadItem> {
+    let NormalizedTwin { value, etag, identity, mut ignored } = as_patch(parse(line)?);
+    ignored.extend(identity.iter().flat_map(IdentityMembers::names));
+    let (twin, mut given) = of_twin(value, &["id", "desired", "tags", "ifMatch", "idempotencyKey"], "an item")?;
+    let precondition = match given.remove("ifMatch") {
+        None | Some(Value::Null) => etag.map_or(Ok(Precondition::None), |etag| precondition_of_text(&etag)),
+        Some(Value::String(text)) => precondition_of_text(&text),
+        Some(_) => Err(HttpProblem::rule("not-a-string", "", "ifMatch must be a string (an etag)")),
+    };
+    let precondition = precondition.map_err(|problem| bad(&twin, problem.at("/ifMatch")))?;
+    let key = key_of(&twin, &mut given)?;
+    let mut change = |name: &str| {
+        given.remove(name).map(|value| SectionChange {
+            at: Path::root(),
+            // A merge patch removes by null; a section that is removed is empty.
+            kind: if value == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(without_reserved(value)) },
+        })
+    };
+    let (tags, desired) = (change("tags"), change("desired"));
+    let remarks = BatchItemRemarks { ignored, ..BatchItemRemarks::default() };
+    Ok(ParsedItem { twin, command: once(TwinCommand::SteerBriefly { tags, desired, precondition }, key), remarks })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use twin_core::json;
+
+    fn bad_line(line: &str) -> (Option<String>, u16, &'static str, Option<String>) {
+        let BadItem { id, problem } = read(line.as_bytes()).unwrap_err();
+        let told = serde_json::to_value(problem.of_item()).unwrap();
+        let pointer = told["pointer"].as_str().map(str::to_owned);
+        (id.map(String::from), problem.response().status().as_u16(), problem.code(), pointer)
+    }
+
+    #[test]
+    fn a_line_is_a_merge_patch_of_one_twin() {
+        let line =
+            br#" {"desired": {"a": {"b": null}, "$version": 3}, "tags": null, "id": "t", "ifMatch": "\"1-1-1\""} "#;
+        let item = read(line).unwrap();
+        assert_eq!(item.twin.as_str(), "t");
+        let at = Path::root;
+        let patch = json::parse(br#"{"a": {"b": null}}"#, "x").unwrap();
+        assert_eq!(
+            item.command,
+            TwinCommand::SteerBriefly {
+                tags: Some(SectionChange { at: at(), kind: ChangeKind::Remove }),
+                desired: Some(SectionChange { at: at(), kind: ChangeKind::Merge(patch) }),
+                precondition: Precondition::AnyOf(vec!["1-1-1".into()]),
+            }
+        );
+    }
+
+    #[test]
+    fn a_twin_as_it_is_shown_is_a_patch_that_holds_while_it_is_unchanged() {
+        let shown = br#"{"deviceId":"t","etag":"1-1-1","version":3,"incarnation":1,"site":"s","connectionState":"Connected",
+            "lastActivityTime":null,"tags":{},"properties":{"desired":{"a":1,"$version":1},"reported":{}},"convergence":{}}"#;
+        let item = read(shown).unwrap();
+        let merge = |text: &[u8]| {
+            Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json::parse(text, "x").unwrap()) })
+        };
+        let precondition = Precondition::AnyOf(vec!["1-1-1".into()]);
+        let steer = TwinCommand::SteerBriefly { tags: merge(b"{}"), desired: merge(br#"{"a":1}"#), precondition };
+        assert_eq!((item.twin.as_str(), item.command), ("t", steer));
+        assert!(item.remarks.ignored.contains(&"site"), "{:?}", item.remarks.ignored);
+    }
+
+    #[test]
+    fn what_is_wrong_with_a_line_is_named_with_its_twin_where_that_can_be_told() {
+        assert_eq!(bad_line("{").2, "malformed-json");
+        assert_eq!(bad_line("[1]").1, 422);
+        assert_eq!(bad_line("{}"), (None, 422, "document-rule", Some("/id".into())));
+        assert_eq!(bad_line(r#"{"id": 3}"#), (None, 422, "document-rule", Some("/id".into())));
+        assert_eq!(bad_line(r#"{"id": "a b"}"#), (Some("a b".into()), 400, "bad-id", Some("/id".into())));
+        assert_eq!(bad_line(&format!(r#"{{"id": "{}"}}"#, "x".repeat(200))).0, None);
+        assert_eq!(
+            bad_line(r#"{"id": "t", "site": "x"}"#),
+            (Some("t".into()), 422, "document-rule", Some("/site".into()))
+        );
+        assert_eq!(
+            bad_line(r#"{"id": "t", "ifMatch": "a b"}"#),
+            (Some("t".into()), 400, "bad-condition", Some("/ifMatch".into()))
+        );
+        let key = Some("/idempotencyKey".to_owned());
+        assert_eq!(
+            bad_line(r#"{"id": "t", "idempotencyKey": ""}"#),
+            (Some("t".into()), 400, "bad-idempotency-key", key.clone())
+        );
+        assert_eq!(bad_line(r#"{"id": "t", "idempotencyKey": 3}"#), (Some("t".into()), 422, "document-rule", key));
+        assert_eq!(
+            bad_line(r#"{"id": "t", "ifMatch": 3}"#),
+            (Some("t".into()), 422, "document-rule", Some("/ifMatch".into()))
+        );
+    }
+}

@@ -1,0 +1,232 @@
+//! Handlers of `/api/v1/changes`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use twin_changes::{ChangeError, ChangeView};
+use twin_core::ids::ChangeId;
+
+use super::plan::{self, PlanBody};
+use super::view::{ChangeBody, ChangesBody};
+use crate::RestState;
+use crate::limits::CHANGE_WAVES_MAX;
+use crate::request::body::{AcceptedContentType, bodiless, read_json};
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::change_id;
+use crate::routing::auth::admitted;
+use crate::routing::guard::audit_detail;
+
+impl From<ChangeError> for HttpProblem {
+    fn from(error: ChangeError) -> Self {
+        let conflict = |code| Self::new(StatusCode::CONFLICT, code, error.to_string());
+        match &error {
+            ChangeError::Refusal(refusal) => refusal.clone().into(),
+            ChangeError::NotFound(_) => Self::new(StatusCode::NOT_FOUND, "change-not-found", error.to_string()),
+            ChangeError::Exists(_) => conflict("change-exists"),
+            ChangeError::Begun(_) => conflict("change-begun"),
+            ChangeError::Over(_) | ChangeError::PutAway(_) => conflict("change-over"),
+            ChangeError::NoApprovalPending(_) => conflict("no-approval-pending"),
+            ChangeError::Irreversible(_) => conflict("change-irreversible"),
+            ChangeError::TooMany => conflict("too-many-changes"),
+            ChangeError::NodesTooOld(_) | ChangeError::OptionUnsupported(_) => conflict("nodes-too-old"),
+        }
+    }
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/changes", tag = "changes", operation_id = "listChanges", summary = "Lists bulk changes (rollouts to many twins), newest first",
+    responses((status = 200, description = "All unfinished changes, and recently finished ones (the last 100, or those of the last \
+        week)", body = ChangesBody)),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let changes = rest.cluster.changes()?.list().await?;
+    let counts = rest.cluster.changes()?.recent_counts(&changes).await;
+    let changes = changes
+        .into_iter()
+        .map(|change| (counts.get(&change.id), change))
+        .map(|(counts, change)| ChangeBody::brief(change, counts))
+        .collect();
+    json(StatusCode::OK, &ChangesBody { changes })
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes", tag = "changes", operation_id = "beginChange", summary = "Starts a bulk change: a rollout to many twins",
+    description = "The response is immediate, and the change continues in the background, even across node failures. It takes effect \
+                   once for each twin. Retrying the request changes nothing, and returns the current progress.",
+    request_body(content = PlanBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "The change had already been started", body = ChangeBody),
+        (status = 201, description = "Started", body = ChangeBody),
+        (status = 409, description = "A different change has this id, the limit of running changes is reached, or a node runs a release \
+            that does not support changes or one of their options"),
+        (status = 404, description = "A wave names a site that does not exist"),
+    ),
+)]
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "starting a change (the change's id makes retries safe)")?;
+    let (id, plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
+    audit_detail(&request, format!("change {id}"));
+    let by = started_by(&rest, &request)?;
+    let (change, is_new) = rest.cluster.changes()?.start(&id, plan, &by).await?;
+    json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &ChangeBody::new(change))
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/changes/{id}", tag = "changes", operation_id = "getChange", summary = "Reads a bulk change and its progress",
+    description = "Counts reflect the current state of the twins. For a very large change they may be a few seconds old.",
+    params(
+        ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+        ("by" = Option<String>, Query, description = "`site`: include the counts for each site", pattern = "^(site)?$"),
+    ),
+    responses((status = 200, description = "The change", body = ChangeBody), (status = 404, description = "Change not found")),
+)]
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["by"])?;
+    let by_site = match query.get("by") {
+        None => false,
+        Some("site") => true,
+        Some(other) => {
+            let detail = format!("query parameter \"by\" must be `site`, not {other:?}");
+            return Err(HttpProblem::bad_request("bad-parameter", detail));
+        }
+    };
+    let id = change_id(&request)?;
+    let change = rest.cluster.changes()?.get(&id).await?;
+    let counts = rest.cluster.changes()?.counts(&id).await?;
+    let mut body = ChangeBody::new(change).counted(&counts, rest.cluster.changes()?.timeline(&id)?, by_site);
+    if by_site {
+        let sites = rest.cluster.changes()?.prefetched(&id);
+        body.prefetched = (!sites.is_empty()).then(|| sites.into_iter().map(Into::into).collect());
+    }
+    json(StatusCode::OK, &body)
+}
+
+/// Reads a request that has nothing but a change's id.
+async fn steered(request: &HttpRequest, payload: Payload) -> Result<ChangeId, HttpProblem> {
+    QueryParameters::read(request, &[])?;
+    keyless(request, "this request, which is safe to repeat without a key")?;
+    let id = change_id(request)?;
+    bodiless(payload, "this request").await?;
+    Ok(id)
+}
+
+fn shown(change: Result<ChangeView, ChangeError>) -> Result<HttpResponse, HttpProblem> {
+    json(StatusCode::OK, &ChangeBody::new(change?))
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes/{id}/pause", tag = "changes", operation_id = "pauseChange", summary = "Pauses a change",
+    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    responses(
+        (status = 200, description = "Paused; a few hundred twins in flight may still be changed", body = ChangeBody),
+        (status = 404, description = "Change not found"), (status = 409, description = "The change has ended"),
+    ),
+)]
+pub(crate) async fn pause(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let id = steered(&request, payload).await?;
+    shown(rest.cluster.changes()?.pause(&id).await)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes/{id}/resume", tag = "changes", operation_id = "resumeChange", summary = "Resumes a change",
+    description = "If a rollout threshold (`next` or `halt`) paused the change, that threshold is ignored for the waves that have already started. \
+                   If the change waits for approval, this approves its next wave.",
+    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    responses(
+        (status = 200, description = "Resumed", body = ChangeBody), (status = 404, description = "Change not found"),
+        (status = 409, description = "The change has ended"),
+    ),
+)]
+pub(crate) async fn resume(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let id = steered(&request, payload).await?;
+    shown(rest.cluster.changes()?.resume(&id).await)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes/{id}/approve", tag = "changes", operation_id = "approveChange", summary = "Approves a change's next wave",
+    description = "The thresholds judge the current wave once more before the next one starts. Unlike `resume`, this never overrides them.",
+    params(
+        ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+        ("wave" = Option<u32>, Query, description = "Approve only if this is the change's current `wave`, the one that has passed", minimum = 1, maximum = 16),
+    ),
+    responses(
+        (status = 200, description = "Approved", body = ChangeBody), (status = 404, description = "Change not found"),
+        (status = 409, description = "The change is not waiting for this approval, or has ended"),
+    ),
+)]
+pub(crate) async fn approve(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let wave = QueryParameters::read(&request, &["wave"])?.number("wave", 1..=CHANGE_WAVES_MAX as u64)?;
+    keyless(&request, "an approval (the parameter `wave` makes retries safe)")?;
+    let id = change_id(&request)?;
+    bodiless(payload, "this request").await?;
+    shown(rest.cluster.changes()?.approve(&id, wave.map(|wave| wave as u32 - 1)).await)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes/{id}/cancel", tag = "changes", operation_id = "cancelChange", summary = "Cancels a change",
+    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    responses(
+        (status = 200, description = "Cancelled; twins that were already changed keep their values", body = ChangeBody), (status = 404, description = "Change not found"),
+        (status = 409, description = "The change has already completed"),
+    ),
+)]
+pub(crate) async fn cancel(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let id = steered(&request, payload).await?;
+    shown(rest.cluster.changes()?.cancel(&id).await)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes/{id}/revert", tag = "changes", operation_id = "revertChange", summary = "Reverts a change",
+    description = "Ends the change and starts a new one, whose id ends in `-revert`. The new change restores only the values that have \
+                   not been modified since.",
+    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    responses(
+        (status = 200, description = "The revert had already been started", body = ChangeBody), (status = 201, description = "Started", body = ChangeBody),
+        (status = 404, description = "Change not found"),
+        (status = 409, description = "The change cannot be reverted, because it calls a method or was archived; or the limit of running changes is reached"),
+    ),
+)]
+pub(crate) async fn revert(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let id = steered(&request, payload).await?;
+    let by = started_by(&rest, &request)?;
+    let without_previous = rest.cluster.changes()?.count_without_previous(&id).await;
+    let (change, is_new) = rest.cluster.changes()?.revert(&id, &by).await?;
+    let mut body = ChangeBody::new(change);
+    body.without_previous = without_previous.filter(|twins| *twins > 0);
+    json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &body)
+}
+
+/// The name of the caller's admin token. That of a console token would mean nothing after its session.
+fn started_by(rest: &RestState, request: &HttpRequest) -> Result<String, HttpProblem> {
+    let admin = admitted(rest, request)?;
+    Ok(rest.cluster.author(&admin).parent.as_deref().unwrap_or(admin.name.as_str()).to_owned())
+}

@@ -1,0 +1,300 @@
+//! Price lists as CSV or xlsx files: `PUT /api/v1/changes/{id}/list` and `POST /api/v1/lists:preview`.
+
+use actix_web::http::StatusCode;
+use actix_web::http::header::{CONTENT_ENCODING, CONTENT_TYPE, ContentLength};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse};
+use futures_util::StreamExt;
+use serde::Serialize;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+use twin_changes::{ChangePreview, ListReport, wave_sizes};
+use twin_core::refusal::Refusal;
+use twin_price_list::limits::FILE_BYTES_MAX;
+use twin_price_list::{ColumnReading, DecimalSeparator, ListOptions, ListProblem, PriceList, UnpackedFile};
+use utoipa::{IntoParams, ToSchema};
+
+use super::plan;
+use super::preview::{PreviewBody, WaveSizeBody};
+use super::view::ChangeBody;
+use crate::RestState;
+use crate::limits::{BODY_TIMEOUT, LIST_FILE_TIMEOUT, LIST_FILES_MAX};
+use crate::request::body::malformed;
+use crate::request::departure::{client_left, has_gone};
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::change_id;
+use crate::routing::guard::audit_detail;
+
+const MEDIA_TYPES: [&str; 5] = [
+    "text/csv",
+    "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
+    "application/octet-stream",
+    "text/tab-separated-values",
+    "text/plain",
+];
+const OPTIONS: [&str; 5] = ["column", "sheet", "encoding", "decimal", "removeMarker"];
+
+/// The options that override how a list is read.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query, rename_all = "camelCase")]
+#[expect(dead_code, reason = "documents parameters that are read by hand")]
+struct ListParameters {
+    /// `HEADER=SETTING`, repeated for each setting: `id`, `site`, `ignore`, `text`, `number`, `decimal-point`, `decimal-comma`, `boolean`,
+    /// `day-first`, `month-first`, `desired.NAME` or `tags.NAME`. `*=ignore` ignores all value columns without a setting.
+    column: Option<Vec<String>>,
+    /// The sheet of an xlsx file.
+    sheet: Option<String>,
+    /// The encoding of a CSV file, such as `windows-1250`.
+    encoding: Option<String>,
+    /// The decimal mark for columns in which it is ambiguous.
+    #[param(pattern = "^(point|comma)?$")]
+    decimal: Option<String>,
+    /// The cell text that removes a property.
+    remove_marker: Option<String>,
+}
+
+/// The result of parsing a list file.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ListReport)]
+pub(crate) struct ReportBody<'a> {
+    /// Errors and ambiguities in the file or its columns. If there are any, the whole list is refused.
+    problems: Vec<ProblemBody<'a>>,
+    /// Number of refused lines, which change no twin.
+    refused: u64,
+    /// The first 100 refused lines.
+    faults: Vec<ProblemBody<'a>>,
+    /// How each column was interpreted; empty if there are problems.
+    #[schema(inline)]
+    columns: Vec<ColumnBody<'a>>,
+    /// True if a line names content, such as a firmware.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    names_content: Option<bool>,
+}
+
+/// The reason why a list or a line is refused.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ListProblem)]
+struct ProblemBody<'a> {
+    /// An error code, such as `type-conflict`, `decimal-mark`, `unclosed-quote` or `twin-not-found`.
+    code: &'a str,
+    /// The line of a CSV file or the row of a sheet, starting at 1.
+    line: Option<u64>,
+    /// The column's header.
+    column: Option<&'a str>,
+    device_id: Option<&'a str>,
+    detail: &'a str,
+    /// Query parameters, any one of which would resolve the problem.
+    #[schema(inline)]
+    options: Vec<OptionBody<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct OptionBody<'a> {
+    name: &'a str,
+    value: &'a str,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct ColumnBody<'a> {
+    header: &'a str,
+    /// `id`, `site`, `key`, `value` or `ignored`.
+    role: &'a str,
+    /// The property that the column refers to, such as `desired.price`.
+    property: Option<&'a str>,
+    /// `text`, `number`, `decimal-point`, `decimal-comma`, `boolean`, `day-first` or `month-first`.
+    r#type: Option<&'a str>,
+    /// How the column's type was determined: by an `option`, from the `twins`' current values, or from the file's `cells`.
+    type_from: Option<&'a str>,
+}
+
+/// The result of uploading a list file.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangeListFileOutcome)]
+pub(crate) struct OutcomeBody<'a> {
+    change: ChangeBody,
+    /// The size of each wave, based on the twins that the list selects now.
+    waves: Vec<WaveSizeBody>,
+    #[serde(flatten)]
+    report: ReportBody<'a>,
+}
+
+/// The result of a price list's dry run.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ListPreview)]
+pub(crate) struct ListPreviewBody<'a> {
+    preview: PreviewBody<'a>,
+    #[serde(flatten)]
+    report: ReportBody<'a>,
+}
+
+impl<'a> From<&'a ListReport> for ReportBody<'a> {
+    fn from(report: &'a ListReport) -> Self {
+        let problem = |problem: &'a ListProblem| ProblemBody {
+            code: &problem.code,
+            line: problem.line,
+            column: problem.column.as_deref(),
+            device_id: problem.twin.as_deref(),
+            detail: &problem.detail,
+            options: problem.options.iter().map(|(name, value)| OptionBody { name, value }).collect(),
+        };
+        let column = |column: &'a ColumnReading| ColumnBody {
+            header: &column.header,
+            role: column.role,
+            property: column.property.as_deref(),
+            r#type: column.value_type.map(|(value_type, _)| value_type.name()),
+            type_from: column.value_type.map(|(_, source)| source),
+        };
+        Self {
+            problems: report.problems.iter().map(problem).collect(),
+            refused: report.faults.count(),
+            faults: report.faults.first().iter().map(problem).collect(),
+            columns: report.columns.iter().map(column).collect(),
+            names_content: report.names_content.then_some(true),
+        }
+    }
+}
+
+#[utoipa::path(
+    put, path = "/api/v1/changes/{id}/list", tag = "changes", operation_id = "putChangeList",
+    summary = "Uploads a change's price list as a CSV or xlsx file",
+    description = "For a change that was created with `list`. The file replaces any earlier list. If the file is valid, the change \
+                   starts. If single lines are invalid (`faults`), it waits for another list, or for `resume`, which skips those lines. \
+                   If the whole file is invalid or ambiguous (`problems`), it waits for another list.",
+    params(
+        ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+        ("begin" = Option<String>, Query, description = "`false`: do not start the change until it is resumed, even if every line is valid", pattern = "^(true|false)?$"),
+        ListParameters,
+    ),
+    request_body(content = String, content_type = "text/csv", description = "The file, at most 128 MiB. An xlsx file is recognised by its content"),
+    responses(
+        (status = 200, description = "The result of parsing the list", body = OutcomeBody<'_>), (status = 404, description = "Change not found"),
+        (status = 409, description = "The change does not accept an uploaded list of twins, or has already started"),
+    ),
+)]
+pub(crate) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read_repeatable(&request, &[&OPTIONS[..], &["begin"]].concat(), "column")?;
+    let (begins, options) = (query.flag("begin")?.unwrap_or(true), options(&query)?);
+    keyless(&request, "uploading a list (a retry replaces the list)")?;
+    let id = change_id(&request)?;
+    let (file, _permit) = read_file(&request, payload, &rest, options).await?;
+    let mut list = rest.cluster.changes()?.start_list(&id).await?;
+    let report = match file {
+        Ok(file) => list.add_file(file).await?,
+        Err(problem) => problem.into(),
+    };
+    let change = list.end(begins && report.problems.is_empty() && report.faults.count() == 0).await?;
+    audit_detail(&request, format!("{} twins listed, {} lines refused", change.twins, report.faults.count()));
+    let waves = wave_sizes(&change.plan.waves, &report.sites).into_iter().map(Into::into).collect();
+    json(StatusCode::OK, &OutcomeBody { change: ChangeBody::new(change), waves, report: (&report).into() })
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/lists:preview", tag = "changes", operation_id = "previewList",
+    summary = "Previews how a price list is parsed and what it would change (dry run)",
+    params(("waves" = Option<String>, Query, description = "The rollout waves, as the JSON array that `waves` takes when a change is started"), ListParameters),
+    request_body(content = String, content_type = "text/csv", description = "The file, at most 128 MiB. An xlsx file is recognised by its content"),
+    responses((status = 200, description = "The preview", body = ListPreviewBody<'_>), (status = 404, description = "A wave names a site that does not exist")),
+)]
+pub(crate) async fn preview(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read_repeatable(&request, &[&OPTIONS[..], &["waves"]].concat(), "column")?;
+    let waves = query.get("waves").map(|waves| twin_core::json::parse(waves.as_bytes(), "waves"));
+    let waves = plan::waves(waves.transpose().map_err(|error| malformed(&error))?)?;
+    let (file, _permit) = read_file(&request, payload, &rest, options(&query)?).await?;
+    let (report, preview) = match file {
+        Ok(file) => rest.cluster.changes()?.preview_list(file).await?,
+        Err(problem) => (problem.into(), ChangePreview::default()),
+    };
+    rest.cluster.changes()?.check_wave_sites(&waves)?;
+    json(StatusCode::OK, &ListPreviewBody { preview: PreviewBody::new(&preview, &waves), report: (&report).into() })
+}
+
+fn options(query: &QueryParameters) -> Result<ListOptions, HttpProblem> {
+    let decimal = match query.get("decimal") {
+        None => None,
+        Some("point") => Some(DecimalSeparator::Point),
+        Some("comma") => Some(DecimalSeparator::Comma),
+        Some(other) => {
+            return Err(HttpProblem::bad_request(
+                "bad-parameter",
+                format!("query parameter \"decimal\" must be point or comma, not {other:?}"),
+            ));
+        }
+    };
+    let text = |name| query.get(name).map(str::to_owned);
+    let columns = query.all("column").map(str::to_owned).collect();
+    Ok(ListOptions {
+        columns,
+        sheet: text("sheet"),
+        encoding: text("encoding"),
+        decimal,
+        remove_marker: text("removeMarker"),
+    })
+}
+
+/// Receives and parses a file, within the node's limit of lists in memory.
+async fn read_file(
+    request: &HttpRequest,
+    mut payload: Payload,
+    rest: &RestState,
+    options: ListOptions,
+) -> Result<(Result<PriceList, ListProblem>, OwnedSemaphorePermit), HttpProblem> {
+    let media_type = request.content_type().to_ascii_lowercase();
+    let is_encoded = request.headers().get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity");
+    if is_encoded || !request.headers().contains_key(CONTENT_TYPE) || !MEDIA_TYPES.contains(&media_type.as_str()) {
+        let detail =
+            format!("send the file without Content-Encoding, and with Content-Type {}", MEDIA_TYPES[..3].join(" or "));
+        return Err(HttpProblem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", detail));
+    }
+    let too_large = || {
+        let detail = format!("the list file exceeds the limit of {FILE_BYTES_MAX} bytes: split it into smaller files");
+        HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail).with_limit(FILE_BYTES_MAX as u64)
+    };
+    if request.get_header::<ContentLength>().is_some_and(|length| *length > FILE_BYTES_MAX) {
+        return Err(too_large());
+    }
+    let permit = timeout(BODY_TIMEOUT, rest.list_files.clone().acquire_owned()).await.ok().and_then(Result::ok);
+    let permit = permit.ok_or_else(|| Refusal::Busy {
+        what: format!("the limit of {LIST_FILES_MAX} concurrent list uploads is reached"),
+        retry_after_ms: 5000,
+    })?;
+    let timed_out = |_| {
+        HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", "timed out receiving the list: send it again")
+    };
+    let receive = async {
+        let mut bytes = Vec::new();
+        while let Some(chunk) = timeout(BODY_TIMEOUT, payload.next()).await.map_err(timed_out)? {
+            let chunk = chunk.map_err(HttpProblem::broken_body)?;
+            if bytes.len() + chunk.len() > FILE_BYTES_MAX {
+                return Err(too_large());
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok(bytes)
+    };
+    let bytes = timeout(LIST_FILE_TIMEOUT, receive).await.map_err(timed_out)??;
+    let file = tokio::select! {
+        file = UnpackedFile::unpack(bytes, &options, &rest.workbook_reader) => file,
+        () = has_gone(request) => return Err(client_left()),
+    };
+    let file = file.map_err(|error| {
+        let detail = format!("failed to start the process that reads workbooks: {error}");
+        HttpProblem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail)
+    })?;
+    let read = tokio::task::spawn_blocking(move || (file.read(&options), permit)).await;
+    read.map_err(|_| HttpProblem::bad_request("bad-workbook", "the file is corrupt: save it again"))
+}

@@ -1,0 +1,136 @@
+//! `/api/v1/changes:preview`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_changes::{ChangePreview, PreviewedWave, RolloutWave, wave_sizes};
+use twin_core::history::HistoryEntry;
+use twin_core::ids::TwinId;
+use twin_query::text_order_warning;
+use utoipa::ToSchema;
+
+use super::plan::{self, PlanBody};
+use crate::RestState;
+use crate::request::body::{AcceptedContentType, read_json};
+use crate::request::document::json;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::routes::twins::history::DiffBody;
+
+/// The result of a change's dry run.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangePreview)]
+pub(crate) struct PreviewBody<'a> {
+    /// Number of selected twins.
+    twins: u64,
+    /// Number of sites with selected twins.
+    sites: u64,
+    /// The size of each wave.
+    waves: Vec<WaveSizeBody>,
+    /// Twins that already have the values.
+    unchanged: u64,
+    /// Twins for which a filter or a document rule would refuse the patch.
+    refused: u64,
+    /// Up to five of the refused twins, with reasons.
+    #[schema(inline)]
+    refusals: Vec<RefusalBody<'a>>,
+    /// Up to five twins that would change, with their old and new values.
+    examples: Vec<ExampleBody<'a>>,
+    /// Up to five twins in which a desired number would change by the largest factor, the largest first.
+    largest: Vec<ExampleBody<'a>>,
+    /// A suggestion if `where` selects no twins: the condition with numbers and strings swapped, if that matches any.
+    #[schema(inline)]
+    suggestion: Option<SuggestionBody<'a>>,
+    /// Likely mistakes in the conditions, such as versions that are compared as text.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SuggestionBody<'a> {
+    r#where: &'a str,
+    twins: u64,
+}
+
+/// The size of a wave.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangeWaveSize)]
+pub(crate) struct WaveSizeBody {
+    sites: u64,
+    twins: u64,
+}
+
+impl From<PreviewedWave> for WaveSizeBody {
+    fn from(wave: PreviewedWave) -> Self {
+        Self { sites: wave.sites, twins: wave.twins }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct RefusalBody<'a> {
+    device_id: &'a str,
+    reason: &'a str,
+}
+
+/// The effect of a change on one twin.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ChangePreviewExample)]
+struct ExampleBody<'a> {
+    device_id: &'a str,
+    tags: Option<DiffBody<'a>>,
+    desired: Option<DiffBody<'a>>,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes:preview", tag = "changes", operation_id = "previewChange",
+    summary = "Previews a bulk change that selects its twins by a condition (dry run)",
+    params(("values" = Option<String>, Query, description = "`false`: only count the selected twins of each rollout wave, which is faster", pattern = "^(true|false)?$")),
+    request_body(content = PlanBody, content_type = "application/json"),
+    responses((status = 200, description = "The preview", body = PreviewBody<'_>), (status = 404, description = "A wave names a site that does not exist")),
+)]
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let with_values = QueryParameters::read(&request, &["values"])?.flag("values")?.unwrap_or(true);
+    let (_, mut plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
+    if !with_values {
+        (plan.tags, plan.desired) = (None, None);
+    }
+    let preview = rest.cluster.changes()?.preview(&plan).await?;
+    let warnings = plan.conditions().filter_map(|(member, condition)| text_order_warning(member, condition)).collect();
+    json(StatusCode::OK, &PreviewBody { warnings, ..PreviewBody::new(&preview, &plan.waves) })
+}
+
+impl<'a> PreviewBody<'a> {
+    pub(super) fn new(preview: &'a ChangePreview, waves: &[RolloutWave]) -> Self {
+        let example = |(twin, entry): &'a (TwinId, HistoryEntry)| ExampleBody {
+            device_id: twin.as_str(),
+            tags: entry.tags.as_ref().map(DiffBody::from),
+            desired: entry.desired.as_ref().map(DiffBody::from),
+        };
+        Self {
+            twins: preview.sites.values().sum(),
+            sites: preview.sites.len() as u64,
+            waves: wave_sizes(waves, &preview.sites).into_iter().map(Into::into).collect(),
+            unchanged: preview.unchanged,
+            refused: preview.refused,
+            refusals: preview
+                .refusals
+                .iter()
+                .map(|(twin, reason)| RefusalBody { device_id: twin.as_str(), reason })
+                .collect(),
+            examples: preview.examples.iter().map(example).collect(),
+            largest: preview.largest.iter().map(example).collect(),
+            suggestion: preview
+                .suggestion
+                .as_ref()
+                .map(|(condition, twins)| SuggestionBody { r#where: condition, twins: *twins }),
+            warnings: Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! `/api/v1/cells`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::zones::Zone;
+use twin_cluster::{CellChangeError, CellView};
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::request::body::{AcceptedContentType, bodiless, members, read_json};
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::cell_name;
+use crate::routing::guard::audit_detail;
+
+/// All cells.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Cells)]
+pub(crate) struct CellsBody {
+    cells: Vec<CellBody>,
+}
+
+/// A cell: a Raft group that stores the twins of its sites.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Cell)]
+pub(crate) struct CellBody {
+    /// The cell's name. Every cluster has the cell `first`.
+    name: String,
+    /// The node that leads the cell; null if no leader is known.
+    leader: Option<String>,
+    /// The nodes that have a replica of the cell.
+    nodes: Vec<String>,
+    /// The cell's nodes that are unreachable.
+    away: Vec<String>,
+    /// The node whose replica the cell is being recovered from; null if no recovery is in progress.
+    #[schema(required)]
+    recovering_from: Option<String>,
+    /// The preferred zone for the cell's leader; null if there is no preference.
+    #[schema(required)]
+    zone: Option<String>,
+    /// The zone that all the cell's replicas stay in; null if there is no restriction.
+    within: Option<String>,
+    /// Number of sites in the cell.
+    sites: usize,
+}
+
+impl From<CellView> for CellBody {
+    fn from(CellView { name, leader, voters, away, recovering_from, zone, within, sites }: CellView) -> Self {
+        Self { name, leader, nodes: voters, away, recovering_from, zone, within, sites }
+    }
+}
+
+/// A new cell.
+#[derive(ToSchema)]
+#[schema(as = NewCell)]
+#[allow(dead_code, reason = "describes a body that is read member by member")]
+pub(crate) struct AddBody {
+    /// Letters, digits, dots, dashes and underscores.
+    #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")]
+    name: String,
+    /// The cell's initial leader, whose zone becomes the cell's zone. Defaults to a node that leads no other cell.
+    near: Option<String>,
+    /// Restricts the cell's replicas to nodes in this zone, such as `eu/de`.
+    #[schema(max_length = 128, pattern = "^[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*$")]
+    within: Option<String>,
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/cells", tag = "nodes", operation_id = "listCells", summary = "Lists the cells (Raft groups that store sites) and their leaders",
+    responses((status = 200, description = "The cells", body = CellsBody)),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let cells = rest.cluster.registry()?.cells().await?.into_iter().map(Into::into).collect();
+    json(StatusCode::OK, &CellsBody { cells })
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/cells", tag = "nodes", operation_id = "addCell", summary = "Adds a cell (Raft group) on three nodes",
+    description = "After a cell is added, earlier releases can no longer open any node's data files, even if the cell is removed.",
+    request_body(content = AddBody, content_type = "application/json"),
+    responses(
+        (status = 201, description = "Added", body = CellBody),
+        (status = 404, description = "Node not found"),
+        (status = 409, description = "Fewer than three nodes are available (in the zone `within`, if given), the node `near` is outside that zone, or a node is unreachable or runs an earlier release"),
+    ),
+)]
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "adding a cell (a retry is refused because the name is taken)")?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["name", "near", "within"], "a cell")?;
+    let text = |member: &str| match given.get(member) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::String(text)) => Ok(Some(text.to_string())),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} must be a string"))),
+    };
+    let (name, near) = (text("name")?, text("near")?);
+    let name =
+        name.ok_or_else(|| HttpProblem::rule("not-a-string", "/name", "name is required: the name of the new cell"))?;
+    let within = text("within")?.map(|zone| zone.parse::<Zone>()).transpose();
+    let within = within.map_err(|error| HttpProblem::rule("not-a-zone", "/within", error.to_string()))?;
+    audit_detail(&request, format!("cell {name}"));
+    let added = rest.cluster.registry()?.add_cell(&name, near.as_deref(), within.as_ref()).await?;
+    json(StatusCode::CREATED, &CellBody::from(added))
+}
+
+impl From<CellChangeError> for HttpProblem {
+    fn from(error: CellChangeError) -> Self {
+        let detail = error.to_string();
+        match error {
+            CellChangeError::NotFound { .. } => Self::new(StatusCode::NOT_FOUND, "cell-not-found", detail),
+            CellChangeError::NotEmpty(_) => Self::new(StatusCode::CONFLICT, "cell-not-empty", detail),
+            CellChangeError::NotLost(_) => Self::new(StatusCode::CONFLICT, "cell-not-lost", detail),
+            CellChangeError::NoCopy(_) => Self::new(StatusCode::CONFLICT, "no-copy", detail),
+            CellChangeError::Refused(refusal) => refusal.into(),
+        }
+    }
+}
+
+#[utoipa::path(
+    delete, path = "/api/v1/cells/{name}", tag = "nodes", operation_id = "removeCell", summary = "Removes a cell (Raft group) that has no sites",
+    description = "Each node deletes its files for the cell; an offline node does so when it returns.",
+    params(("name" = String, Path, description = "The cell's name")),
+    responses(
+        (status = 204, description = "Removed"),
+        (status = 404, description = "Cell not found"),
+        (status = 409, description = "The cell has sites, or a site is moving to or from it (`cell-not-empty`)"),
+    ),
+)]
+pub(crate) async fn remove(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "removing a cell (a retry gets 404 once the cell is removed)")?;
+    bodiless(payload, "removing a cell").await?;
+    rest.cluster.registry()?.remove_cell(&cell_name(&request)?).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+/// The request body for recovering a cell.
+#[derive(ToSchema)]
+#[schema(as = CellRecovery)]
+#[allow(dead_code, reason = "describes a body that is read member by member")]
+pub(crate) struct RecoverBody {
+    /// The node whose replica the cell is recovered from.
+    from: String,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/cells/{name}/recover", tag = "nodes", operation_id = "recoverCell",
+    summary = "Recovers a cell that has lost its majority, from one node's replica",
+    description = "This cannot be undone: the other nodes' replicas of the cell are deleted, and writes that only those replicas had are \
+                   lost. The recovery is complete once the cell is listed with a `leader` and without `recoveringFrom`.",
+    params(("name" = String, Path, description = "The cell's name")),
+    request_body(content = RecoverBody, content_type = "application/json"),
+    responses(
+        (status = 202, description = "The recovery has started", body = CellBody),
+        (status = 404, description = "Cell not found"),
+        (status = 409, description = "The cell still has a majority (`cell-not-lost`), or the node is unreachable or has no replica of the cell (`no-copy`)"),
+    ),
+)]
+pub(crate) async fn recover(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "recovering a cell (the request is safe to retry)")?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["from"], "a cell recovery")?;
+    let from = given.get("from").and_then(Value::as_str);
+    let from = from.ok_or_else(|| HttpProblem::rule("not-a-string", "/from", "from must be a string (a node name)"))?;
+    audit_detail(&request, format!("from node {from}"));
+    let cell = rest.cluster.registry()?.recover_cell(&cell_name(&request)?, from).await?;
+    json(StatusCode::ACCEPTED, &CellBody::from(cell))
+}

@@ -1,0 +1,62 @@
+//! `/api/v1/certificates:reload`: new certificates without a restart.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::request::body::bodiless;
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::routing::guard::audit_detail;
+
+/// The certificates that the node presents to new connections.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Certificates)]
+pub(crate) struct CertificatesBody {
+    /// Whether the CA has changed. If so, gateways need credentials that contain the new CA.
+    ca_changed: bool,
+    /// SHA-256 of the certificate presented to gateways, in hexadecimal.
+    quic_sha256: String,
+    /// SHA-256 of the certificate presented to REST clients over TLS.
+    rest_sha256: String,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/certificates:reload", tag = "nodes", operation_id = "reloadCertificates",
+    summary = "Reloads this node's certificate files",
+    description = "New connections get the new certificates; open connections are unaffected. The reload is atomic: if a file is missing \
+                   or a certificate does not match its key, the current certificates stay in use. They also stay in use if no file has \
+                   changed.",
+    responses(
+        (status = 200, description = "Reloaded", body = CertificatesBody),
+        (status = 409, description = "A file is missing or invalid; nothing was changed"),
+    ),
+)]
+pub(crate) async fn reload(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "reloading certificates (the request is safe to retry)")?;
+    bodiless(payload, "reloading certificates").await?;
+    let certificates = rest.certificates.clone();
+    let reloaded = rest.runtime.spawn_blocking(move || certificates.reload()).await;
+    let reloaded = reloaded.map_err(|error| HttpProblem::internal(error.to_string()))?;
+    let reloaded = reloaded.map_err(|error| {
+        audit_detail(&request, error.to_string());
+        HttpProblem::new(StatusCode::CONFLICT, "bad-certificate", error.to_string())
+    })?;
+    audit_detail(
+        &request,
+        format!("certificate for gateways {}, for REST clients {}", reloaded.quic_sha256, reloaded.rest_sha256),
+    );
+    let (quic_sha256, rest_sha256) = (reloaded.quic_sha256, reloaded.rest_sha256);
+    json(StatusCode::OK, &CertificatesBody { ca_changed: reloaded.ca_changed, quic_sha256, rest_sha256 })
+}

@@ -1,0 +1,155 @@
+//! Codes that sign a browser in: `twinctl console` prints a link with one, and the page exchanges it for a token of its own.
+//!
+//! Any admin token may ask for a code, which is good for a token of its own scope, once and for a minute. The active node has the hashes of
+//! codes in memory: a standby sends both requests on to it, and a code that was given out before another node took over is over.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_web::http::{StatusCode, header};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::Mutex;
+use ring::digest::{SHA256, digest};
+use ring::rand::SecureRandom;
+use serde::Serialize;
+use twin_cluster::tokens::AuthenticatedAdmin;
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::audit::{Kind, Record, SecurityEventKind};
+use crate::limits::{CONSOLE_CODE_LIFE, CONSOLE_CODES_MAX};
+use crate::request::body::{AcceptedContentType, JSON, bodiless, members, read_json};
+use crate::request::document::render;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::routes::access::tokens::NewTokenBody;
+use crate::routing::auth::admitted;
+use crate::routing::guard::unaudited;
+
+/// Random bytes of a code.
+const CODE_BYTES: usize = 16;
+
+/// The codes that were given out and not used yet, by their hashes.
+pub(crate) struct ConsoleCodes {
+    given: Mutex<HashMap<Vec<u8>, IssuedConsoleCode>>,
+    random: Arc<dyn SecureRandom + Send + Sync>,
+}
+
+/// A code that was given out.
+struct IssuedConsoleCode {
+    admin: AuthenticatedAdmin,
+    /// The code's expiry, by the monotonic clock.
+    until: Duration,
+}
+
+fn hash(code: &str) -> Vec<u8> {
+    digest(&SHA256, code.as_bytes()).as_ref().to_vec()
+}
+
+impl ConsoleCodes {
+    pub(crate) fn new(random: Arc<dyn SecureRandom + Send + Sync>) -> Self {
+        Self { given: Mutex::default(), random }
+    }
+
+    /// A new code for who holds this token. `None`: the system has no random numbers.
+    fn give(&self, admin: AuthenticatedAdmin, now: Duration) -> Option<String> {
+        let mut bytes = [0; CODE_BYTES];
+        self.random.fill(&mut bytes).ok()?;
+        let code = URL_SAFE_NO_PAD.encode(bytes);
+        let mut given = self.given.lock();
+        given.retain(|_, code| code.until > now);
+        // Of one token the oldest goes: nobody keeps others from getting one.
+        let same = || given.iter().filter(|(_, code)| code.admin.name == admin.name);
+        let oldest = same().min_by_key(|(_, code)| code.until).map(|(hash, _)| hash.clone());
+        if let Some(oldest) = oldest.filter(|_| same().count() >= CONSOLE_CODES_MAX) {
+            given.remove(&oldest);
+        }
+        given.insert(hash(&code), IssuedConsoleCode { admin, until: now + CONSOLE_CODE_LIFE });
+        Some(code)
+    }
+
+    /// Ends a code. Gives the admin who asked for it; `None`: there is no such code.
+    fn take(&self, code: &str, now: Duration) -> Option<AuthenticatedAdmin> {
+        self.given.lock().remove(&hash(code)).filter(|code| code.until > now).map(|code| code.admin)
+    }
+}
+
+/// A one-time code for signing in to the console.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ConsoleCode)]
+pub(crate) struct ConsoleCodeBody {
+    /// The code to append to the console's URL after `/#code=`. Valid once.
+    code: String,
+    /// Seconds until the code expires.
+    expires_in_seconds: u64,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/console:invite", tag = "access", operation_id = "inviteToConsole",
+    summary = "Creates a one-time console sign-in code, valid for one minute, with the scope of the request's token",
+    responses((status = 201, description = "The sign-in code", body = ConsoleCodeBody), (status = 409, description = "The request used a console session's token; an admin token is required")),
+)]
+pub(crate) async fn invite(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "creating a console sign-in code (each request creates a new code)")?;
+    bodiless(payload, "creating a console sign-in code").await?;
+    let admin = admitted(&rest, &request)?;
+    if rest.cluster.is_of_console(&admin)? {
+        let detail = "a console session's token cannot create sign-in codes: use an admin token";
+        return Err(HttpProblem::new(StatusCode::CONFLICT, "token-of-console", detail));
+    }
+    let code = rest.codes.give(admin, rest.clock.monotonic());
+    let code = code.ok_or_else(|| HttpProblem::internal("failed to get random bytes from the operating system"))?;
+    let body = ConsoleCodeBody { code, expires_in_seconds: CONSOLE_CODE_LIFE.as_secs() };
+    Ok(secret(&render(&body)?))
+}
+
+/// `POST /console/token`, which needs no token: exchanges a code for one.
+pub(crate) async fn exchange(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["code"], "a sign-in request")?;
+    let code = given.get("code").and_then(Value::as_str).unwrap_or_default();
+    let from = request.peer_addr();
+    let Some(admin) = rest.codes.take(code, rest.clock.monotonic()) else {
+        let from = from.map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string());
+        rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
+            record.from = Some(from);
+            record.target = Some("POST /console/token".to_owned());
+        });
+        let detail = "the sign-in link was already used, is older than a minute, or was issued before a failover: request a new link";
+        return Err(HttpProblem::new(StatusCode::UNAUTHORIZED, "code-over", detail));
+    };
+    let mut record = Record::new(Kind::Changes, "POST /console/token".to_owned());
+    record.who = Some(admin.name.to_string());
+    record.from = from.map(|peer| peer.to_string());
+    record.begun = Some(rest.audit.write(record.clone()).await.map_err(|error| unaudited(&error))?);
+    let made = rest.cluster.add_console_token(&admin).await.map_err(HttpProblem::from);
+    record.status = Some(made.as_ref().map_or_else(HttpProblem::status, |_| StatusCode::CREATED).as_u16());
+    record.detail = made.as_ref().ok().map(|made| format!("token {}", made.view.name));
+    // It is done, whatever becomes of the line; a lost one is counted and logged there.
+    let _counted = rest.audit.write(record).await;
+    Ok(secret(&render(&NewTokenBody::from(made?))?))
+}
+
+fn secret(body: &[u8]) -> HttpResponse {
+    HttpResponse::build(StatusCode::CREATED)
+        .insert_header((header::CACHE_CONTROL, "no-store"))
+        .content_type(JSON)
+        .body(body.to_vec())
+}

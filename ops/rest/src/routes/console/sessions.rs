@@ -1,0 +1,83 @@
+//! `/api/v1/console:signIn` and `/api/v1/console:signOut`: the cookie that keeps a browser signed in.
+//!
+//! **Invariant:** the cookie holds a [console token](super::codes), never an admin token. So a session has its parent's scope and
+//! site, expires with the parent or after 12 hours, and is valid on every node.
+
+use actix_web::http::{StatusCode, header};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use twin_cluster::tokens::AuthenticatedAdmin;
+
+use crate::RestState;
+use crate::audit::{Kind, Record};
+use crate::request::body::bodiless;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::routing::auth::{admitted, shown};
+use crate::routing::console_session::{expired_cookie, session_cookie};
+
+#[utoipa::path(
+    post, path = "/api/v1/console:signIn", tag = "access", operation_id = "signInToConsole",
+    summary = "Stores the request's console token in a session cookie",
+    description = "The cookie is HttpOnly and SameSite=Strict. It authenticates only requests with the header `Twinmesh-Console: session`.",
+    params(("plainHttp" = Option<String>, Query, description = "`true`: the browser uses plain HTTP, so the cookie is not marked Secure", pattern = "^(true|false)?$")),
+    responses((status = 204, description = "The cookie is set"), (status = 409, description = "The request used an admin token instead of a console session's token")),
+)]
+pub(crate) async fn sign_in(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let is_plain_http = QueryParameters::read(&request, &["plainHttp"])?.flag("plainHttp")?.unwrap_or(false);
+    keyless(&request, "signing in")?;
+    bodiless(payload, "signing in").await?;
+    console_token(&rest, &request)?;
+    Ok(with_cookie(session_cookie(shown(request.headers())?, !is_plain_http)))
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/console:signOut", tag = "access", operation_id = "signOutOfConsole",
+    summary = "Revokes the request's console token, and deletes the session cookie",
+    responses(
+        (status = 204, description = "The token is revoked"),
+        (status = 404, description = "Another request has just revoked the token"),
+        (status = 409, description = "The request used an admin token instead of a console session's token"),
+    ),
+)]
+pub(crate) async fn sign_out(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "signing out")?;
+    bodiless(payload, "signing out").await?;
+    let admin = console_token(&rest, &request)?;
+    rest.cluster.revoke_own_token(&admin).await?;
+    let mut record = Record::new(Kind::Changes, "POST /console:signOut".to_owned());
+    record.who = Some(admin.name.to_string());
+    record.from = request.peer_addr().map(|peer| peer.to_string());
+    record.status = Some(StatusCode::NO_CONTENT.as_u16());
+    // A failing audit log must not keep a session open. The log counts the lost line.
+    let _counted = rest.audit.write(record).await;
+    Ok(with_cookie(expired_cookie()))
+}
+
+/// The caller, whose token must be a console token.
+fn console_token(rest: &RestState, request: &HttpRequest) -> Result<AuthenticatedAdmin, HttpProblem> {
+    let admin = admitted(rest, request)?;
+    if rest.cluster.is_of_console(&admin)? {
+        return Ok(admin);
+    }
+    let detail =
+        format!("token {} is not a console token; `twinctl console` prints a link that creates one", admin.name);
+    Err(HttpProblem::new(StatusCode::CONFLICT, "not-a-console-token", detail))
+}
+
+fn with_cookie(cookie: String) -> HttpResponse {
+    HttpResponse::NoContent()
+        .insert_header((header::CACHE_CONTROL, "no-store"))
+        .insert_header((header::SET_COOKIE, cookie))
+        .finish()
+}

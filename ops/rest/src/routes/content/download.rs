@@ -1,0 +1,172 @@
+//! Downloads of contents, whole or by range.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use actix_web::body::SizedStream;
+use actix_web::http::{Method, StatusCode, header};
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse};
+use futures_util::StreamExt as _;
+use futures_util::stream::{empty, unfold};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use twin_content::limits::RETRY_AFTER_MS;
+use twin_content::{ContentError, ContentStream, Contents};
+use twin_core::refusal::Refusal;
+
+use super::{OCTET_STREAM, content_id, contents, segment};
+use crate::RestState;
+use crate::request::conditional::{ConditionalRead, read_condition};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+
+#[utoipa::path(
+    get, path = "/api/v1/content/{id}", tag = "content", operation_id = "getContent", summary = "Downloads a content file",
+    description = "Supports HEAD, If-Match, If-None-Match, If-Range, and Range with one range of bytes. The media type follows the name's extension.",
+    params(("id" = String, Path, description = "The content's SHA-256, in hex")),
+    responses(
+        (status = 200, description = "The content", content_type = "*/*", body = String),
+        (status = 206, description = "The range", content_type = "*/*", body = String),
+        (status = 304, description = "Not modified"),
+        (status = 404, description = "Content not found"),
+        (status = 412, description = "The `If-Match` precondition failed"),
+        (status = 416, description = "The range starts past the end"),
+    ),
+)]
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    respond(&request, &contents(&rest)?, permit(&rest.content_downloads)?, "private").await
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/content/{id}/{name}", tag = "content", operation_id = "getNamedContent",
+    summary = "Downloads a content file with the media type of the file name in the URL",
+    params(("id" = String, Path, description = "The content's SHA-256, in hex"), ("name" = String, Path, description = "A file name")),
+    responses(
+        (status = 200, description = "The content", content_type = "*/*", body = String),
+        (status = 206, description = "The range", content_type = "*/*", body = String),
+        (status = 304, description = "Not modified"),
+        (status = 404, description = "Content not found"),
+        (status = 412, description = "The `If-Match` precondition failed"),
+        (status = 416, description = "The range starts past the end"),
+    ),
+)]
+pub(crate) async fn get_named(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    get(request, rest).await
+}
+
+/// Serves a public content without a token. A private content looks like an unknown one, and causes no request to another node.
+pub(crate) async fn get_public(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let (id, contents) = (content_id(&request)?, contents(&rest)?);
+    contents.info(id)?.filter(|info| info.is_public).ok_or(ContentError::NotFound(id))?;
+    respond(&request, &contents, permit(&rest.public_downloads)?, "public").await
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/content/{id}/stored", tag = "content", operation_id = "backUpContent",
+    summary = "Downloads a content file for a backup, in the node's file format (encrypted if the node's state is)",
+    params(("id" = String, Path, description = "The content's SHA-256, in hex")),
+    responses(
+        (status = 200, description = "The file", content_type = "application/octet-stream", body = String),
+        (status = 404, description = "Content not found"),
+    ),
+)]
+pub(crate) async fn stored(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let permit = permit(&rest.content_downloads)?;
+    let (bytes, stream) = contents(&rest)?.export(content_id(&request)?).await?;
+    Ok(HttpResponse::Ok().content_type(OCTET_STREAM).body(SizedStream::new(bytes, holding(stream, permit))))
+}
+
+async fn respond(
+    request: &HttpRequest,
+    contents: &Contents,
+    permit: OwnedSemaphorePermit,
+    caches: &str,
+) -> Result<HttpResponse, HttpProblem> {
+    let id = content_id(request)?;
+    let reader = contents.open(id).await?;
+    let (size, etag) = (reader.info().size_bytes, format!("\"{id}\""));
+    let text = |name: header::HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok());
+    let mut response = HttpResponse::Ok();
+    response
+        .insert_header((header::ETAG, etag.as_str()))
+        .insert_header((header::CACHE_CONTROL, format!("{caches}, max-age=31536000, immutable")))
+        .insert_header((header::ACCEPT_RANGES, "bytes"))
+        // Uploaded HTML would otherwise run on the console's origin.
+        .insert_header((header::CONTENT_SECURITY_POLICY, "sandbox"))
+        .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"));
+    if read_condition(request, &etag)? == ConditionalRead::NotModified {
+        return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
+    }
+    let is_current = request.headers().get_all(header::IF_RANGE).all(|tag| *tag == *etag);
+    let range = match text(header::RANGE).filter(|_| is_current).and_then(|range| parse_range(range, size)) {
+        None => 0..size,
+        Some(range) if range.is_empty() => {
+            let detail = format!("the requested range is outside the content, which has {size} bytes");
+            let mut refusal = HttpProblem::new(StatusCode::RANGE_NOT_SATISFIABLE, "bad-range", detail).response();
+            if let Ok(value) = header::HeaderValue::from_str(&format!("bytes */{size}")) {
+                refusal.headers_mut().insert(header::CONTENT_RANGE, value);
+            }
+            return Ok(refusal);
+        }
+        Some(range) => {
+            let described = format!("bytes {}-{}/{size}", range.start, range.end - 1);
+            response.status(StatusCode::PARTIAL_CONTENT).insert_header((header::CONTENT_RANGE, described));
+            range
+        }
+    };
+    response.content_type(media_type(segment(request, 1).or(reader.info().name.as_deref()).unwrap_or_default()));
+    let bytes = range.end - range.start;
+    // The server would read the body of a HEAD response to its end.
+    let stream: ContentStream = if *request.method() == Method::HEAD { empty().boxed() } else { reader.range(range) };
+    let mut response = response.body(SizedStream::new(bytes, holding(stream, permit)));
+    // Firmware updaters compare header names with their case.
+    response.head_mut().set_camel_case_headers(true);
+    Ok(response)
+}
+
+fn permit(downloads: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Refusal> {
+    let busy =
+        |_| Refusal::Busy { what: "too many downloads are in progress".to_owned(), retry_after_ms: RETRY_AFTER_MS };
+    Arc::clone(downloads).try_acquire_owned().map_err(busy)
+}
+
+/// Holds the permit for as long as the stream lives.
+fn holding(stream: ContentStream, permit: OwnedSemaphorePermit) -> ContentStream {
+    unfold((stream, permit), |(mut stream, permit): (ContentStream, OwnedSemaphorePermit)| async move {
+        let bytes = stream.next().await?.inspect_err(|error| tracing::warn!(%error, "content download aborted"));
+        Some((bytes, (stream, permit)))
+    })
+    .fuse()
+    .boxed()
+}
+
+/// Parses one range of bytes, which is empty if it cannot be satisfied. `None`: the header is ignored, as RFC 9110 allows.
+fn parse_range(header: &str, size: u64) -> Option<Range<u64>> {
+    let number = |text: &str| text.parse::<u64>().ok();
+    Some(match header.strip_prefix("bytes=")?.trim().split_once('-')? {
+        ("", suffix) => size.saturating_sub(number(suffix)?)..size,
+        (first, "") => number(first)?..size,
+        (first, last) => number(first)?..number(last)?.saturating_add(1).min(size),
+    })
+}
+
+fn media_type(name: &str) -> &'static str {
+    match name.rsplit_once('.').unwrap_or_default().1.to_ascii_lowercase().as_str() {
+        "mp4" => "video/mp4",
+        "webm" => "video/webm",
+        "mp3" => "audio/mpeg",
+        "png" => "image/png",
+        "jpg" | "jpeg" => "image/jpeg",
+        "gif" => "image/gif",
+        "webp" => "image/webp",
+        "svg" => "image/svg+xml",
+        "pdf" => "application/pdf",
+        "json" => "application/json",
+        "html" => "text/html",
+        "txt" => "text/plain",
+        // Scripts and styles get no type of their own: the console's content policy trusts those of its origin.
+        _ => OCTET_STREAM,
+    }
+}

@@ -1,0 +1,271 @@
+//! `/api/v1/gateways:invite`, `:waiting` and `:accept`: boxes that enrol from one image.
+
+use std::time::Duration;
+
+use actix_web::http::{StatusCode, header};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::{Acceptance, Fleet, WaitingBox};
+use twin_core::ids::GatewayId;
+use twin_core::time_text::rfc3339;
+use twin_core::value::{Members, Number, Value};
+use twin_transports::auth::hex;
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::limits::{BOX_INVITATION_COUNT_MAX, BOX_INVITATION_LIFE_DEFAULT, BOX_INVITATION_LIFE_MAX};
+use crate::request::body::{AcceptedContentType, members, read_json};
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{parse_gateway, parse_site};
+use crate::routes::twins::methods::seconds;
+use crate::routing::guard::audit_detail;
+
+/// The request body for inviting boxes.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = BoxInvitationPost)]
+pub(crate) struct InviteBody {
+    /// How many boxes may enrol with the invitation; 1 by default.
+    #[schema(minimum = 1, maximum = 100_000)]
+    count: Option<u32>,
+    /// How long the invitation is valid, in seconds; 90 days by default.
+    #[schema(minimum = 1, maximum = 316_224_000)]
+    expires_in_seconds: Option<f64>,
+    /// Revoke all earlier invitations. Boxes that have enrolled are unaffected.
+    revoke_others: Option<bool>,
+}
+
+/// The invitation file for the boxes' image. The secret is shown only once and is not stored.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = BoxInvitation)]
+pub(crate) struct InvitationBody {
+    /// Version of the format: 1.
+    version: u32,
+    /// The secret.
+    invitation: String,
+    /// When the invitation expires, as an RFC 3339 timestamp.
+    expires_at: String,
+    /// PEM text of the node's CA.
+    ca: String,
+    /// The name in the node's certificate.
+    server_name: String,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/gateways:invite", tag = "sites", operation_id = "inviteGateways",
+    summary = "Creates an invitation with which boxes (store computers) enrol as gateways",
+    request_body(content = InviteBody, content_type = "application/json"),
+    responses(
+        (status = 201, description = "The invitation, shown once", body = InvitationBody),
+        (status = 409, description = "A node runs a release that does not support enrolment"),
+    ),
+)]
+pub(crate) async fn invite(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "inviting boxes (a retry creates another invitation)")?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let mut given = members(body.value, &["count", "expiresInSeconds", "revokeOthers"], "an invitation")?;
+    let count = match given.get("count") {
+        None | Some(Value::Null) => Some(1),
+        Some(Value::Number(Number::Integer(count))) => u32::try_from(*count).ok(),
+        Some(_) => None,
+    };
+    let count = count.filter(|count| (1..=BOX_INVITATION_COUNT_MAX).contains(count)).ok_or_else(|| {
+        let detail = format!("count must be a whole number from 1 to {BOX_INVITATION_COUNT_MAX}");
+        HttpProblem::rule("out-of-range", "/count", detail).with_limit(BOX_INVITATION_COUNT_MAX.into())
+    })?;
+    let life = seconds(
+        given.remove("expiresInSeconds"),
+        "expiresInSeconds",
+        Duration::from_secs(1)..=BOX_INVITATION_LIFE_MAX,
+    )?;
+    let (life, revokes_others) = (life.unwrap_or(BOX_INVITATION_LIFE_DEFAULT), flag(&given, "revokeOthers")?);
+    let revoking = if revokes_others { ", revoking all others" } else { "" };
+    audit_detail(&request, format!("for {count} boxes and {} s{revoking}", life.as_secs()));
+    let made = fleet(&rest)?.invite(count, life, revokes_others).await?;
+    let body = InvitationBody {
+        version: 1,
+        invitation: made.secret,
+        expires_at: rfc3339(made.expires_at),
+        ca: rest.certificates.ca_pem(),
+        server_name: rest.certificates.server_name().to_owned(),
+    };
+    let mut response = json(StatusCode::CREATED, &body)?;
+    response.headers_mut().insert(header::CACHE_CONTROL, header::HeaderValue::from_static("no-store"));
+    Ok(response)
+}
+
+/// A box that has asked to enrol within the last minute. Only its key is verified; the rest is self-reported.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = WaitingBox)]
+pub(crate) struct WaitingBoxBody {
+    serial: String,
+    /// The box's Ed25519 public key, in hexadecimal.
+    key: String,
+    /// Why the box waits: `not-accepted`, `other-key` (a clone, or a reflashed box), `needs-key`, `other-gateway`, `revoked` or `replaced`.
+    reason: String,
+    /// Whether its invitation is valid. If not, the box is accepted only by its key.
+    invited: bool,
+    /// The site in which it was a gateway before.
+    site: Option<String>,
+    /// The name that it had there.
+    name: Option<String>,
+    /// The source address of its enrolment request.
+    peer: String,
+    /// The result of the box's self-test: `ok`, or the error.
+    self_test: String,
+}
+
+impl From<WaitingBox> for WaitingBoxBody {
+    fn from(WaitingBox { serial, key, reason, is_invited, former, peer, self_test }: WaitingBox) -> Self {
+        let (site, name) = former.map(|former| (former.site.to_string(), former.name.to_string())).unzip();
+        Self {
+            serial,
+            key: hex(&key),
+            reason: reason.code().to_owned(),
+            invited: is_invited,
+            site,
+            name,
+            peer,
+            self_test,
+        }
+    }
+}
+
+/// The waiting boxes, ordered by serial number.
+#[derive(Serialize, ToSchema)]
+#[schema(as = WaitingBoxes)]
+pub(crate) struct WaitingBody {
+    /// At most 4,096 with a valid invitation, and as many without.
+    boxes: Vec<WaitingBoxBody>,
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/gateways:waiting", tag = "sites", operation_id = "listWaitingGateways",
+    summary = "Lists the boxes (store computers) that are waiting for an operator to accept them as gateways",
+    responses((status = 200, description = "The waiting boxes", body = WaitingBody)),
+)]
+pub(crate) async fn waiting(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let boxes = fleet(&rest)?.waiting().await?;
+    json(StatusCode::OK, &WaitingBody { boxes: boxes.into_iter().map(Into::into).collect() })
+}
+
+/// The request body for accepting a box.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = BoxAcceptance)]
+pub(crate) struct AcceptBody {
+    /// The box's serial number.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^[A-Za-z0-9._:-]+$")]
+    serial: String,
+    /// The gateway's site, which must exist.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
+    site: String,
+    /// The gateway's name in its site.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
+    name: String,
+    /// The box's public key. If absent, the serial number binds to the first key that comes with a valid invitation.
+    #[schema(min_length = 64, max_length = 64, pattern = r"^[0-9A-Fa-f]+$")]
+    key: Option<String>,
+    /// Let the box take over an existing gateway with its twin and devices. The gateway's key is revoked at once.
+    replace: Option<bool>,
+}
+
+/// The result of accepting a box.
+#[derive(Serialize, ToSchema)]
+#[schema(as = BoxAccepted)]
+pub(crate) struct AcceptedBody {
+    /// False if the box was already accepted with the same settings.
+    changed: bool,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/gateways:accept", tag = "sites", operation_id = "acceptGateway",
+    summary = "Accepts a box (store computer) as a gateway by its serial number, before or after it first connects",
+    description = "Creates the gateway and the box's twin, `NAME@SITE`. Without `replace`, an existing gateway or twin, or a serial number \
+                   that is accepted as another gateway, is refused with 422.",
+    request_body(content = AcceptBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "The box is accepted", body = AcceptedBody),
+        (status = 404, description = "Site not found"),
+        (status = 409, description = "The site is being deleted, another site has the twin's id, or a node runs a release that does not support enrolment"),
+    ),
+)]
+pub(crate) async fn accept(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "accepting a box (the request is safe to retry)")?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["serial", "site", "name", "key", "replace"], "a box")?;
+    let site = parse_site(required_text(&given, "site")?).map_err(|problem| problem.at("/site"))?;
+    let name = parse_gateway(required_text(&given, "name")?).map_err(|problem| problem.at("/name"))?;
+    let bad_key = || HttpProblem::rule("bad-key", "/key", "key must have 64 hexadecimal digits");
+    let key = text(&given, "key")?.map(|key| parse_key(key).ok_or_else(bad_key)).transpose()?;
+    let (serial, replaces) = (required_text(&given, "serial")?.to_owned(), flag(&given, "replace")?);
+    let gateway = GatewayId { site, name };
+    let with_key = key.map(|key| format!(", with key {}", hex(&key))).unwrap_or_default();
+    let replacing = if replaces { ", replacing" } else { "" };
+    audit_detail(&request, format!("box {serial:.64} as gateway {gateway}{with_key}{replacing}"));
+    let changed = fleet(&rest)?.accept(Acceptance { serial, gateway, key, replaces }).await?;
+    json(StatusCode::OK, &AcceptedBody { changed })
+}
+
+/// The feature in the cell that the request was routed to.
+pub(super) fn fleet(rest: &RestState) -> Result<Fleet, HttpProblem> {
+    Ok(rest.cluster.cell()?.feature())
+}
+
+pub(super) fn text<'a>(given: &'a Members, name: &str) -> Result<Option<&'a str>, HttpProblem> {
+    match given.get(name) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::String(text)) => Ok(Some(&**text)),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{name}"), format!("{name} must be a string"))),
+    }
+}
+
+pub(super) fn required_text<'a>(given: &'a Members, name: &str) -> Result<&'a str, HttpProblem> {
+    text(given, name)?
+        .ok_or_else(|| HttpProblem::rule("missing-member", format!("/{name}"), format!("{name} is required")))
+}
+
+fn flag(given: &Members, name: &str) -> Result<bool, HttpProblem> {
+    match given.get(name) {
+        None | Some(Value::Null) => Ok(false),
+        Some(Value::Bool(flag)) => Ok(*flag),
+        Some(_) => Err(HttpProblem::rule("not-a-boolean", format!("/{name}"), format!("{name} must be true or false"))),
+    }
+}
+
+fn parse_key(text: &str) -> Option<[u8; 32]> {
+    let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
+    (digits.len() == 64).then(|| std::array::from_fn(|at| (digits[2 * at] * 16 + digits[2 * at + 1]) as u8))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_has_exactly_64_hexadecimal_digits() {
+        assert_eq!(parse_key(&hex(&[0xa7; 32]).to_uppercase()), Some([0xa7; 32]));
+        for bad in ["a7".repeat(31), "a7".repeat(33), "+7".repeat(32)] {
+            assert_eq!(parse_key(&bad), None, "{bad}");
+        }
+    }
+}

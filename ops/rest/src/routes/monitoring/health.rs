@@ -1,0 +1,155 @@
+//! `/healthz` and `/readyz`, for supervisors of the process. Open, as they say nothing else.
+
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use twin_cluster::AddressConflict;
+use twin_storage::{StorageBudgets, StorageFailure};
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::limits::READY_TIMEOUT;
+use crate::request::document::json;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+
+/// When to ask again whether the node is ready.
+const READY_RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The node's health.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Health)]
+pub(crate) struct HealthBody {
+    /// `alive` or `ready`.
+    status: &'static str,
+    /// Present if two clusters claim the same node address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    address_conflict: Option<ConflictBody>,
+    /// The cells led by this node, other than `first`, whose writes are stalled; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stalled_cells: Option<String>,
+}
+
+/// A conflict in which two clusters claim the same node address.
+#[derive(Serialize, ToSchema)]
+#[schema(as = AddressConflict)]
+pub(crate) struct ConflictBody {
+    /// Members whose address is used by a node of another cluster. If empty, another cluster lists this node as a member.
+    nodes: Vec<String>,
+    /// A description of the conflict.
+    detail: String,
+    /// How to resolve the conflict.
+    remedy: String,
+}
+
+impl From<AddressConflict> for ConflictBody {
+    fn from(conflict: AddressConflict) -> Self {
+        let (detail, remedy) = (conflict.to_string(), conflict.remedy());
+        let nodes = match conflict {
+            AddressConflict::InPlaceOf(nodes) => nodes,
+            AddressConflict::Callers { .. } => Vec::new(),
+        };
+        Self { nodes, detail, remedy }
+    }
+}
+
+#[utoipa::path(
+    get, path = "/healthz", tag = "health", operation_id = "health", summary = "Liveness check: whether the process responds",
+    responses((status = 200, description = "The process is alive", body = HealthBody)), security(()),
+)]
+pub(crate) async fn healthz(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    alive()
+}
+
+pub(crate) fn alive() -> Result<HttpResponse, HttpProblem> {
+    json(StatusCode::OK, &HealthBody { status: "alive", address_conflict: None, stalled_cells: None })
+}
+
+#[utoipa::path(
+    get, path = "/readyz", tag = "health", operation_id = "ready", summary = "Readiness check: whether this node can serve requests, itself or through the active node",
+    responses((status = 200, description = "The node is ready", body = HealthBody), (status = 503, description = "The node is not ready. `disk-full`: the disk is full, and only reads are served; `storage-failed`: the node is stopping after a storage failure; `address-conflict`: this node is empty, and another cluster lists it as a member")), security(()),
+)]
+pub(crate) async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    if let Some(failed) = storage_failed(&rest.failure, StatusCode::SERVICE_UNAVAILABLE) {
+        return Err(failed);
+    }
+    let first = rest.cluster.cell()?;
+    if let Some(time) = first.node().standstill().filter(|_| first.is_ready()) {
+        let why = format!(
+            "this node is active but has committed nothing for {} s, and no other node has taken over",
+            time.as_secs()
+        );
+        return Err(not_ready(&rest.budgets, &why));
+    }
+    // Asked where the node's work is done: this handler has a thread of its own, which shows nothing.
+    let cluster = rest.cluster.cell()?.clone();
+    let answers = timeout(READY_TIMEOUT, rest.runtime.spawn(async move { cluster.answers().await })).await;
+    let answers = matches!(answers, Ok(Ok(true))) && !rest.closing.is_cancelled();
+    let conflict = rest.cluster.node()?.address_conflict();
+    if let Some(AddressConflict::Callers { is_empty: true, .. }) = &conflict {
+        let detail = conflict.map(|conflict| format!("{conflict}: {}", conflict.remedy())).unwrap_or_default();
+        let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "address-conflict", detail);
+        return Err(problem.retry_after(READY_RETRY_AFTER));
+    }
+    // A stalled further cell leaves the node ready: it still answers for the other cells.
+    let stalled_cells = describe_stalls(&rest.cluster.node()?.stalled_cells());
+    // A standby sends on what its own disk has no room for.
+    if answers && (!rest.cluster.cell()?.is_ready() || rest.budgets.disk_pressure().is_none()) {
+        let body = HealthBody { status: "ready", address_conflict: conflict.map(Into::into), stalled_cells };
+        return json(StatusCode::OK, &body);
+    }
+    let why = stalled_cells.as_deref().unwrap_or("the node is starting or stopping, or there is no active node");
+    Err(not_ready(&rest.budgets, why))
+}
+
+/// A sentence that names each stalled cell and its time without a commit; `None` if there is no such cell.
+fn describe_stalls(cells: &[(String, Duration)]) -> Option<String> {
+    let stalls: Vec<String> = cells
+        .iter()
+        .map(|(name, time)| format!("cell {name} has committed nothing for {} s", time.as_secs()))
+        .collect();
+    (!stalls.is_empty())
+        .then(|| format!("{}: this node is the leader, and no other node has taken over", stalls.join(", ")))
+}
+
+/// The problem that describes a permanent storage failure, if there was one.
+pub(crate) fn storage_failed(
+    failure: &watch::Receiver<Option<StorageFailure>>,
+    status: StatusCode,
+) -> Option<HttpProblem> {
+    let detail = failure.borrow().as_ref()?.to_string();
+    Some(HttpProblem::new(status, "storage-failed", detail))
+}
+
+/// Why no write would commit now: the disk, if that is why, or else what is said.
+pub(crate) fn not_ready(budgets: &StorageBudgets, or_else: &str) -> HttpProblem {
+    let (code, detail, after) = match budgets.disk_pressure() {
+        Some(pressure) => ("disk-full", pressure.to_string(), pressure.retry_after()),
+        None => ("not-ready", or_else.to_owned(), READY_RETRY_AFTER),
+    };
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, code, detail).retry_after(after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ready_node_names_its_stalled_cells_only_if_it_has_any() {
+        let body = |cells: &[(String, Duration)]| {
+            let body = HealthBody { status: "ready", address_conflict: None, stalled_cells: describe_stalls(cells) };
+            serde_json::to_string(&body).unwrap()
+        };
+        assert_eq!(body(&[]), r#"{"status":"ready"}"#);
+        let stalled = body(&[("berlin".to_owned(), Duration::from_secs(14))]);
+        assert!(stalled.contains(r#""stalledCells":"cell berlin has committed nothing for 14 s"#), "{stalled}");
+    }
+}

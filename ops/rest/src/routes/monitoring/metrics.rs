@@ -1,0 +1,82 @@
+//! `/metrics`, for Prometheus: OpenMetrics text if that is asked for, the older text format otherwise.
+
+use actix_web::http::header::{ACCEPT, VARY};
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse};
+
+use crate::RestState;
+use crate::metrics::MetricsFormat;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+
+/// Media types, without their parameters.
+const OPEN_METRICS: &str = "application/openmetrics-text";
+const PLAIN: &str = "text/plain";
+
+#[utoipa::path(
+    get, path = "/metrics", tag = "health", operation_id = "metrics", summary = "Returns this node's Prometheus metrics, which docs/metrics.md describes",
+    description = "The format is OpenMetrics if `Accept` prefers it, and Prometheus text format 0.0.4 otherwise",
+    responses((status = 200, description = "The metrics", content((String = "text/plain"), (String = "application/openmetrics-text")))),
+    security(()),
+)]
+pub(crate) async fn metrics(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let accepts = request.headers().get_all(ACCEPT).filter_map(|value| value.to_str().ok());
+    let format = preferred(&accepts.collect::<Vec<_>>().join(","));
+    let text = rest.metrics.text(format).await.map_err(|_| HttpProblem::internal("failed to encode the metrics"))?;
+    let content_type = match format {
+        MetricsFormat::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
+        MetricsFormat::Plain => "text/plain; version=0.0.4; charset=utf-8",
+    };
+    Ok(HttpResponse::Ok().content_type(content_type).insert_header((VARY, "Accept")).body(text))
+}
+
+/// OpenMetrics only if it is named, and not valued less than plain text. A client that accepts anything gets plain text, which all read.
+fn preferred(accept: &str) -> MetricsFormat {
+    let (mut open, mut plain) = (0.0_f32, 0.0_f32);
+    for range in accept.split(',') {
+        let mut parts = range.split(';').map(str::trim);
+        let media_type = parts.next().unwrap_or_default();
+        let quality = parts
+            .filter_map(|parameter| parameter.split_once('='))
+            .find(|(name, _)| name.trim().eq_ignore_ascii_case("q"))
+            .map_or(1.0, |(_, value)| value.trim().parse().unwrap_or(0.0));
+        if media_type.eq_ignore_ascii_case(OPEN_METRICS) {
+            open = open.max(quality);
+        } else if media_type.eq_ignore_ascii_case(PLAIN) {
+            plain = plain.max(quality);
+        }
+    }
+    if open > 0.0 && open >= plain { MetricsFormat::OpenMetrics } else { MetricsFormat::Plain }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn open_metrics_is_for_those_who_ask_for_it() {
+        for accept in [
+            "application/openmetrics-text",
+            "Application/OpenMetrics-Text; version=1.0.0; charset=utf-8",
+            "text/plain;q=0.5, application/openmetrics-text;version=1.0.0",
+            // What Prometheus 3 sends.
+            "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.5,application/openmetrics-text;version=0.0.1;\
+             q=0.4,text/plain;version=1.0.0;escaping=allow-utf-8;q=0.3,text/plain;version=0.0.4;q=0.2,*/*;q=0.1",
+        ] {
+            assert_eq!(preferred(accept), MetricsFormat::OpenMetrics, "{accept}");
+        }
+        for accept in [
+            "",
+            "*/*",
+            "text/html,*/*;q=0.1",
+            "text/plain;version=0.0.4",
+            "application/openmetrics-text;q=0",
+            "application/openmetrics-text;q=much",
+            "application/openmetrics-text;q=0.1, text/plain;q=0.9",
+            ";;=,,",
+        ] {
+            assert_eq!(preferred(accept), MetricsFormat::Plain, "{accept}");
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! Health checks and metrics.
+
+pub(crate) mod health;
+pub(crate) mod metrics;

@@ -1,0 +1,130 @@
+//! `/api/v1/sites/{id}/aws-things`: which device shadows a client that speaks AWS IoT's MQTT may touch.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::{CredentialKind, ThingAccess};
+use twin_core::credentials::DeviceCredentials;
+use twin_core::ids::{GatewayName, TwinId};
+use twin_core::value::Value;
+use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
+use twin_transports::auth::GatewayKey;
+use utoipa::ToSchema;
+
+use super::gateways::{new_key, said};
+use super::mqtt_devices::device_id;
+use crate::RestState;
+use crate::request::body::{AcceptedContentType, members, read_json};
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{certificate_sha256, site_id};
+use crate::routing::guard::audit_detail;
+
+/// The request body for registering an AWS thing.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = AwsThingPost)]
+pub(crate) struct PostBody {
+    /// The thing's name, which is its twin's id.
+    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._%#*?!(),:;=@$'+-]+$")]
+    id: String,
+    /// The client's certificate as PEM. Only the SHA-256 of its public key is stored, so the certificate can be renewed with the same key.
+    #[schema(max_length = 65536)]
+    certificate: String,
+    /// Whether the certificate may access all things of the site, including those created later; false by default.
+    all_things: Option<bool>,
+}
+
+/// A thing, and a certificate that may access its shadow.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = AwsThing)]
+pub(crate) struct ThingBody {
+    /// The thing's name.
+    id: String,
+    /// The thing's site.
+    site: String,
+    /// SHA-256 of the certificate's public key, in hexadecimal.
+    certificate_sha256: String,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/sites/{id}/aws-things", tag = "sites", operation_id = "addAwsThing",
+    summary = "Registers a thing and authorizes a certificate to read and update its shadow over AWS IoT's MQTT protocol; safe to retry",
+    description = "A certificate belongs to one site, and can be authorized for at most 256 individually named things. An already \
+                   registered thing is left unchanged. An expired certificate is refused with 422 (rule `certificate-expired`).",
+    request_body(content = PostBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "The certificate is authorized for the thing", body = ThingBody),
+        (status = 404, description = "Site not found"),
+        (status = 409, description = "The thing belongs to another site, or the site is being deleted"),
+    ),
+)]
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "registering a thing (the request is safe to retry)")?;
+    let site = site_id(&request)?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["id", "certificate", "allThings"], "a new thing")?;
+    let thing = device_id(&given)?;
+    let all_things = match given.get("allThings") {
+        None | Some(Value::Null) => false,
+        Some(Value::Bool(all)) => *all,
+        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/allThings", "allThings must be true or false")),
+    };
+    let key = new_key(given.get("certificate"), rest.clock.wall())?;
+    let CredentialKind::Certificate(sha256) = key else {
+        let detail = "certificate is required: AWS clients can authenticate only with a certificate";
+        return Err(HttpProblem::rule("missing-member", "/certificate", detail));
+    };
+    let what = if all_things { "and all things of its site" } else { "for AWS shadows" };
+    audit_detail(&request, format!("thing {thing} {what}{}", said(key)));
+    rest.cluster.mqtt_devices()?.check_touch(&site, &sha256, &thing).await?;
+    register(&rest, &site, &thing).await?;
+    rest.cluster.mqtt_devices()?.let_touch(&site, &sha256, ThingAccess::Thing(&thing)).await?;
+    if all_things {
+        rest.cluster.mqtt_devices()?.let_touch(&site, &sha256, ThingAccess::AllThings).await?;
+    }
+    let certificate_sha256 = GatewayKey::Certificate(sha256).certificate_sha256().unwrap_or_default();
+    json(StatusCode::OK, &ThingBody { id: thing.to_string(), site: site.to_string(), certificate_sha256 })
+}
+
+async fn register(rest: &RestState, site: &twin_core::ids::SiteId, thing: &TwinId) -> Result<(), HttpProblem> {
+    let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| HttpProblem::internal(error.to_string()))?;
+    rest.cluster
+        .mqtt_devices()?
+        .add_mqtt_device(site, thing, (&gateway, PRODUCT_KEY), DeviceCredentials::default())
+        .await?;
+    Ok(())
+}
+
+#[utoipa::path(
+    delete, path = "/api/v1/sites/{id}/aws-certificates/{sha256}", tag = "sites", operation_id = "revokeAwsCertificate",
+    summary = "Revokes a certificate's access to all shadows",
+    params(
+        ("sha256" = String, Path, description = "SHA-256 of the certificate's public key, in hexadecimal", min_length = 64, max_length = 64,
+         pattern = "^[0-9a-f]{64}$"),
+    ),
+    responses(
+        (status = 204, description = "The certificate's access is revoked, including for open connections"),
+        (status = 404, description = "The certificate is not registered for any thing of this site"),
+    ),
+)]
+pub(crate) async fn revoke(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "revoking a certificate (a retry gets 404)")?;
+    let (site, sha256) = (site_id(&request)?, certificate_sha256(&request)?);
+    if rest.cluster.mqtt_devices()?.revoke_aws_certificate(&site, &sha256).await? {
+        return Ok(HttpResponse::NoContent().finish());
+    }
+    let detail = format!("no certificate with this SHA-256 is registered for things of site {site}");
+    Err(HttpProblem::new(StatusCode::NOT_FOUND, "certificate-not-found", detail))
+}

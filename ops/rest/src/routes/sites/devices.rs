@@ -1,0 +1,156 @@
+//! `/api/v1/sites/{id}/devices`: the ids that a site's devices may have, where its enrolment is `list`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_core::ids::TwinId;
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use super::device_lines;
+use crate::RestState;
+use crate::limits::{BATCH_RETRY_AFTER, DEVICES_PAGE_DEFAULT, DEVICES_PAGE_MAX};
+use crate::request::body::{AcceptedContentType, check_content_type, members, read_json};
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::site_id;
+use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::routing::guard::audit_detail;
+
+/// An update of a site's device list.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = DevicesPost)]
+pub(crate) struct PostBody {
+    /// Ids to add; ids already on the list are ignored.
+    #[schema(value_type = Option<Vec<String>>)]
+    add: (),
+    /// Ids to remove; twins that are already registered are unaffected.
+    #[schema(value_type = Option<Vec<String>>)]
+    remove: (),
+}
+
+/// The result of changing a site's device list.
+#[derive(Serialize, ToSchema)]
+#[schema(as = DevicesChanged)]
+pub(crate) struct ChangedBody {
+    /// Number of ids added.
+    added: usize,
+    /// Number of ids removed.
+    removed: usize,
+    /// Number of ids now on the list.
+    total: usize,
+}
+
+/// A page of a site's device list.
+#[derive(Serialize, ToSchema)]
+#[schema(as = DevicesPage)]
+pub(crate) struct PageBody {
+    /// The device ids, sorted.
+    devices: Vec<String>,
+    /// The `after` value for the next page; null on the last page.
+    next: Option<String>,
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/sites/{id}/devices", tag = "sites", operation_id = "listSiteDevices",
+    summary = "Lists a site's allowlist: the device ids that may connect when its enrolment is `list`",
+    params(
+        ("limit" = Option<u64>, Query, description = "Maximum number of ids per page (default: 1,000)", minimum = 1, maximum = 4096),
+        ("after" = Option<String>, Query, description = "`next` from the previous page", max_length = 128),
+        ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
+    ),
+    responses((status = 200, description = "One page of results", body = PageBody), (status = 404, description = "Site not found")),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["limit", "after", CONSISTENCY])?;
+    let copy = StaleReadSource::asked(&query, &rest)?;
+    let limit = query.number("limit", 1..=DEVICES_PAGE_MAX)?.unwrap_or(DEVICES_PAGE_DEFAULT) as usize;
+    let after = query.get("after").map(parse).transpose()?;
+    let site = site_id(&request)?;
+    let (devices, next) = match &copy {
+        Some(_) => rest.cluster.devices_of_copy(&site, after.as_ref(), limit)?,
+        None => rest.cluster.devices(&site, after.as_ref(), limit).await?,
+    };
+    let devices = devices.iter().map(ToString::to_string).collect();
+    let answer = json(StatusCode::OK, &PageBody { devices, next: next.map(|id| id.to_string()) })?;
+    Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/sites/{id}/devices", tag = "sites", operation_id = "changeSiteDevices",
+    summary = "Adds and removes device ids on a site's allowlist; safe to retry",
+    description = "A list holds up to a million ids. Send an update larger than 1 MiB as NDJSON, with a part of the update on each line; \
+                   error pointers then start with the line's index. Either way the whole update is validated first, and a refused update \
+                   changes nothing. After a 504 the update may be partly applied: retry it.",
+    request_body(content((PostBody = "application/json"), (PostBody = "application/x-ndjson"))),
+    responses((status = 200, description = "Changed", body = ChangedBody), (status = 404, description = "Site not found")),
+)]
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "updating a site's device list (the request is safe to retry)")?;
+    let site = site_id(&request)?;
+    let permit =
+        check_content_type(&request, AcceptedContentType::Ndjson).is_ok().then(|| rest.long_lists.try_acquire());
+    let DeviceListChange { add, remove } = match &permit {
+        Some(permit) => device_lines::read(payload, permit.is_err().then(busy)).await?,
+        None => DeviceListChange::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?,
+    };
+    let changed = rest.cluster.sites()?.change_devices(&site, &add, &remove).await?;
+    audit_detail(
+        &request,
+        format!("{} added, {} removed, {} on the list", changed.added, changed.removed, changed.total),
+    );
+    json(StatusCode::OK, &ChangedBody { added: changed.added, removed: changed.removed, total: changed.total })
+}
+
+/// Ids to add to a list, and ids to remove.
+#[derive(Default)]
+pub(crate) struct DeviceListChange {
+    pub(crate) add: Vec<TwinId>,
+    pub(crate) remove: Vec<TwinId>,
+}
+
+impl DeviceListChange {
+    /// Reads a body, or a line of one.
+    pub(crate) fn read(value: Value) -> Result<Self, HttpProblem> {
+        let mut given = members(value, &["add", "remove"], "a device list update")?;
+        Ok(Self { add: ids("add", given.remove("add"))?, remove: ids("remove", given.remove("remove"))? })
+    }
+}
+
+fn busy() -> HttpProblem {
+    let detail = "another NDJSON update of a device list is in progress; nothing was changed, try again later";
+    HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BATCH_RETRY_AFTER)
+}
+
+fn parse(text: &str) -> Result<TwinId, HttpProblem> {
+    TwinId::new(text).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))
+}
+
+fn ids(name: &str, given: Option<Value>) -> Result<Vec<TwinId>, HttpProblem> {
+    let items = match given {
+        None | Some(Value::Null) => return Ok(Vec::new()),
+        Some(Value::Array(items)) => items,
+        Some(_) => {
+            return Err(HttpProblem::rule(
+                "not-an-array",
+                format!("/{name}"),
+                format!("{name} must be an array of ids"),
+            ));
+        }
+    };
+    let id = |(at, item): (usize, &Value)| match item {
+        Value::String(text) => parse(text).map_err(|problem| problem.at(format!("/{name}/{at}"))),
+        _ => Err(HttpProblem::rule("not-a-string", format!("/{name}/{at}"), "an id must be a string")),
+    };
+    items.iter().enumerate().map(id).collect()
+}

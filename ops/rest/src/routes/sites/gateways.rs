@@ -1,0 +1,309 @@
+//! `/api/v1/sites/{id}/gateways`: making, replacing and revoking credentials, and titles.
+
+use std::time::Duration;
+
+use actix_web::http::{StatusCode, header};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use twin_cluster::{CredentialKind, NewGateway};
+use twin_core::numbers::WallTime;
+use twin_core::time_text::rfc3339;
+use twin_core::value::{Number, Value};
+use twin_transports::auth::{
+    CertificateKey, Credentials, CredentialsFile, GatewayKey, GatewaySecret, read_certificate_pem,
+};
+use twin_transports::limits::PEM_BYTES_MAX;
+use utoipa::ToSchema;
+
+use super::bodies::GatewayBody;
+use super::settings::{RemovalBody, removed, title};
+use crate::RestState;
+use crate::limits::{KEY_OVERLAP_DEFAULT, KEY_OVERLAP_MAX};
+use crate::request::body::{AcceptedContentType, JSON, members, read_json};
+use crate::request::document::json;
+use crate::request::idempotency::{keyed, keyless};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{gateway_name, parse_gateway, site_id};
+use crate::routing::guard::audit_detail;
+
+/// The request body for adding a gateway.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = GatewayPost)]
+pub(crate) struct PostBody {
+    /// The gateway's name in its site.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
+    name: String,
+    /// Display name.
+    #[schema(max_length = 100, example = "above aisle 6")]
+    title: Option<String>,
+    /// The gateway's own certificate as PEM; if given, no secret is generated. Only the SHA-256 of its public key is stored: the issuer and
+    /// names are not checked, and a certificate renewed with the same key need not be registered again. The key must be ECDSA P-256 or
+    /// P-384, Ed25519, or RSA of 2048 to 8192 bits. If there are several certificates, the first is used. Never send a private key.
+    #[schema(max_length = 65536)]
+    certificate: Option<String>,
+}
+
+/// A gateway's credentials file. The secret is shown only once and is not stored. A gateway with a certificate has no secret; its file
+/// names the certificate and key files instead.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of what twin-transports writes")]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Credentials)]
+pub(crate) struct CredentialsBody {
+    /// Version of the format: 1 with a secret, 2 with a certificate.
+    version: u32,
+    site: String,
+    /// The gateway's name.
+    name: String,
+    product_key: String,
+    /// The seed of the gateway's Ed25519 key pair, in base64; absent with a certificate.
+    secret: Option<String>,
+    /// The file with the gateway's certificate, relative to this file unless the name is absolute; absent with a secret.
+    certificate_file: Option<String>,
+    /// The file with the certificate's private key, relative to this file unless the name is absolute; absent with a secret.
+    key_file: Option<String>,
+    /// PEM text of the node's CA.
+    ca: String,
+    /// The name in the node's certificate.
+    server_name: String,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/sites/{id}/gateways", tag = "sites", operation_id = "addGateway",
+    summary = "Adds a gateway: creates its credentials, or registers its certificate",
+    description = "A certificate is accepted until it expires by the node's clock, and the gateway's session is closed at that time. An \
+                   expired certificate is refused with 422 (rule `certificate-expired`). The start of the validity period is never \
+                   checked, because store clocks are often wrong, so a certificate issued for next week can be registered today.",
+    request_body(content = PostBody, content_type = "application/json"),
+    responses(
+        (status = 201, description = "The credentials, shown once", body = CredentialsBody),
+        (status = 404, description = "Site not found"),
+        (status = 409, description = "The site already has a gateway with that name, or is being deleted"),
+    ),
+)]
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let site = site_id(&request)?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["name", "title", "certificate"], "a new gateway")?;
+    let name = match given.get("name") {
+        Some(Value::String(text)) => parse_gateway(text).map_err(|problem| problem.at("/name"))?,
+        Some(_) => return Err(HttpProblem::rule("not-a-string", "/name", "name must be a string")),
+        None => {
+            return Err(HttpProblem::rule("missing-member", "/name", "name is required: the name of the new gateway"));
+        }
+    };
+    let key = new_key(given.get("certificate"), rest.clock.wall())?;
+    let said = said(key);
+    let title = given.get("title").map(title).transpose()?.unwrap_or_default();
+    // Without a title the fingerprint is that of earlier releases.
+    let asked: &[&str] = if title.is_empty() { &[&said] } else { &[&said, &title] };
+    let once = keyed(&request, "gateway 1", asked)?;
+    audit_detail(&request, format!("gateway {name}{said}"));
+    let made = rest.cluster.sites()?.add_gateway_with(&site, &name, key, title, once).await?;
+    shown_once(&rest, made)
+}
+
+/// The request body for updating a gateway.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = GatewayPatch)]
+pub(crate) struct PatchBody {
+    /// Display name; if null or empty, the gateway's name is shown.
+    #[schema(required, max_length = 100, example = "above aisle 6")]
+    title: Option<String>,
+}
+
+#[utoipa::path(
+    patch, path = "/api/v1/sites/{id}/gateways/{name}", tag = "sites", operation_id = "patchGateway",
+    summary = "Sets a gateway's display name (title)",
+    params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
+    responses(
+        (status = 200, description = "The gateway", body = GatewayBody),
+        (status = 404, description = "Site or gateway not found"),
+    ),
+)]
+pub(crate) async fn patch(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "setting a gateway's title (the request is safe to retry)")?;
+    let (site, name) = (site_id(&request)?, gateway_name(&request)?);
+    let given =
+        members(read_json(&request, payload, AcceptedContentType::MergePatch).await?.value, &["title"], "a gateway")?;
+    let missing =
+        || HttpProblem::rule("missing-member", "/title", "title is required: a string, or null to remove the title");
+    let title = title(given.get("title").ok_or_else(missing)?)?;
+    audit_detail(&request, format!("title {title:?}"));
+    json(StatusCode::OK, &GatewayBody::from(rest.cluster.sites()?.set_gateway_title(&site, &name, title).await?))
+}
+
+/// Chooses a gateway's kind of credential: a certificate if one is given, else a secret. An ended certificate is refused, as no session
+/// would ever be opened with it. One that has not begun is taken: that is not looked at later either, because the clocks of stores are
+/// wrong.
+pub(crate) fn new_key(given: Option<&Value>, now: WallTime) -> Result<CredentialKind, HttpProblem> {
+    match given {
+        None | Some(Value::Null) => Ok(CredentialKind::Secret),
+        Some(Value::String(pem)) if pem.len() as u64 > PEM_BYTES_MAX => {
+            let detail = format!("certificate has {} bytes, which exceeds the limit of {PEM_BYTES_MAX}", pem.len());
+            Err(HttpProblem::rule("too-long", "/certificate", detail).with_limit(PEM_BYTES_MAX))
+        }
+        Some(Value::String(pem)) => match read_certificate_pem(pem) {
+            Ok(CertificateKey { ends_at: Some(ends_at), .. }) if ends_at <= now => {
+                let (ended, now) = (rfc3339(ends_at), rfc3339(now));
+                let detail = format!(
+                    "the certificate expired at {ended}, and this node's time is {now}: issue a new certificate, which may use the same key"
+                );
+                Err(HttpProblem::rule("certificate-expired", "/certificate", detail))
+            }
+            Ok(key) => Ok(CredentialKind::Certificate(key.sha256)),
+            Err(error) => Err(HttpProblem::rule("not-a-certificate", "/certificate", error.to_string())),
+        },
+        Some(_) => Err(HttpProblem::rule("not-a-string", "/certificate", "certificate must be a string in PEM format")),
+    }
+}
+
+/// Describes a credential for the audit log.
+pub(crate) fn said(key: CredentialKind) -> String {
+    match key {
+        CredentialKind::Secret => String::new(),
+        CredentialKind::Certificate(sha256) => {
+            let sha256 = GatewayKey::Certificate(sha256).certificate_sha256().unwrap_or_default();
+            format!(", by a certificate with public key SHA-256 {sha256}")
+        }
+    }
+}
+
+/// The credentials file.
+fn shown_once(rest: &RestState, made: NewGateway) -> Result<HttpResponse, HttpProblem> {
+    let (ca, server_name) = (rest.certificates.ca_pem(), rest.certificates.server_name().to_owned());
+    let NewGateway { site, name, product_key, secret } = made;
+    let file = match secret {
+        Some(secret) => {
+            let secret =
+                GatewaySecret::from_bytes(&secret).map_err(|error| HttpProblem::internal(error.to_string()))?;
+            Credentials { site, name, product_key, identity: secret.into(), ca, server_name, file: None }.to_json()
+        }
+        None => CredentialsFile::of_certificate(site, name, product_key, ca, server_name).to_json(),
+    };
+    Ok(HttpResponse::build(StatusCode::CREATED)
+        .insert_header((header::CACHE_CONTROL, "no-store"))
+        .content_type(JSON)
+        .body(file))
+}
+
+#[utoipa::path(
+    delete, path = "/api/v1/sites/{id}/gateways/{name}", tag = "sites", operation_id = "removeGateway",
+    summary = "Revokes a gateway's credentials and closes its session. With `cascade`, also deletes its twins",
+    description = "With `cascade=true`, the twins that this gateway was the last to serve are deleted too; a device that another gateway \
+                   has served since keeps its twin. The deletion continues in the background, even across restarts and failovers. If it \
+                   takes longer than 20 s, the response is 202; repeat the request to keep waiting.",
+    params(
+        ("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+        ("cascade" = Option<bool>, Query, description = "Also delete the twins that this gateway was the last to serve"),
+    ),
+    responses(
+        (status = 202, description = "The gateway is revoked, and its twins are being deleted; repeat the request to wait for completion", body = RemovalBody<'_>),
+        (status = 204, description = "Revoked; with `cascade`, the gateway's twins are deleted"),
+        (status = 404, description = "Site or gateway not found"),
+    ),
+)]
+pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["cascade"])?;
+    keyless(&request, "revoking credentials (a retry gets 404 once they are revoked)")?;
+    let (site, name) = (site_id(&request)?, gateway_name(&request)?);
+    if !query.flag("cascade")?.unwrap_or(false) {
+        rest.cluster.sites()?.remove_gateway(&site, &name).await?;
+        return Ok(HttpResponse::NoContent().finish());
+    }
+    let removal = rest.cluster.sites()?.remove_gateway_with_twins(&site, &name).await?;
+    removed(&rest, removal, name.as_str()).await
+}
+
+/// The request body for rotating a gateway's key.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = GatewayRotation)]
+pub(crate) struct RotateBody {
+    /// How long the old credentials remain valid, in seconds; one day by default, 0 to revoke them immediately.
+    #[schema(minimum = 0, maximum = 31_622_400)]
+    overlap_seconds: Option<u64>,
+    /// The gateway's new certificate as PEM, as when adding a gateway. If omitted, a secret is generated, even if the gateway had a
+    /// certificate.
+    #[schema(max_length = 65536)]
+    certificate: Option<String>,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/sites/{id}/gateways/{name}/keys", tag = "sites", operation_id = "rotateGateway",
+    summary = "Rotates a gateway's credentials or certificate; the old credentials remain valid for an overlap period",
+    description = "A gateway has at most two keys: old credentials left from an earlier rotation expire immediately. A session is closed \
+                   when its credentials expire. A certificate for the already registered key changes nothing; an expired certificate is \
+                   refused with 422 (rule `certificate-expired`).",
+    params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    request_body(content = RotateBody, content_type = "application/json"),
+    responses(
+        (status = 201, description = "The new credentials, shown once", body = CredentialsBody),
+        (status = 404, description = "Site or gateway not found"),
+        (status = 409, description = "The idempotency key was already used to create credentials"),
+    ),
+)]
+pub(crate) async fn rotate(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let (site, name) = (site_id(&request)?, gateway_name(&request)?);
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["overlapSeconds", "certificate"], "a key rotation")?;
+    let overlap = overlap(given.get("overlapSeconds"))?;
+    let key = new_key(given.get("certificate"), rest.clock.wall())?;
+    let said = said(key);
+    let once = keyed(&request, "rotate 1", &[&overlap.as_secs().to_string(), &said])?;
+    audit_detail(&request, format!("the old key remains valid for {} s{said}", overlap.as_secs()));
+    let (made, _) = rest.cluster.sites()?.rotate_gateway(&site, &name, key, overlap, once).await?;
+    shown_once(&rest, made)
+}
+
+#[utoipa::path(
+    delete, path = "/api/v1/sites/{id}/gateways/{name}/keys/old", tag = "sites", operation_id = "endOldGatewayKey",
+    summary = "Revokes a gateway's old credentials before the overlap period ends, and closes any session that uses them",
+    params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    responses(
+        (status = 204, description = "The old credentials are revoked, or there were none"),
+        (status = 404, description = "Site or gateway not found"),
+    ),
+)]
+pub(crate) async fn end_old_key(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "revoking old credentials (the request is safe to retry)")?;
+    rest.cluster.sites()?.end_old_key(&site_id(&request)?, &gateway_name(&request)?).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+pub(crate) fn overlap(given: Option<&Value>) -> Result<Duration, HttpProblem> {
+    let longest = KEY_OVERLAP_MAX.as_secs();
+    match given {
+        None | Some(Value::Null) => Ok(KEY_OVERLAP_DEFAULT),
+        Some(Value::Number(Number::Integer(seconds))) if (0..=longest.cast_signed()).contains(seconds) => {
+            Ok(Duration::from_secs(seconds.cast_unsigned()))
+        }
+        Some(_) => {
+            let detail = format!("overlapSeconds must be an integer from 0 to {longest}");
+            Err(HttpProblem::rule("out-of-range", "/overlapSeconds", detail).with_limit(longest))
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! `/api/v1/sites/{id}/mqtt-devices`: registering devices that speak MQTT to the node itself.
+
+use actix_web::http::{StatusCode, header};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::CredentialKind;
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
+use twin_core::ids::{GatewayName, TwinId};
+use twin_core::value::{Members, Value};
+use twin_mqtt::{DeviceKey, GATEWAY_NAME, MasterKey, PRODUCT_KEY};
+use twin_transports::auth::GatewayKey;
+use utoipa::ToSchema;
+
+use super::gateways::{new_key, said};
+use crate::RestState;
+use crate::request::body::{AcceptedContentType, members, read_json};
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::site_id;
+use crate::routing::authentication;
+use crate::routing::guard::audit_detail;
+
+/// The request body for registering an MQTT device.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = MqttDevicePost)]
+pub(crate) struct PostBody {
+    /// The device's id.
+    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._%#*?!(),:;=@$'+-]+$")]
+    id: String,
+    /// A certificate as PEM. The device then authenticates with this certificate instead of a password or an earlier certificate. Only the
+    /// SHA-256 of its public key is stored, so the certificate can be renewed with the same key.
+    #[schema(max_length = 65536)]
+    certificate: Option<String>,
+    /// If true, the device authenticates with the key that the cluster derives for it, instead of its previous certificate or keys.
+    #[serde(rename = "derivedKey")]
+    derived_key: Option<bool>,
+    /// `disabled` disconnects the device and refuses all of its connections until it is `enabled` again. If absent, the status is
+    /// unchanged.
+    #[schema(pattern = "^(enabled|disabled)$")]
+    status: Option<String>,
+}
+
+/// The credentials that a device authenticates with.
+#[derive(Serialize, ToSchema)]
+#[schema(as = MqttDevice)]
+pub(crate) struct DeviceBody {
+    /// The device's id, which is also its user name.
+    id: String,
+    /// The device's site.
+    site: String,
+    /// The device's key, in base64: the `SharedAccessKey` of an Azure device, or the password of any other. Absent if the device
+    /// authenticates with a certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    /// SHA-256 of the certificate's public key, in hexadecimal, if a certificate is registered.
+    #[serde(rename = "certificateSha256", skip_serializing_if = "Option::is_none")]
+    certificate_sha256: Option<String>,
+    /// `enabled` or `disabled`.
+    status: &'static str,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/sites/{id}/mqtt-devices", tag = "sites", operation_id = "addMqttDevice",
+    summary = "Registers an MQTT device and returns its key; safe to retry",
+    description = "For an already registered device, only the settings in the request change: a certificate replaces all keys and any \
+                   earlier certificate. The derived key is always the same, even if the device is deleted and registered again. An \
+                   expired certificate is refused with 422 (rule `certificate-expired`).",
+    request_body(content = PostBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "The device's key, or the SHA-256 of its registered certificate", body = DeviceBody),
+        (status = 404, description = "Site not found"),
+        (status = 409, description = "The device belongs to another site, or the site is being deleted"),
+    ),
+)]
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    keyless(&request, "registering an MQTT device (the request is safe to retry)")?;
+    let site = site_id(&request)?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["id", "certificate", "derivedKey", "status"], "a new device")?;
+    let device = device_id(&given)?;
+    let key = new_key(given.get("certificate"), rest.clock.wall())?;
+    let is_disabled = authentication::is_disabled(&given)?;
+    let asked =
+        is_disabled.map_or_else(String::new, |is_disabled| format!(", {}", authentication::status(is_disabled)));
+    audit_detail(&request, format!("MQTT device {device}{}{asked}", said(key)));
+    let proof = match (key, given.get("derivedKey")) {
+        (CredentialKind::Certificate(sha256), None | Some(Value::Null | Value::Bool(false))) => {
+            Some(AuthenticationMethod::Certificate(sha256))
+        }
+        (CredentialKind::Secret, None | Some(Value::Null | Value::Bool(false))) => None,
+        (CredentialKind::Secret, Some(Value::Bool(true))) => Some(AuthenticationMethod::DerivedKey),
+        (_, Some(_)) => {
+            let detail = "derivedKey must be true or false, and cannot be true together with a certificate";
+            return Err(HttpProblem::rule("bad-derived-key", "/derivedKey", detail));
+        }
+    };
+    let in_place_of = |present: DeviceCredentials| DeviceCredentials {
+        proof: proof.clone().unwrap_or(present.proof),
+        is_disabled: is_disabled.unwrap_or(present.is_disabled),
+    };
+    // It may have had a twin before.
+    let new = in_place_of(rest.cluster.mqtt_devices()?.device_credentials(&device)?);
+    let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| HttpProblem::internal(error.to_string()))?;
+    let added = rest.cluster.mqtt_devices()?.add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), new).await?;
+    let present = rest.cluster.mqtt_devices()?.device_credentials(&device)?;
+    let asked = in_place_of(present.clone());
+    if asked != present {
+        rest.cluster.mqtt_devices()?.set_device_credentials(&device, asked.clone()).await?;
+    }
+    let certificate_sha256 = match &asked.proof {
+        AuthenticationMethod::Certificate(sha256) => GatewayKey::Certificate(*sha256).certificate_sha256(),
+        _ => None,
+    };
+    let body = DeviceBody {
+        key: MasterKey::new(&added.master_key).keys_of(&device, &asked.proof).first().map(DeviceKey::to_base64),
+        id: device.to_string(),
+        site: site.to_string(),
+        certificate_sha256,
+        status: authentication::status(asked.is_disabled),
+    };
+    let mut answer = json(StatusCode::OK, &body)?;
+    answer.headers_mut().insert(header::CACHE_CONTROL, header::HeaderValue::from_static("no-store"));
+    Ok(answer)
+}
+
+/// The id in a body.
+pub(crate) fn device_id(given: &Members) -> Result<TwinId, HttpProblem> {
+    match given.get("id") {
+        Some(Value::String(id)) => {
+            TwinId::new(id).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()).at("/id"))
+        }
+        Some(_) => Err(HttpProblem::rule("not-a-string", "/id", "id must be a string")),
+        None => Err(HttpProblem::rule("missing-member", "/id", "id is required: the device's id")),
+    }
+}

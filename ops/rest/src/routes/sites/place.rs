@@ -1,0 +1,160 @@
+//! The cell of a site: `place` of `PUT /api/v1/sites/{id}`, and `GET /api/v1/sites/{id}/place`, which explains it.
+
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::{CellDistance, PlacedBy, PlacementExplanation, PlacementReason, SiteView};
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+use twin_core::path::Path;
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use super::bodies::PlaceBody;
+use crate::RestState;
+use crate::request::body::members_at;
+use crate::request::document::{json, time};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::site_id;
+
+/// The place that an operator asks for.
+pub(crate) struct PlacementRequest {
+    /// The name of a cell; `None`: the site's present one.
+    pub(crate) cell: Option<String>,
+    pub(crate) by: PlacedBy,
+    reason: String,
+}
+
+/// Reads the member `place`.
+pub(crate) fn place(given: Option<&Value>) -> Result<Option<PlacementRequest>, HttpProblem> {
+    let Some(place) = given.filter(|place| **place != Value::Null) else { return Ok(None) };
+    let given = members_at(&Path::root().child("place"), place.clone(), &["cell", "reason", "auto"], "`place`")?;
+    let text = |member: &str, what: &str| match given.get(member) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::String(text)) => Ok(Some(text.to_string())),
+        Some(_) => Err(HttpProblem::rule(
+            "not-a-string",
+            format!("/place/{member}"),
+            format!("`place` must give {what} as a string"),
+        )),
+    };
+    let (cell, reason) = (text("cell", "the cell name")?, text("reason", "the reason")?);
+    let by = match given.get("auto") {
+        None | Some(Value::Null | Value::Bool(false)) => PlacedBy::Pinned,
+        Some(Value::Bool(true)) => PlacedBy::Default,
+        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/place/auto", "auto must be true or false")),
+    };
+    match (&cell, &reason, by) {
+        (None, Some(_), PlacedBy::Pinned) => {
+            Err(HttpProblem::rule("no-cell", "/place/cell", "place.reason requires place.cell"))
+        }
+        (None, None, PlacedBy::Pinned) => Ok(None),
+        _ => Ok(Some(PlacementRequest { cell, by, reason: reason.unwrap_or_default() })),
+    }
+}
+
+/// Begins to move a site that is in another cell than asked for, or has it stay in this one, and shows that in `site`.
+pub(crate) async fn put_in_place(
+    rest: &RestState,
+    site: &mut SiteView,
+    cell: Option<CellId>,
+    asked: PlacementRequest,
+) -> Result<(), HttpProblem> {
+    let Some(place) = &mut site.place else { return Ok(()) };
+    let (here, cell) = (rest.cluster.id(), cell.unwrap_or(rest.cluster.id()));
+    let stays = cell == here && place.moving.is_none();
+    let is_so_already = place.by == PlacedBy::Pinned && asked.by == PlacedBy::Pinned && asked.reason.is_empty();
+    if stays && (is_so_already || site.id == SiteId::default_site()) {
+        return Ok(());
+    }
+    rest.cluster.registry()?.move_site_by(asked.by, &site.id, cell, asked.reason.clone()).await?;
+    if !stays {
+        place.moving = Some(rest.cluster.name_of_cell(cell)?);
+    }
+    (place.by, place.reason) = (asked.by, Some(asked.reason).filter(|reason| !reason.is_empty()));
+    Ok(())
+}
+
+/// An explanation of a site's placement.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = PlaceExplanation)]
+pub(crate) struct ExplanationBody {
+    /// The site's placement; null if the cluster has only one cell.
+    place: Option<PlaceBody>,
+    /// The placement rule that currently applies: `one-cell`, `pinned`, `unmeasured`, `nearest`, `waiting`, `held` or `moving`. More values
+    /// may be added.
+    #[schema(example = "nearest")]
+    rule: &'static str,
+    /// A human-readable explanation of the decision.
+    detail: String,
+    /// The gateway that measured the round-trip times; null if none has, in which case only the time to the current leader is known.
+    measured_by: Option<String>,
+    /// Time of that measurement.
+    #[schema(format = DateTime)]
+    measured_at: Option<String>,
+    /// The round-trip times from the site to each cell.
+    cells: Vec<DistanceBody>,
+}
+
+/// Round-trip times between a site and a cell, in milliseconds; null if not measured.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = CellDistance)]
+pub(crate) struct DistanceBody {
+    /// Name of the cell.
+    name: String,
+    /// The cell's leader at the time of the measurement.
+    leader: Option<String>,
+    /// Round-trip time from the site to the leader.
+    to_leader_ms: Option<f64>,
+    /// Round-trip time from the leader to the nearest other voter.
+    to_voter_ms: Option<f64>,
+    /// The sum of the two round-trip times: the network latency of an acknowledgement.
+    total_ms: Option<f64>,
+}
+
+impl From<CellDistance> for DistanceBody {
+    fn from(CellDistance { cell, leader, to_leader, to_voter }: CellDistance) -> Self {
+        let ms = |time: Option<Duration>| time.map(|time| time.as_micros() as f64 / 1000.0);
+        let total_ms = ms(to_leader.zip(to_voter).map(|(first, second)| first + second));
+        Self { name: cell, leader, to_leader_ms: ms(to_leader), to_voter_ms: ms(to_voter), total_ms }
+    }
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/sites/{id}/place", tag = "sites", operation_id = "getSitePlace",
+    summary = "Explains which cell stores a site and why, with the round-trip time to each cell",
+    responses((status = 200, description = "The site's cell, and why it was chosen", body = ExplanationBody), (status = 404, description = "Site not found")),
+)]
+pub(crate) async fn explain(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let PlacementExplanation { place, rule, detail, measured, distances } =
+        rest.cluster.cell()?.auto_placement().explain_site(&site_id(&request)?).await?;
+    let rule = match rule {
+        PlacementReason::OneCell => "one-cell",
+        PlacementReason::Pinned => "pinned",
+        PlacementReason::Unmeasured => "unmeasured",
+        PlacementReason::Nearest => "nearest",
+        PlacementReason::Waiting => "waiting",
+        PlacementReason::Held => "held",
+        PlacementReason::Moving => "moving",
+    };
+    let (measured_by, measured_at) = measured.map(|(gateway, at)| (gateway.to_string(), time(at))).unzip();
+    let cells = distances.into_iter().map(Into::into).collect();
+    json(
+        StatusCode::OK,
+        &ExplanationBody {
+            place: place.map(Into::into),
+            rule,
+            detail,
+            measured_by,
+            measured_at: measured_at.flatten(),
+            cells,
+        },
+    )
+}

@@ -1,0 +1,279 @@
+//! `/api/v1/sites/{id}`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use tokio::time::{Instant, sleep_until};
+use twin_cluster::{ConflictPolicy, DeletionHandle, EnrolmentPolicy, FIRST_CELL, SiteChange, SiteChangeOutcome};
+use twin_core::ids::{GatewayName, SiteId};
+use twin_core::numbers::CellId;
+use twin_core::path::Path;
+use twin_core::value::{Members, Value};
+use utoipa::ToSchema;
+
+use super::bodies::{PutBody, SiteBody};
+use super::place::{place, put_in_place};
+use crate::RestState;
+use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE, FORWARD_RETRY_AFTER, REMOVAL_WAIT, TITLE_CHARS_MAX};
+use crate::request::body::{AcceptedContentType, members, members_at, read_json};
+use crate::request::conditional::unconditional;
+use crate::request::document::json;
+use crate::request::idempotency::{keyed, keyless, tell_outcome};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::site_id;
+use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::routing::guard::audit_detail;
+use crate::routing::of_cell::cell_named;
+
+#[utoipa::path(
+    get, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "getSite",
+    summary = "Reads a site with its gateways and their status, backlog and last-seen time",
+    params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
+    responses((status = 200, description = "The site", body = SiteBody), (status = 404, description = "Site not found")),
+)]
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let id = site_id(&request)?;
+    if let Some(copy) = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
+        return Ok(copy.tell(json(StatusCode::OK, &SiteBody::of_copy(&rest, rest.cluster.site_of_copy(&id)?))?));
+    }
+    json(StatusCode::OK, &SiteBody::from(rest.cluster.site(&id).await?))
+}
+
+#[utoipa::path(
+    put, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "putSite",
+    summary = "Creates or updates a site",
+    request_body(content = PutBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "Changed", body = SiteBody),
+        (status = 201, description = "Created", body = SiteBody),
+        (status = 404, description = "The gateway named in `uplink.proxy` does not exist in the site"),
+        (status = 409, description = "The site is being deleted"),
+        (status = 429, description = "The site is moving to another cell (Raft group)"),
+    ),
+)]
+pub(crate) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let id = site_id(&request)?;
+    unconditional(&request, "a site")?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(
+        body.value,
+        &["title", "enrolment", "credentialConflict", "systemAlarms", "uplink", "place"],
+        "a site",
+    )?;
+    let title = given.get("title").map(title).transpose()?;
+    let place = place(given.get("place"))?;
+    let uplink = match given.get("uplink") {
+        None | Some(Value::Null) => Members::new(),
+        Some(uplink) => members_at(&Path::root().child("uplink"), uplink.clone(), &["mode", "proxy"], "`uplink`")?,
+    };
+    let enrolment = one_of(
+        given.get("enrolment"),
+        ("not-an-enrolment", "enrolment"),
+        &[
+            ("registered", EnrolmentPolicy::Registered),
+            ("open", EnrolmentPolicy::Open),
+            ("list", EnrolmentPolicy::List),
+        ],
+    )?;
+    let conflict = one_of(
+        given.get("credentialConflict"),
+        ("not-a-policy", "credentialConflict"),
+        &[("replace", ConflictPolicy::Replace), ("deny-new", ConflictPolicy::DenyNew)],
+    )?;
+    let has_system_alarms =
+        one_of(given.get("systemAlarms"), ("not-a-policy", "systemAlarms"), &[("on", true), ("off", false)])?;
+    let one_uplink = one_of(uplink.get("mode"), ("not-a-mode", "uplink/mode"), &[("each", false), ("one", true)])?;
+    let pinned = uplink.get("proxy").map(proxy).transpose()?;
+    let mut asked = vec![format!("enrolment {enrolment:?}, credential conflict {conflict:?}")];
+    if !uplink.is_empty() {
+        asked.push(format!("one uplink {one_uplink:?}, proxy {pinned:?}"));
+    }
+    asked.extend(has_system_alarms.map(|is_on| format!("system alarms {is_on}")));
+    asked.extend(title.iter().map(|title| format!("title {title}")));
+    asked.extend(place.iter().map(|place| format!("cell {:?} by {:?}", place.cell, place.by)));
+    let asked: Vec<&str> = asked.iter().map(String::as_str).collect();
+    let once = keyed(&request, "site 1", &asked)?;
+    audit_detail(&request, asked_in_words(&given));
+    let asked_cell =
+        place.as_ref().and_then(|place| place.cell.as_ref()).map(|cell| cell_named(&rest, cell)).transpose()?;
+    is_placed(&rest, &id, asked_cell).await?;
+    // While a site is on its way it takes no change but this one.
+    let only_moves = once.is_none() && given.len() == 1 && place.is_some() && rest.cluster.site(&id).await.is_ok();
+    let SiteChangeOutcome { created, replayed } = if only_moves {
+        SiteChangeOutcome { created: false, replayed: false }
+    } else {
+        let change = SiteChange { enrolment, conflict, one_uplink, pinned, title, has_system_alarms };
+        let outcome = rest.cluster.sites()?.put_site_once(&id, change, once.clone()).await;
+        outcome.map_err(|refusal| rest.cluster.blame_cell(rest.cluster.id(), refusal.into()))?
+    };
+    let status = if created { StatusCode::CREATED } else { StatusCode::OK };
+    let mut site = rest.cluster.site(&id).await?;
+    if let Some(place) = place {
+        // A repeat of the request that made the site does not move it back.
+        let cell = asked_cell.filter(|_| !created);
+        put_in_place(&rest, &mut site, cell, place).await?;
+    }
+    let mut response = json(status, &SiteBody::from(site))?;
+    if once.is_some() {
+        tell_outcome(&mut response, &format!("created={}", if created { "?1" } else { "?0" }), replayed);
+    }
+    Ok(response)
+}
+
+/// Resolves when the site can be made here, if it is new. `asked`: the cell that it is to be in.
+async fn is_placed(rest: &RestState, site: &SiteId, asked: Option<CellId>) -> Result<(), HttpProblem> {
+    let here = rest.cluster.id();
+    if here == FIRST_CELL || rest.cluster.registry()?.cell_of_site(site)?.is_some() {
+        return Ok(());
+    }
+    let asked = asked.unwrap_or(here);
+    // The assignment is permanent, and a leader that has just lost its majority does not know it yet.
+    let has_majority = rest.cluster.cell()?.committed_before().await;
+    has_majority.map_err(|refusal| rest.cluster.blame_cell(here, refusal.into()))?;
+    let placed = rest.cluster.registry()?.place_site(site, asked).await;
+    placed.map_err(|refusal| rest.cluster.blame_cell(FIRST_CELL, refusal.into()))?;
+    // This node's copy of the registry hears of it a moment later.
+    let begun = rest.clock.monotonic();
+    let mut looks = tokio::time::interval(COPY_LOOK_INTERVAL);
+    while rest.cluster.registry()?.cell_of_site(site)? != Some(asked) {
+        if rest.clock.monotonic().saturating_sub(begun) > COPY_PATIENCE {
+            let detail = format!(
+                "node {} has not yet replicated the new site's assignment to a cell (Raft group); try again",
+                rest.cluster.node()?.this_node().name
+            );
+            let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
+            return Err(problem.retry_after(FORWARD_RETRY_AFTER));
+        }
+        looks.tick().await;
+    }
+    Ok(())
+}
+
+/// Title that a site or a gateway is to have for people.
+pub(crate) fn title(given: &Value) -> Result<String, HttpProblem> {
+    let refused = |detail: String| HttpProblem::rule("title", "/title", detail);
+    let title = match given {
+        Value::Null => return Ok(String::new()),
+        Value::String(title) => title.trim(),
+        _ => return Err(refused("title must be a string or null".to_owned())),
+    };
+    if title.chars().count() > TITLE_CHARS_MAX || title.chars().any(char::is_control) {
+        let detail = format!("title must be a single line of at most {TITLE_CHARS_MAX} characters");
+        return Err(refused(detail).with_limit(TITLE_CHARS_MAX as u64));
+    }
+    Ok(title.to_owned())
+}
+
+/// Describes a requested change of a site, for the audit log.
+fn asked_in_words(given: &Members) -> String {
+    let uplink = |name: &str| given.get("uplink").and_then(Value::as_object).and_then(|uplink| uplink.get(name));
+    let asked = [
+        ("title", given.get("title")),
+        ("enrolment", given.get("enrolment")),
+        ("credential conflict", given.get("credentialConflict")),
+        ("system alarms", given.get("systemAlarms")),
+        ("uplink", uplink("mode")),
+        ("proxy", uplink("proxy")),
+        ("cell", given.get("place").and_then(Value::as_object).and_then(|place| place.get("cell"))),
+    ];
+    let mut asked = asked
+        .into_iter()
+        .filter_map(|(called, value)| match value? {
+            Value::Null => Some(format!("{called} any")).filter(|_| called == "proxy"),
+            value => Some(format!("{called} {}", value.as_str()?)),
+        })
+        .collect::<Vec<_>>();
+    let is_auto =
+        given.get("place").and_then(Value::as_object).and_then(|place| place.get("auto")) == Some(&Value::Bool(true));
+    asked.extend(is_auto.then(|| "automatic placement".to_owned()));
+    if asked.is_empty() { "no setting given".to_owned() } else { asked.join(", ") }
+}
+
+/// The response while a site, or the twins of a gateway, are being deleted.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Removal)]
+pub(crate) struct RemovalBody<'a> {
+    /// The site's id, or the gateway's name.
+    id: &'a str,
+    /// Always true.
+    deleting: bool,
+}
+
+#[utoipa::path(
+    delete, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "deleteSite",
+    summary = "Deletes a site; with `cascade`, also its twins and gateways",
+    description = "With `cascade=true`, the site is first marked for deletion, which cannot be undone, and accepts no new twins or \
+                   gateways. Then its gateways are revoked, its twins are deleted, and finally the site is removed. The deletion \
+                   continues in the background, even across restarts and failovers. If it takes longer than 20 s, the response is 202; \
+                   repeat the request to keep waiting. Twins remain readable until they are deleted.",
+    params(("cascade" = Option<bool>, Query, description = "Also delete the site's twins and gateways; otherwise the request is refused if the site has any")),
+    responses(
+        (status = 202, description = "The site is being deleted; repeat the request to wait for completion", body = RemovalBody<'_>),
+        (status = 204, description = "The site is deleted, with its twins and gateways"),
+        (status = 404, description = "Site not found"),
+        (status = 409, description = "The site has twins or gateways (`site-not-empty`), or is the default site (`site-needed`)"),
+    ),
+)]
+pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["cascade"])?;
+    let id = site_id(&request)?;
+    unconditional(&request, "a site")?;
+    // It would have to be remembered by what it deletes, and its repeat could delete a later site of that name.
+    keyless(&request, "deleting a site (a retry gets 404 once the site is deleted)")?;
+    let cascade = query.flag("cascade")?.unwrap_or(false);
+    let removal = rest.cluster.sites()?.remove_site(&id, cascade).await?;
+    removed(&rest, removal, id.as_str()).await
+}
+
+/// Waits for the end of a deletion, but not for long, and not for the next leader, which goes on with it.
+pub(crate) async fn removed(rest: &RestState, removal: DeletionHandle, id: &str) -> Result<HttpResponse, HttpProblem> {
+    let is_gone = tokio::select! {
+        done = removal.done() => done.is_ok(),
+        () = sleep_until(Instant::now() + REMOVAL_WAIT) => false,
+        () = rest.closing.cancelled() => false,
+    };
+    if is_gone {
+        return Ok(HttpResponse::NoContent().finish());
+    }
+    json(StatusCode::ACCEPTED, &RemovalBody { id, deleting: true })
+}
+
+/// A gateway that is to hold the uplink, or any.
+fn proxy(value: &Value) -> Result<Option<GatewayName>, HttpProblem> {
+    let refused = |detail: String| HttpProblem::rule("not-a-gateway", "/uplink/proxy".to_owned(), detail);
+    match value {
+        Value::Null => Ok(None),
+        value => {
+            let name = value.as_str().ok_or_else(|| refused("proxy must be a gateway name or null".into()))?;
+            GatewayName::new(name).map(Some).map_err(|error| refused(error.to_string()))
+        }
+    }
+}
+
+/// The meaning of a word, if one is given.
+fn one_of<T: Copy>(
+    given: Option<&Value>,
+    (rule, name): (&str, &str),
+    words: &[(&str, T)],
+) -> Result<Option<T>, HttpProblem> {
+    let value = match given {
+        None | Some(Value::Null) => return Ok(None),
+        Some(value) => value,
+    };
+    if let Some((_, meaning)) = words.iter().find(|(word, _)| value.as_str() == Some(word)) {
+        return Ok(Some(*meaning));
+    }
+    let mut found = twin_core::json::to_compact(value);
+    if found.chars().count() > 40 {
+        found = format!("{}...", found.chars().take(40).collect::<String>());
+    }
+    let known: Vec<String> = words.iter().map(|(word, _)| format!("{word:?}")).collect();
+    Err(HttpProblem::rule(rule, format!("/{name}"), format!("{name} must be {}, not {found}", known.join(" or "))))
+}

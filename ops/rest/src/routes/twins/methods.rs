@@ -1,0 +1,159 @@
+//! `/api/v1/twins/{id}/methods/{name}`: a call that goes down to the device, at most once.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use tokio_util::sync::CancellationToken;
+use twin_cluster::{IdempotentCallAnswer, MethodCall};
+use twin_core::ids::TwinId;
+use twin_core::json::{parse, to_compact};
+use twin_core::payload::Payload as SentPayload;
+use twin_core::value::{Number, Value};
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::limits::{METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN};
+use crate::request::body::{AcceptedContentType, malformed, members, read_text};
+use crate::request::call_body::split;
+use crate::request::document::json;
+use crate::request::idempotency::{keyed, tell_outcome};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{method_name, twin_id};
+
+/// A method call.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = MethodCall)]
+pub(crate) struct CallBody {
+    /// Passed verbatim to the device's handler. If absent, the payload is null, or an empty message over MQTT.
+    #[schema(value_type = Option<serde_json::Value>)]
+    payload: (),
+    /// How long to wait for the device's response, in seconds; 30 by default.
+    #[schema(minimum = 1, maximum = 300)]
+    timeout_seconds: Option<f64>,
+}
+
+/// A device's response to a method call.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = MethodAnswer)]
+pub(crate) struct AnswerBody<'a> {
+    /// The status returned by the device, usually an HTTP-style code.
+    status: i32,
+    /// The payload returned by the device, verbatim.
+    #[schema(value_type = Option<serde_json::Value>)]
+    payload: &'a RawValue,
+    /// True in the response to a retry if the device's payload was too large to be stored for retries.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    payload_cut: bool,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/twins/{id}/methods/{name}", tag = "twins", operation_id = "callMethod",
+    summary = "Calls a method on the device and waits for the response",
+    params(("name" = String, Path, description = "The method's name", min_length = 1, max_length = 128, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")),
+    request_body(content = CallBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "The device responded", body = AnswerBody<'_>),
+        (status = 404, description = "Twin not found, or the device's gateway has no such method"),
+        (status = 409, description = "The device is not connected; nothing was sent"),
+        (status = 504, description = "The call timed out or the connection was lost; whether the device executed the method is unknown"),
+    ),
+)]
+pub(crate) async fn call(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let (twin, method) = (twin_id(&request)?, method_name(&request)?);
+    let body = read_text(&request, payload, AcceptedContentType::Json).await?;
+    let value = parse(&body, "the body").map_err(|error| malformed(&error))?;
+    let mut given = members(value, &["payload", "timeoutSeconds"], "a method call")?;
+    let range = METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX;
+    let timeout = seconds(given.remove("timeoutSeconds"), "timeoutSeconds", range)?.unwrap_or(METHOD_TIMEOUT_DEFAULT);
+    let (_, payload) = split(&body)?;
+    call_device(
+        &request,
+        &rest,
+        &twin,
+        MethodCall { method, payload, timeout, sent: CancellationToken::new(), site_limit: None },
+    )
+    .await
+}
+
+/// Carries out a call, once if the request has an idempotency key; the answer is the device's.
+pub(crate) async fn call_device(
+    request: &HttpRequest,
+    rest: &RestState,
+    twin: &TwinId,
+    call: MethodCall,
+) -> Result<HttpResponse, HttpProblem> {
+    // How long the caller waits is no part of what is asked.
+    let asked = call.payload.to_value().map_or_else(|_| call.payload.to_text(), |value| to_compact(&value));
+    let once = keyed(request, "call 1", &[&call.method, &asked])?;
+    let Some(once) = once else {
+        let answer = rest.cluster.call_method(twin, call).await?;
+        let payload = raw(&answer.payload)?;
+        let body = AnswerBody { status: answer.status, payload: &payload, payload_cut: false };
+        return json(StatusCode::OK, &body);
+    };
+    let IdempotentCallAnswer { call, replayed, answer } = rest.cluster.call_method_once(twin, call, once).await?;
+    let payload = raw(&answer.payload)?;
+    let body = AnswerBody { status: answer.status, payload: &payload, payload_cut: answer.is_cut };
+    let mut response = json(StatusCode::OK, &body)?;
+    tell_outcome(&mut response, &format!("call={call}"), replayed);
+    Ok(response)
+}
+
+/// A payload as it stands in an answer.
+pub(crate) fn raw(payload: &SentPayload) -> Result<Box<RawValue>, HttpProblem> {
+    RawValue::from_string(payload.to_text()).map_err(|error| HttpProblem::internal(error.to_string()))
+}
+
+/// A time that is given in seconds, as the member `name` of a body.
+pub(crate) fn seconds(
+    given: Option<Value>,
+    name: &str,
+    range: RangeInclusive<Duration>,
+) -> Result<Option<Duration>, HttpProblem> {
+    let seconds = match given {
+        None | Some(Value::Null) => return Ok(None),
+        Some(Value::Number(Number::Integer(seconds))) => seconds as f64,
+        Some(Value::Number(Number::Float(seconds))) => seconds,
+        Some(_) => {
+            let detail = format!("{name} must be a number of seconds");
+            return Err(HttpProblem::rule("not-a-number", format!("/{name}"), detail));
+        }
+    };
+    let (min, max) = (range.start().as_secs_f64(), range.end().as_secs_f64());
+    if !(min..=max).contains(&seconds) {
+        let detail = format!("{name} must be from {min} to {max}, not {seconds}");
+        return Err(HttpProblem::rule("out-of-range", format!("/{name}"), detail).with_limit(range.end().as_secs()));
+    }
+    Ok(Some(Duration::from_secs_f64(seconds)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_is_bounded_on_both_sides() {
+        let timeout = |given| seconds(given, "timeoutSeconds", METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX);
+        assert_eq!(timeout(None).unwrap(), None);
+        assert_eq!(timeout(Some(1.into())).unwrap(), Some(Duration::from_secs(1)));
+        assert_eq!(timeout(Some(2.5.into())).unwrap(), Some(Duration::from_millis(2500)));
+        for bad in [Value::from(0), 301.into(), (-1).into(), 0.5.into(), "30".into(), true.into()] {
+            assert!(timeout(Some(bad.clone())).is_err(), "{bad:?}");
+        }
+    }
+}

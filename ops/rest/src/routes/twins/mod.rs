@@ -1,0 +1,16 @@
+//! Twins, one at a time: their sections, alarms, history, methods and events; queries and transactions.
+
+pub(crate) mod alarms;
+pub(crate) mod delta;
+pub(crate) mod documents;
+pub(crate) mod events;
+pub(crate) mod events_filter;
+pub(crate) mod history;
+pub(crate) mod methods;
+pub(crate) mod queries;
+pub(crate) mod sections;
+pub(crate) mod steer;
+pub(crate) mod swaps;
+pub(crate) mod transactions;
+pub(crate) mod twin_formats;
+pub(crate) mod wait;

@@ -1,0 +1,341 @@
+//! `POST /api/v1/query`, and what else asks of many twins at once: `GET /api/v1/twins?where=` and Azure's own route.
+
+use std::sync::Arc;
+
+use actix_web::http::StatusCode;
+use actix_web::http::header::{CACHE_CONTROL, HeaderValue};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use tokio::sync::OwnedSemaphorePermit;
+use twin_core::ids::TwinId;
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_core::value::{Number, Value};
+use twin_core::view::TwinView;
+use twin_query::limits::ANSWER_BYTES_MAX;
+use twin_query::{ParsedQuery, QueriedCollection, QueryParseError, QueryResultError, ScanScope};
+use twin_query_engine::{PartialAnswer, QueryError, QueryPage, QueryRequest, QueryRow};
+use utoipa::ToSchema;
+
+use crate::RestState;
+use crate::all_cells::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
+use crate::all_cells::{MissingCell, PARTIAL};
+use crate::azure::ask_device_jobs;
+use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX};
+use crate::request::body::{AcceptedContentType, members, read_json};
+use crate::request::departure::{client_left, has_gone};
+use crate::request::document::{ConnectionState, render, render_view};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::response_memory::{answer_slot, counted_response};
+use crate::routing::forward::{wanted_part, wanted_site};
+
+/// A query request.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = QueryInput)]
+pub(crate) struct QueryBody {
+    /// The query, `SELECT … FROM devices …`; docs/questions.md describes the language.
+    #[schema(
+        min_length = 1,
+        max_length = 8192,
+        example = "SELECT site, COUNT() AS late FROM devices WHERE convergence./price != 'applied' GROUP BY site"
+    )]
+    query: String,
+    /// Maximum number of rows per page; 1000 by default. Grouped and ordered results are not paginated.
+    #[schema(minimum = 1, maximum = 1000)]
+    limit: Option<u64>,
+    /// `next` from the previous page.
+    #[schema(max_length = 512)]
+    cursor: Option<String>,
+}
+
+/// A query result, or one page of it.
+#[derive(Serialize, ToSchema)]
+#[schema(as = QueryAnswer)]
+#[allow(dead_code, reason = "documents what is written by hand")]
+pub(crate) struct AnswerBody {
+    /// The column names, in query order; absent for `SELECT *`.
+    #[schema(required = false)]
+    columns: Vec<String>,
+    /// The rows: for `SELECT *`, twins as returned by `GET /api/v1/twins/{id}`; otherwise the selected values by name. Missing values are
+    /// omitted.
+    #[schema(value_type = Vec<Object>)]
+    items: (),
+    /// Cursor for the next page, which may be an empty page; null on the last page.
+    next: Option<String>,
+    /// With `partial`: the unavailable cells whose data is missing from the result. Absent if there are none.
+    #[serde(rename = "missingCells", skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    missing: Vec<MissingCell>,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/query", tag = "twins", operation_id = "query",
+    summary = "Runs a query over all twins",
+    description = "The language is a subset of Azure IoT Hub's. The result reflects at least everything committed when the request \
+                   arrived, and each twin is read atomically. Results are never truncated: exceeding 10,000 groups or 16 MiB is an \
+                   error.",
+    params(
+        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`"),
+        ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
+    ),
+    request_body(content = QueryBody, content_type = "application/json"),
+    responses((status = 200, description = "The result, or one page of it", body = AnswerBody)),
+)]
+pub(crate) async fn query(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let parameters = QueryParameters::read(&request, &[CONSISTENCY, PARTIAL])?;
+    parameters.flag(PARTIAL)?;
+    let copy = StaleReadSource::asked(&parameters, &rest)?;
+    let mut given = members(
+        read_json(&request, payload, AcceptedContentType::Json).await?.value,
+        &["query", "limit", "cursor"],
+        "a query request",
+    )?;
+    let Some(Value::String(text)) = given.remove("query") else {
+        let detail = "query is required and must be a string: SELECT … FROM devices …";
+        return Err(HttpProblem::rule("missing-member", "/query", detail));
+    };
+    let question = match wanted_part(&request) {
+        Some(CONDITION) => ParsedQuery::parse_condition(&text),
+        _ => ParsedQuery::parse(&text),
+    };
+    let question = question.map_err(|error| not_understood(&error).at("/query"))?;
+    let limit = match given.remove("limit") {
+        None | Some(Value::Null) => PAGE_LIMIT_MAX,
+        Some(Value::Number(Number::Integer(limit))) if (1..=PAGE_LIMIT_MAX.cast_signed()).contains(&limit) => {
+            limit.cast_unsigned()
+        }
+        Some(_) => {
+            let detail = format!("limit must be an integer from 1 to {PAGE_LIMIT_MAX}");
+            return Err(HttpProblem::rule("bad-number", "/limit", detail).with_limit(PAGE_LIMIT_MAX));
+        }
+    };
+    let after = match given.remove("cursor") {
+        None | Some(Value::Null) => None,
+        Some(Value::String(cursor)) => Some(String::from(cursor)),
+        Some(_) => {
+            return Err(HttpProblem::rule(
+                "not-a-string",
+                "/cursor",
+                "cursor must be a string (`next` from the previous page)",
+            ));
+        }
+    };
+    let question = Arc::new(question);
+    let ask =
+        QueryRequest { question: question.clone(), site: None, after, is_azure_form: false, limit: limit as usize };
+    if wanted_part(&request).is_some() {
+        let part = part_of_answer(&request, &rest, copy.as_ref(), ask.clone()).await?;
+        return write_part(part, &ask, |row| render_row(&rest, copy.as_ref(), row));
+    }
+    let columns: Vec<&str> = question.columns().collect();
+    let mut body = vec![b'{'];
+    if !columns.is_empty() {
+        body.extend_from_slice(b"\"columns\":");
+        body.extend(render(&columns)?);
+        body.push(b',');
+    }
+    let no_store = |body| {
+        let mut response = counted_response(&rest, body)?;
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        Ok::<_, HttpProblem>(response)
+    };
+    if rest.is_for_all_cells && question.collection() != QueriedCollection::Jobs {
+        let answer = ask_all_cells(&request, &rest, CellQueryRequest::question(&text, copy.is_some()), &ask).await?;
+        answer.write_page("items", &mut body)?;
+        return Ok(answer.staleness.tell(no_store(body)?));
+    }
+    let answer = ask_fleet(&request, &rest, copy.as_ref(), ask.clone()).await?;
+    write_page(&rest, copy.as_ref(), "items", &ask, answer, &mut body)?;
+    let response = no_store(body)?;
+    Ok(if let Some(copy) = copy { copy.tell(response) } else { response })
+}
+
+/// A text that is no question, or one that is not served.
+pub(crate) fn not_understood(error: &QueryParseError) -> HttpProblem {
+    let problem = HttpProblem::bad_request("bad-question", error.to_string());
+    match error.limit {
+        Some(limit) => problem.with_limit(limit as u64),
+        None => problem,
+    }
+}
+
+/// The answer to a question: of this node's copy, or of what holds now.
+pub(crate) async fn ask_fleet(
+    request: &HttpRequest,
+    rest: &RestState,
+    copy: Option<&StaleReadSource<'_>>,
+    ask: QueryRequest,
+) -> Result<QueryPage, HttpProblem> {
+    check_cursor(&ask)?;
+    match ask.question.collection() {
+        QueriedCollection::Devices => {}
+        QueriedCollection::Jobs => {
+            let _slot = answer_slot(rest, None, false).await?;
+            return ask_device_jobs(rest, &ask).await;
+        }
+        // Devices have no modules.
+        QueriedCollection::Modules => return Ok(QueryPage { rows: Vec::new(), next: None }),
+    }
+    let _slot = slot_unless_scan(rest, &ask, copy.is_some()).await?;
+    let asked = async {
+        match copy {
+            Some(_) => rest.cluster.query_stale(ask).await,
+            None => rest.cluster.query(ask).await,
+        }
+    };
+    while_waited_for(request, asked).await
+}
+
+/// This cell's part of the answer that all cells give.
+pub(crate) async fn part_of_answer(
+    request: &HttpRequest,
+    rest: &RestState,
+    copy: Option<&StaleReadSource<'_>>,
+    ask: QueryRequest,
+) -> Result<PartialAnswer, HttpProblem> {
+    check_cursor(&ask)?;
+    let ask = QueryRequest { site: wanted_site(request), ..ask };
+    let _slot = slot_unless_scan(rest, &ask, copy.is_some()).await?;
+    while_waited_for(request, rest.cluster.query_part(ask, copy.is_some())).await
+}
+
+/// A slot for a query by site or by id. Scans of all twins wait in the cluster instead, and so delay no other query.
+async fn slot_unless_scan(
+    rest: &RestState,
+    ask: &QueryRequest,
+    is_stale: bool,
+) -> Result<Option<OwnedSemaphorePermit>, HttpProblem> {
+    let has_site = ask.site.is_some() || rest.cluster.site_limit().is_some();
+    if !has_site && matches!(ask.question.reach(), ScanScope::All | ScanScope::Prefix(_)) {
+        return Ok(None);
+    }
+    answer_slot(rest, Some(rest.cluster.id()), is_stale).await.map(Some)
+}
+
+pub(crate) fn check_cursor(ask: &QueryRequest) -> Result<(), HttpProblem> {
+    if ask.after.as_ref().is_some_and(|cursor| cursor.len() > CURSOR_BYTES_MAX) {
+        let detail = format!(
+            "cursor exceeds the limit of {CURSOR_BYTES_MAX} bytes; send `next` from the previous page unchanged"
+        );
+        return Err(HttpProblem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64));
+    }
+    Ok(())
+}
+
+/// An answer, unless the client goes before it is there.
+async fn while_waited_for<A>(
+    request: &HttpRequest,
+    asked: impl Future<Output = Result<A, QueryError>>,
+) -> Result<A, HttpProblem> {
+    let answered = tokio::select! {
+        answered = asked => answered,
+        () = has_gone(request) => return Err(client_left()),
+    };
+    answered.map_err(unanswered)
+}
+
+/// The reason why there is no answer.
+pub(crate) fn unanswered(error: QueryError) -> HttpProblem {
+    match error {
+        // All else was checked before.
+        QueryError::Refusal(Refusal::Invalid { message }) => HttpProblem::bad_request("bad-cursor", message),
+        QueryError::Refusal(refusal) => refusal.into(),
+        QueryError::Answer(error) => {
+            let problem = HttpProblem::new(StatusCode::UNPROCESSABLE_ENTITY, "answer-too-large", error.to_string());
+            match error.limit() {
+                Some(limit) => problem.with_limit(limit as u64),
+                None => problem,
+            }
+        }
+    }
+}
+
+impl From<QueryError> for HttpProblem {
+    fn from(error: QueryError) -> Self {
+        unanswered(error)
+    }
+}
+
+/// Appends `"items": […], "next": …}`, with another name for the items where that is so.
+pub(crate) fn write_page(
+    rest: &RestState,
+    copy: Option<&StaleReadSource<'_>>,
+    name: &str,
+    ask: &QueryRequest,
+    answer: QueryPage,
+    body: &mut Vec<u8>,
+) -> Result<(), HttpProblem> {
+    body.extend_from_slice(format!("\"{name}\":").as_bytes());
+    let next = write_rows(ask, answer, |row| render_row(rest, copy, row), body)?;
+    body.extend_from_slice(b",\"next\":");
+    body.extend(render(&next)?);
+    body.push(b'}');
+    Ok(())
+}
+
+/// Appends the rows as an array, and gives the cursor of the next page.
+///
+/// Whole twins were counted as they are stored, and can be many times as long as JSON. So a page of them ends before [`ANSWER_BYTES_MAX`].
+///
+/// # Errors
+/// Errors of `render`; 422 `answer-too-large` where the answer has no pages.
+pub(crate) fn write_rows(
+    ask: &QueryRequest,
+    answer: QueryPage,
+    mut render: impl FnMut(&QueryRow) -> Result<Vec<u8>, HttpProblem>,
+    body: &mut Vec<u8>,
+) -> Result<Option<String>, HttpProblem> {
+    let (mut next, mut last_twin) = (answer.next, None);
+    body.push(b'[');
+    for (written, row) in answer.rows.into_iter().enumerate() {
+        let json = render(&row)?;
+        if let Some(last) = last_twin.as_ref().filter(|_| body.len() + json.len() >= ANSWER_BYTES_MAX) {
+            next = Some(ask.cursor_after(written, last).ok_or(QueryError::Answer(QueryResultError::Bytes))?);
+            break;
+        }
+        if written > 0 {
+            body.push(b',');
+        }
+        body.extend(json);
+        if let QueryRow::Twin { id, .. } = row {
+            last_twin = Some(id);
+        }
+    }
+    body.push(b']');
+    Ok(next)
+}
+
+/// A row as JSON.
+fn render_row(rest: &RestState, copy: Option<&StaleReadSource<'_>>, row: &QueryRow) -> Result<Vec<u8>, HttpProblem> {
+    match row {
+        QueryRow::Twin { id, view, last_activity, .. } => {
+            let knows_sessions = copy.is_none_or(StaleReadSource::is_of_active);
+            write_twin(rest, knows_sessions, id, view, *last_activity)
+        }
+        QueryRow::Fields(members) => Ok(render(members)?),
+    }
+}
+
+/// A twin as `GET /api/v1/twins/{id}` shows it.
+pub(crate) fn write_twin(
+    rest: &RestState,
+    knows_sessions: bool,
+    id: &TwinId,
+    view: &TwinView,
+    last_activity: WallTime,
+) -> Result<Vec<u8>, HttpProblem> {
+    let view = view.open()?;
+    let connection = |gateway: &_| {
+        if knows_sessions { rest.cluster.is_connected_through(gateway, id).into() } else { ConnectionState::Unknown }
+    };
+    Ok(render_view(id, &view, &view.steering_etag(), last_activity, connection)?)
+}

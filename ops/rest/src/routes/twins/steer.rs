@@ -1,0 +1,114 @@
+//! Changes of a twin, as every PUT, PATCH and DELETE of it or of a part of it is carried out.
+
+use actix_web::http::StatusCode;
+use actix_web::{HttpRequest, HttpResponse};
+use twin_core::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
+use twin_core::ids::{IdempotencyKey, TwinId};
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use utoipa::openapi::OpenApi;
+use utoipa::openapi::path::Operation;
+
+use super::documents::document_of;
+use super::history::author;
+use super::wait::WaitRequest;
+use crate::RestState;
+use crate::limits::REQUEST_BYTES;
+use crate::request::document::answer_write;
+use crate::request::idempotency::{key, once, tell};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+
+/// Query parameter: what is set to what it is already counts as set.
+pub(crate) const AGAIN: &str = "again";
+
+/// How a change is to be carried out.
+pub(crate) struct WriteOptions {
+    key: Option<IdempotencyKey>,
+    wait: Option<WaitRequest>,
+    /// A desired value that is set to what it is counts as a change.
+    is_again: bool,
+    request: HttpRequest,
+}
+
+impl WriteOptions {
+    /// Reads the request's query and its key.
+    pub(crate) fn read(request: &HttpRequest) -> Result<Self, HttpProblem> {
+        let query = QueryParameters::read(request, &["wait", "timeout", AGAIN])?;
+        let is_again = query.flag(AGAIN)?.unwrap_or(false);
+        Ok(Self { wait: WaitRequest::read(&query)?, is_again, key: key(request.headers())?, request: request.clone() })
+    }
+
+    /// The change, as the request wants it.
+    async fn change(&self, rest: &RestState, twin: &TwinId, change: TwinCommand) -> Result<TwinCommand, HttpProblem> {
+        let again = |SectionChange { at, kind }| SectionChange { at, kind: kind.again() };
+        Ok(match change {
+            change if !self.is_again => change,
+            TwinCommand::Steer { tags, desired, precondition } => {
+                TwinCommand::Steer { tags, desired: desired.map(again), precondition }
+            }
+            TwinCommand::Put { site, tags, desired, precondition } => {
+                // It has the site for as long as it lives.
+                let (document, _) = document_of(rest, twin, TwinCommand::Read, 0).await?;
+                if site.is_some_and(|site| site != document.site) {
+                    return Err(Refusal::OtherSite { site: document.site }.into());
+                }
+                let whole = |value| SectionChange { at: Path::root(), kind: ChangeKind::Replace(value) };
+                TwinCommand::Steer { tags: Some(whole(tags)), desired: Some(again(whole(desired))), precondition }
+            }
+            change => change,
+        })
+    }
+}
+
+/// Carries out a change; the answer is the document, at the earliest when it is committed.
+pub(crate) async fn steer(
+    rest: &RestState,
+    twin: &TwinId,
+    change: TwinCommand,
+    body_bytes: usize,
+    how: WriteOptions,
+) -> Result<HttpResponse, HttpProblem> {
+    let change = once(how.change(rest, twin, change).await?, how.key).by(author(&how.request, rest));
+    // Before the change: what happens to it then is not missed, and where there is no room nothing was done.
+    let waiting = how.wait.map(|wait| wait.begin(rest, how.request, twin)).transpose()?;
+    let answer = rest.cluster.call(twin, change, REQUEST_BYTES + body_bytes).await?;
+    let (document, created, once) = match answer {
+        CommandAnswer::Document { document, created } => (document, created, None),
+        CommandAnswer::Once(mut answer) => match answer.document.take() {
+            Some(document) => (document, answer.outcome.created, Some(answer)),
+            None => {
+                return Err(HttpProblem::internal("internal error: a write with an idempotency key returned no twin"));
+            }
+        },
+        other => {
+            return Err(HttpProblem::internal(format!(
+                "unexpected reply from the twin: expected a document, got {other:?}"
+            )));
+        }
+    };
+    let done = if created { StatusCode::CREATED } else { StatusCode::OK };
+    let mut response = match waiting {
+        None => answer_write(done, &document, rest.cluster.is_connected(&document))?,
+        Some(waiting) => {
+            let version = once.as_ref().map_or(document.desired_version, |once| once.outcome.desired_version);
+            waiting.answer(rest, done, document, version).await?
+        }
+    };
+    if let Some(once) = &once {
+        tell(&mut response, once);
+    }
+    Ok(response)
+}
+
+/// The operations that are carried out here, in the description.
+pub(crate) fn steered(openapi: &mut OpenApi) -> impl Iterator<Item = &mut Operation> {
+    openapi.paths.paths.iter_mut().flat_map(|(path, item)| {
+        let place = path.strip_prefix("/api/v1/twins/{id}");
+        let is_section = place.is_some_and(|place| place.starts_with("/tags") || place.starts_with("/desired"));
+        let is_twin = place == Some("");
+        let put = item.put.as_mut().filter(|_| is_twin || is_section);
+        let patch = item.patch.as_mut().filter(|_| is_twin || is_section);
+        [put, patch, item.delete.as_mut().filter(|_| is_section)].into_iter().flatten()
+    })
+}

@@ -1,0 +1,215 @@
+//! The twins of the cluster, as a request for a swap reaches them.
+//!
+//! A move runs in the cell of the new site. If the twin is in another cell, that cell's leader gets the same route with a part header.
+
+use actix_web::web::Bytes;
+use actix_web::{HttpRequest, HttpResponse};
+use serde::de::DeserializeOwned;
+use twin_automation::HeldValue;
+use twin_cluster::rows::{decode, encode};
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::credentials::DeviceCredentials;
+use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::numbers::CellId;
+use twin_core::record;
+use twin_core::refusal::Refusal;
+
+use super::store::{Snapshot, TwinStore, conflict};
+use crate::RestState;
+use crate::limits::{SWAP_ATTEMPTS_MAX, SWAP_WRITE_BYTES};
+use crate::request::conditional::precondition;
+use crate::request::problem::HttpProblem;
+use crate::request::segments::percent_encode;
+use crate::routes::twins::history::author;
+use crate::routing::forward::{CellRequest, PART_HEADER, ask_cell, unavailable};
+
+/// The part that returns the twin, and whether it has credentials of its own.
+const READ_PART: &str = "move-read";
+/// The part that deletes the twin under `If-Match`, and returns whether it did.
+const DELETE_PART: &str = "move-delete";
+
+/// The header by which a node asks for [`MovableTwin::held`], which earlier releases cannot decode.
+const HELD_HEADER: &str = "twinmesh-part-held";
+
+record! {
+    /// The answer to [`READ_PART`].
+    struct MovableTwin {
+        twin: Option<Snapshot>,
+        has_credentials: bool,
+        held: Vec<HeldValue> = Vec::new(),
+    }
+}
+
+/// The twins that a request may reach.
+pub(super) struct ClusterStore<'a> {
+    pub(super) rest: &'a RestState,
+    pub(super) request: &'a HttpRequest,
+}
+
+impl ClusterStore<'_> {
+    /// Answers the node that runs a move of a twin of this cell.
+    pub(super) async fn answer_part(&self, twin: &TwinId, part: &str) -> Result<HttpResponse, HttpProblem> {
+        let body = match (part, precondition(self.request)?) {
+            (READ_PART, _) => {
+                let (twin, has_credentials) = self.read_with_credentials(twin).await?;
+                if self.request.headers().contains_key(HELD_HEADER) {
+                    let held = twin.iter().flat_map(|twin| twin.held.clone()).collect();
+                    encode(&MovableTwin { twin, has_credentials, held })
+                } else {
+                    encode(&(twin.map(|twin| Snapshot { desired: twin.released_desired(), ..twin }), has_credentials))
+                }
+            }
+            (DELETE_PART, precondition @ Precondition::AnyOf(_)) => {
+                encode(&self.write(twin, TwinCommand::Delete { precondition }).await?)
+            }
+            _ => {
+                return Err(Refusal::Invalid {
+                    message: format!("internal error: unknown step {part:?} of a device move"),
+                }
+                .into());
+            }
+        };
+        Ok(HttpResponse::Ok().content_type("application/octet-stream").body(body))
+    }
+
+    /// Reads a twin of this cell, and whether its device has credentials of its own.
+    async fn read_with_credentials(&self, twin: &TwinId) -> Result<(Option<Snapshot>, bool), HttpProblem> {
+        let found = self.read(twin).await?;
+        let credentials = self.rest.cluster.mqtt_devices()?.device_credentials(twin)?;
+        Ok((found, credentials != DeviceCredentials::default()))
+    }
+
+    /// Like [`Self::read_with_credentials`], for a twin of another cell.
+    async fn read_in(&self, cell: CellId, twin: &TwinId) -> Result<(Option<Snapshot>, bool), HttpProblem> {
+        let headers = vec![(PART_HEADER, READ_PART.to_owned()), (HELD_HEADER, "true".to_owned())];
+        let MovableTwin { twin, has_credentials, held } = self.ask(cell, twin, headers).await?;
+        Ok((twin.map(|twin| Snapshot { held, ..twin }), has_credentials))
+    }
+
+    /// Carries out a command in this cell. This node's copy of the registry may still lack the claim of a twin that was just created here.
+    async fn call(&self, twin: &TwinId, command: TwinCommand, bytes: usize) -> Result<CommandAnswer, Refusal> {
+        // A read may be of a twin that is elsewhere indeed, and a command that names a site claims the id by itself. Other commands follow
+        // the claim so closely that one confirmation can miss it.
+        let waits = match &command {
+            TwinCommand::Read => 1,
+            command if command.names_site().is_some() => 0,
+            _ => SWAP_ATTEMPTS_MAX,
+        };
+        for _ in 0..waits {
+            if !matches!(self.other_cell_of(twin), Ok(Some(_))) {
+                break;
+            }
+            self.rest.cluster.confirm_registry().await?;
+        }
+        self.rest.cluster.call(twin, command, bytes).await
+    }
+
+    /// The cell that holds an id, unless it is this one.
+    fn other_cell_of(&self, twin: &TwinId) -> Result<Option<CellId>, HttpProblem> {
+        let cell = self.rest.cluster.registry()?.cell_of_twin(twin)?;
+        Ok((cell != self.rest.cluster.id()).then_some(cell))
+    }
+
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        cell: CellId,
+        twin: &TwinId,
+        headers: Vec<(&'static str, String)>,
+    ) -> Result<T, HttpProblem> {
+        let target = format!("/api/v1/twins/{}/move", percent_encode(twin.as_str()));
+        let body = Some(Bytes::from_static(b"{}"));
+        let asked = CellRequest { target, body, headers, is_stale: false, is_download: false };
+        let answer = Box::pin(ask_cell(self.rest, self.request, cell, &asked)).await?;
+        let bytes = answer.bytes().await.map_err(|error| unavailable(self.rest, cell, &error))?;
+        decode("move", &bytes).map_err(|error| unavailable(self.rest, cell, &error.to_string()))
+    }
+
+    fn authored(&self, command: TwinCommand) -> TwinCommand {
+        if command.may_steer() { command.by(author(self.request, self.rest)) } else { command }
+    }
+}
+
+impl TwinStore for ClusterStore<'_> {
+    async fn read(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
+        let read = async {
+            let answer = self.call(twin, TwinCommand::Read, 0).await?;
+            // A rule that acts between the two reads changes the etag, so the swap reads again.
+            Ok((answer, self.rest.cluster.automation().held_values(twin).await?))
+        };
+        match Box::pin(read).await {
+            Ok((CommandAnswer::Document { document, .. }, held)) => Ok(Some(Snapshot { held, ..(*document).into() })),
+            Ok((other, _)) => Err(HttpProblem::internal(format!("expected a document from the twin, got {other:?}"))),
+            Err(Refusal::NotFound { .. }) => Ok(None),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    async fn read_if_here(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
+        match self.read(twin).await {
+            Err(_) if matches!(self.other_cell_of(twin), Ok(Some(_))) => Ok(None),
+            result => result,
+        }
+    }
+
+    async fn read_if_elsewhere(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
+        // The request of a site's token follows its site.
+        if self.rest.cluster.site_limit().is_some() {
+            return Ok(None);
+        }
+        let Some(cell) = self.other_cell_of(twin)? else { return Ok(None) };
+        Ok(self.read_in(cell, twin).await?.0)
+    }
+
+    async fn write(&self, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem> {
+        took_effect(self.call(twin, self.authored(command), SWAP_WRITE_BYTES).await.err())
+    }
+
+    async fn write_guarded(&self, guard: &Snapshot, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem> {
+        let check = TwinCommand::SteerBriefly { tags: None, desired: None, precondition: guard.unchanged() };
+        let commands = [(guard.id.clone(), check), (twin.clone(), self.authored(command))];
+        let result = Box::pin(self.rest.cluster.transact(commands.into(), SWAP_WRITE_BYTES)).await;
+        took_effect(result.err().map(|refused| refused.refusal))
+    }
+
+    async fn pending_change(&self, twin: &Snapshot) -> Result<Option<ChangeId>, HttpProblem> {
+        Ok(Box::pin(self.rest.cluster.pending_change(&twin.site, &twin.id)).await?)
+    }
+
+    fn check_creation(&self, twin: &TwinId, command: TwinCommand) -> Result<(), HttpProblem> {
+        Ok(self.rest.cluster.cell()?.feature_context().try_create(twin, command)?)
+    }
+
+    async fn read_movable(&self, twin: &TwinId, to: &SiteId) -> Result<Option<Snapshot>, HttpProblem> {
+        let (found, has_credentials): (Option<Snapshot>, bool) = match self.other_cell_of(twin)? {
+            Some(cell) => self.read_in(cell, twin).await?,
+            // With several cells, even a move within one may need a claim, which credentials block.
+            None if !self.rest.cluster.has_further_cells() => return self.read(twin).await,
+            None => self.read_with_credentials(twin).await?,
+        };
+        if has_credentials && found.as_ref().is_some_and(|found| found.site != *to) {
+            let detail = format!(
+                "cannot move device {twin} to another site: in a cluster of several cells (Raft groups), a device must be enabled and have no \
+                 key or certificate of its own. Enable it and remove its credentials, move it, and then register them again"
+            );
+            return Err(conflict("own-credentials", detail));
+        }
+        Ok(found)
+    }
+
+    async fn delete_unchanged(&self, twin: &Snapshot) -> Result<bool, HttpProblem> {
+        let Some(cell) = self.other_cell_of(&twin.id)? else {
+            return self.write(&twin.id, TwinCommand::Delete { precondition: twin.unchanged() }).await;
+        };
+        let headers = vec![(PART_HEADER, DELETE_PART.to_owned()), ("if-match", format!("\"{}\"", twin.etag))];
+        self.ask(cell, &twin.id, headers).await
+    }
+}
+
+/// The result of a write as [`TwinStore`] returns it.
+pub(super) fn took_effect(refusal: Option<Refusal>) -> Result<bool, HttpProblem> {
+    match refusal {
+        None => Ok(true),
+        Some(Refusal::PreconditionFailed { .. } | Refusal::NotFound { .. }) => Ok(false),
+        Some(refusal) => Err(refusal.into()),
+    }
+}

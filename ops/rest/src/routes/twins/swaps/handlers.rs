@@ -1,0 +1,189 @@
+//! `POST /api/v1/twins/{id}/replace` and `/api/v1/twins/{id}/move`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_core::ids::TwinId;
+use twin_core::value::{Members, Value};
+use utoipa::ToSchema;
+
+use super::cluster_store::ClusterStore;
+use super::relocation::Relocation;
+use super::replacement::Replacement;
+use crate::RestState;
+use crate::limits::FORWARD_RETRY_AFTER;
+use crate::openapi::section_schema::SectionInput;
+use crate::request::body::{AcceptedContentType, members, read_json, without_reserved};
+use crate::request::conditional::unconditional;
+use crate::request::document::json;
+use crate::request::idempotency::keyless;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{parse_site, twin_id};
+use crate::routes::twins::documents::at_site;
+use crate::routing::forward::wanted_part;
+use crate::routing::guard::audit_detail;
+use crate::routing::site_tokens::without_other_site;
+
+/// The request body for replacing a device.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct DeviceReplacement {
+    /// The new device's id. Its twin must be absent, or in the old device's site.
+    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
+    by: String,
+    /// Copy `tags.model` and the properties that reference content, even if one of the twins has no `tags.model`.
+    same_model: Option<bool>,
+    /// Proceed even if an unfinished bulk change has yet to reach the old device, or the new one has desired properties.
+    force: Option<bool>,
+}
+
+/// The result of a replacement.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DeviceReplaced {
+    /// JSON pointers of the desired properties that reference content and were not copied, since the new device's model is unknown.
+    omitted: Vec<String>,
+}
+
+/// The request body for moving a device. It needs either `desired` or `keepDesired`.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct DeviceMove {
+    /// The new site.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
+    site: String,
+    /// The desired properties in the new site.
+    #[schema(value_type = Option<SectionInput>)]
+    desired: (),
+    /// Keep the desired properties of the old site.
+    keep_desired: Option<bool>,
+}
+
+/// The result of a move.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DeviceMoved {
+    /// False if the device was in the site already. Nothing was written then, not even `desired`.
+    moved: bool,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/twins/{id}/replace", tag = "twins", operation_id = "replaceDevice",
+    summary = "Replaces a device: copies its site, tags and desired properties to a new device, and deletes the old twin",
+    description = "Safe to retry. After a 429, 503 or 504, repeat the request to finish the replacement.",
+    request_body(content = DeviceReplacement, content_type = "application/json"),
+    responses(
+        (status = 200, description = "The device was replaced, by this or an earlier request", body = DeviceReplaced),
+        (status = 404, description = "Twin not found"),
+        (status = 409, description = "The new device is in another site, in use or of another model, or a change is pending"),
+    ),
+)]
+pub(crate) async fn replace(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    check_head(&request, "replacing a device")?;
+    let old = twin_id(&request)?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let given = members(body.value, &["by", "sameModel", "force"], "a replacement")?;
+    let new = TwinId::new(text(&given, "by")?)
+        .map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()).at("/by"))?;
+    if new == old {
+        return Err(HttpProblem::rule("same-device", "/by", "a device cannot replace itself"));
+    }
+    let (is_same_model, is_forced) = (flag(&given, "sameModel")?, flag(&given, "force")?);
+    audit_detail(&request, format!("by {new}{}", if is_forced { ", forced" } else { "" }));
+    let replacement = Replacement { old, new, is_same_model, is_forced };
+    let store = ClusterStore { rest: &rest, request: &request };
+    let omitted = Box::pin(swap(&rest, async || replacement.run(&store).await)).await;
+    let omitted = omitted.map_err(|problem| without_other_site(&rest, problem))?;
+    json(StatusCode::OK, &DeviceReplaced { omitted })
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/twins/{id}/move", tag = "twins", operation_id = "moveDevice",
+    summary = "Moves a device to another site, with its tags",
+    description = "The twin is deleted and created again, so its history, reported properties, alarms and reminders are lost. Safe to \
+                   retry. After a 429, 503 or 504, repeat the request to finish the move.",
+    request_body(content = DeviceMove, content_type = "application/json"),
+    responses(
+        (status = 200, description = "The device is in the site", body = DeviceMoved),
+        (status = 404, description = "Twin or site not found"),
+        (status = 409, description = "The device's credentials cannot move, another move is unfinished, or the site is being deleted"),
+    ),
+)]
+pub(crate) async fn relocate(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let twin = twin_id(&request)?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let store = ClusterStore { rest: &rest, request: &request };
+    if let Some(part) = wanted_part(&request) {
+        audit_detail(&request, part);
+        return Box::pin(store.answer_part(&twin, part)).await;
+    }
+    check_head(&request, "moving a device")?;
+    let mut given = members(body.value, &["site", "desired", "keepDesired"], "a move")?;
+    let site = parse_site(text(&given, "site")?).map_err(|problem| problem.at("/site"))?;
+    let desired = given.remove("desired").map(without_reserved);
+    let desired = match (desired, flag(&given, "keepDesired")?) {
+        (Some(Value::Object(desired)), false) => Some(desired),
+        (None | Some(Value::Null), true) => None,
+        _ => {
+            let detail = "a move needs either `desired` (an object) or `keepDesired`: the old site's prices may be wrong in the new one";
+            return Err(HttpProblem::rule("desired-or-keep", "/desired", detail));
+        }
+    };
+    audit_detail(&request, format!("to site {site}"));
+    // Refused unless this cell serves the site, whose placeholder would otherwise seem to be missing.
+    rest.cluster.site(&site).await.map_err(|refusal| at_site(refusal.into()))?;
+    let relocation = Relocation { twin, site, desired };
+    let cell = rest.cluster.cell()?.feature_context();
+    let epoch = cell.site_epoch(&relocation.site)?;
+    let moved = Box::pin(swap(&rest, async || relocation.run(&store).await)).await;
+    // The site may have taken the placeholder to another cell, so that this one has not found it.
+    if cell.site_epoch(&relocation.site).ok() != Some(epoch) {
+        let detail =
+            format!("site {} is moving to another cell (Raft group); repeat the request to finish", relocation.site);
+        return Err(
+            HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail).retry_after(FORWARD_RETRY_AFTER)
+        );
+    }
+    json(StatusCode::OK, &DeviceMoved { moved: moved? })
+}
+
+/// Runs a swap as a transfer, so that no backup has half of it.
+///
+/// A missing twin counts only the second time: the reads follow a copy of the registry, and may have met an earlier request's writes.
+async fn swap<T>(rest: &RestState, run: impl AsyncFn() -> Result<T, HttpProblem>) -> Result<T, HttpProblem> {
+    let _transfer = rest.cluster.begin_transfer().await;
+    match run().await {
+        Err(problem) if problem.code() == "twin-not-found" => rest.cluster.confirm_registry().await?,
+        result => return result,
+    }
+    run().await
+}
+
+fn check_head(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
+    QueryParameters::read(request, &[])?;
+    keyless(request, &format!("{what} (the request is safe to retry)"))?;
+    unconditional(request, what)
+}
+
+fn text<'a>(given: &'a Members, name: &str) -> Result<&'a str, HttpProblem> {
+    let missing = || HttpProblem::rule("not-a-string", format!("/{name}"), format!("{name} is required, as a string"));
+    given.get(name).and_then(Value::as_str).ok_or_else(missing)
+}
+
+fn flag(given: &Members, name: &str) -> Result<bool, HttpProblem> {
+    match given.get(name) {
+        None | Some(Value::Null) => Ok(false),
+        Some(Value::Bool(flag)) => Ok(*flag),
+        Some(_) => Err(HttpProblem::rule("not-a-boolean", format!("/{name}"), format!("{name} must be true or false"))),
+    }
+}

@@ -1,0 +1,152 @@
+//! Moves a device to another site: deletes its twin, and creates it there.
+//!
+//! An id has one twin at a time, so a placeholder twin in the new site holds the tags and desired properties in between. The steps are:
+//!
+//! 1. write the placeholder, which also tests the site and the filters;
+//! 2. note in the placeholder which incarnation it stands for;
+//! 3. delete the device's twin, unless it has changed;
+//! 4. create the device's twin in the new site;
+//! 5. delete the placeholder.
+//!
+//! **Invariant:** between steps 3 and 4 a gateway of either site may create a blank twin. That twin never overwrites the placeholder.
+
+use ring::digest::{SHA256, digest};
+use twin_core::command::{DeviceNote, Precondition, TwinCommand};
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::value::Members;
+use twin_transports::auth::hex;
+
+use super::store::{Snapshot, TwinStore, check_is_device, conflict, contended, put};
+use crate::limits::SWAP_ATTEMPTS_MAX;
+use crate::request::problem::HttpProblem;
+
+/// A request to move a device.
+pub(super) struct Relocation {
+    pub(super) twin: TwinId,
+    pub(super) site: SiteId,
+    /// The desired properties in the new site; `None` keeps the present ones.
+    pub(super) desired: Option<Members>,
+}
+
+impl Relocation {
+    /// Carries out the move, or what is left of it. Returns `false` if nothing was left: the device was in the site already.
+    pub(super) async fn run(&self, store: &impl TwinStore) -> Result<bool, HttpProblem> {
+        let id = self.placeholder_id()?;
+        for _ in 0..SWAP_ATTEMPTS_MAX {
+            // Before the twin, so that a placeholder is never overwritten with an older reading.
+            let placeholder = store.read_if_here(&id).await?;
+            if let Some(other) = placeholder.as_ref().filter(|placeholder| placeholder.site != self.site) {
+                return Err(self.conflict(
+                    &id,
+                    &format!(
+                        "has an unfinished move to site {}. To finish it, repeat the move to that site",
+                        other.site
+                    ),
+                ));
+            }
+            let noted =
+                placeholder.as_ref().filter(|placeholder| placeholder.status_reason.starts_with(&self.note("")));
+            let is_done = match (store.read_movable(&self.twin, &self.site).await?, noted) {
+                (None, None) => return Err(Refusal::NotFound { twin: self.twin.to_string() }.into()),
+                (None, Some(noted)) => self.create(store, noted).await?,
+                (Some(twin), noted) if twin.site == self.site => match noted {
+                    Some(noted) if twin.tags.is_empty() => self.fill(store, &twin, noted).await?,
+                    None if placeholder.is_none() => {
+                        // Nothing is written, but invalid properties are refused as in any other move.
+                        if self.desired.is_some() {
+                            store.check_creation(&self.twin, self.put(&twin, None))?;
+                        }
+                        return Ok(false);
+                    }
+                    _ => true,
+                },
+                (Some(twin), Some(noted)) if noted.status_reason != self.note(&twin.incarnation.to_string()) => {
+                    if !twin.is_blank() {
+                        return Err(self.conflict(
+                            &id,
+                            "was registered again during an unfinished move. To finish the move, \
+                             delete the device's new twin and repeat this request",
+                        ));
+                    }
+                    store.delete_unchanged(&twin).await? && self.create(store, noted).await?
+                }
+                (Some(twin), _) => self.leave(store, &twin, &id, placeholder.as_ref()).await?,
+            };
+            if is_done {
+                store.write(&id, TwinCommand::Delete { precondition: Precondition::None }).await?;
+                return Ok(true);
+            }
+        }
+        Err(contended(&self.twin))
+    }
+
+    /// Steps 1 to 4, for a twin that is still in its old site.
+    async fn leave(
+        &self,
+        store: &impl TwinStore,
+        twin: &Snapshot,
+        id: &TwinId,
+        placeholder: Option<&Snapshot>,
+    ) -> Result<bool, HttpProblem> {
+        check_is_device(&self.twin, &twin.site)?;
+        check_is_device(&self.twin, &self.site)?;
+        store.check_creation(&self.twin, self.put(twin, None))?;
+        let note = TwinCommand::Note(DeviceNote::StatusReason(self.note(&twin.incarnation.to_string())));
+        let is_written = store.write(id, self.put(twin, placeholder)).await.map_err(|problem| {
+            if problem.code() == "other-site" {
+                self.conflict(id, "has an unfinished move to another site. To finish it, repeat the move to that site")
+            } else {
+                problem
+            }
+        })?;
+        Ok(is_written
+            && store.write(id, note).await?
+            && store.delete_unchanged(twin).await?
+            && self.create(store, twin).await?)
+    }
+
+    /// Step 4. Returns `false` if a gateway was faster.
+    async fn create(&self, store: &impl TwinStore, from: &Snapshot) -> Result<bool, HttpProblem> {
+        match store.write(&self.twin, self.put(from, None)).await {
+            Err(problem) if problem.code() == "other-site" => Ok(false),
+            result => result,
+        }
+    }
+
+    /// Step 4 for a twin that a gateway of the new site has created. What was written to it since is newer, and stays.
+    async fn fill(&self, store: &impl TwinStore, twin: &Snapshot, from: &Snapshot) -> Result<bool, HttpProblem> {
+        let mut desired = self.desired_of(from);
+        desired.extend(twin.desired.clone());
+        store.write(&self.twin, put(&self.site, from.tags.clone(), desired, Some(twin))).await
+    }
+
+    fn put(&self, from: &Snapshot, current: Option<&Snapshot>) -> TwinCommand {
+        put(&self.site, from.tags.clone(), self.desired_of(from), current)
+    }
+
+    fn desired_of(&self, from: &Snapshot) -> Members {
+        self.desired.clone().unwrap_or_else(|| from.released_desired())
+    }
+
+    /// A hash, since the device's id may already have the greatest length. See [`TwinId::is_move_placeholder`].
+    fn placeholder_id(&self) -> Result<TwinId, HttpProblem> {
+        let hash = digest(&SHA256, self.twin.as_str().as_bytes());
+        TwinId::new(&format!("moving:{}", hex(&hash.as_ref()[..16])))
+            .map_err(|error| HttpProblem::internal(error.to_string()))
+    }
+
+    /// The placeholder's status reason. A tag would be subject to filters, and a site's token could write it.
+    fn note(&self, incarnation: &str) -> String {
+        format!("placeholder of {}, incarnation {incarnation}", self.twin)
+    }
+
+    fn conflict(&self, placeholder: &TwinId, what: &str) -> HttpProblem {
+        let detail = format!(
+            "device {} {what}. To abandon the move, delete the placeholder twin {placeholder}, \
+             which stores the device's tags from before the move",
+            self.twin
+        );
+        conflict("move-unfinished", detail)
+    }
+}

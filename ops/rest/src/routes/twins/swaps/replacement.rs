@@ -1,0 +1,204 @@
+//! Replaces a device: copies its tags and desired properties to the new twin, and then deletes the old one.
+//!
+//! **Invariant:** the old twin is deleted only at the etag that was copied, so the new twin has its last acknowledged write. A copy is written
+//! only while the old twin is unchanged, or to create the new one, so a slow request cannot undo a faster one.
+
+use twin_automation::HeldValue;
+use twin_core::command::TwinCommand;
+use twin_core::ids::TwinId;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::value::{Members, Value};
+
+use super::store::{Snapshot, TwinStore, check_is_device, conflict, contended, put};
+use crate::limits::SWAP_ATTEMPTS_MAX;
+use crate::request::problem::HttpProblem;
+
+const MODEL: &str = "model";
+/// Tags of the new twin: the old twin's id and incarnation.
+const REPLACES: &str = "replaces";
+const REPLACES_INCARNATION: &str = "replacesIncarnation";
+
+const CONTENT_PREFIX: &str = "content/";
+const CONTENT_HASH_DIGITS: usize = 64;
+
+/// A request to replace a device.
+pub(super) struct Replacement {
+    pub(super) old: TwinId,
+    pub(super) new: TwinId,
+    /// The caller vouches that both are the same model, where a `tags.model` is missing.
+    pub(super) is_same_model: bool,
+    /// Proceeds although a change waits for the old twin, or the new one has desired properties.
+    pub(super) is_forced: bool,
+}
+
+impl Replacement {
+    /// Carries out the replacement, or what is left of it. Returns the pointers of the content properties that were not copied.
+    pub(super) async fn run(&self, store: &impl TwinStore) -> Result<Vec<String>, HttpProblem> {
+        for _ in 0..SWAP_ATTEMPTS_MAX {
+            let old = store.read(&self.old).await?;
+            let new = store.read_if_here(&self.new).await?;
+            let replaced = new.as_ref().and_then(|new| self.replaced_incarnation(new));
+            let old = match (old, replaced) {
+                (None, None) => return self.finished_elsewhere(store).await,
+                (None, Some(_)) => return Ok(Vec::new()),
+                (Some(old), Some(replaced)) if *replaced != incarnation_tag(&old) => return self.already_done(&old),
+                (Some(old), _) => old,
+            };
+            check_is_device(&self.old, &old.site)?;
+            check_is_device(&self.new, &old.site)?;
+            if let Some(new) = new.as_ref().filter(|_| replaced.is_none()) {
+                self.check_is_spare(&old, new)?;
+            }
+            let (tags, desired, omitted) = self.copy_of(&old, new.as_ref())?;
+            self.check_changes(store, &old).await?;
+            let copy = put(&old.site, tags, desired, new.as_ref());
+            let is_copied = if new.is_some() {
+                store.write_guarded(&old, &self.new, copy).await?
+            } else {
+                // An id that another cell holds is noticed only here.
+                let created = store.write(&self.new, copy).await;
+                created.map_err(
+                    |problem| if problem.code() == "other-site" { self.in_other_site(&old) } else { problem },
+                )?
+            };
+            if !is_copied {
+                continue;
+            }
+            // A change that has started meanwhile treats the copy as a later write, and would skip the new twin.
+            self.check_changes(store, &old).await?;
+            let delete = TwinCommand::Delete { precondition: old.unchanged() };
+            if store.write(&self.old, delete).await? {
+                return Ok(omitted);
+            }
+        }
+        Err(contended(&self.old))
+    }
+
+    /// The incarnation of the old twin that an earlier attempt has copied to the new one.
+    fn replaced_incarnation<'a>(&self, new: &'a Snapshot) -> Option<&'a Value> {
+        let replaces = new.tags.get(REPLACES)?.as_str()?;
+        new.tags.get(REPLACES_INCARNATION).filter(|_| replaces == self.old.as_str())
+    }
+
+    /// The answer if this cell has neither twin. The site may have moved since the replacement, without the id of the deleted twin.
+    async fn finished_elsewhere(&self, store: &impl TwinStore) -> Result<Vec<String>, HttpProblem> {
+        match store.read_if_elsewhere(&self.new).await? {
+            Some(new) if self.replaced_incarnation(&new).is_some() => Ok(Vec::new()),
+            _ => Err(Refusal::NotFound { twin: self.old.to_string() }.into()),
+        }
+    }
+
+    /// The answer if the old id has a twin again. A gateway that still hears the old device creates a blank one, which must not be copied.
+    fn already_done(&self, old: &Snapshot) -> Result<Vec<String>, HttpProblem> {
+        if old.is_blank() {
+            return Ok(Vec::new());
+        }
+        let detail = format!(
+            "device {} has already replaced {}, which was then registered again; to replace it again, \
+             first remove the tag `{REPLACES}` from the replacement device",
+            self.new, self.old
+        );
+        Err(conflict("already-replaced", detail))
+    }
+
+    fn in_other_site(&self, old: &Snapshot) -> HttpProblem {
+        let detail = format!(
+            "device {} belongs to another site than {}: move it to site {} first",
+            self.new, self.old, old.site
+        );
+        conflict("other-site", detail)
+    }
+
+    fn check_is_spare(&self, old: &Snapshot, new: &Snapshot) -> Result<(), HttpProblem> {
+        if new.site != old.site {
+            return Err(self.in_other_site(old));
+        }
+        if !new.has_own_desired() || self.is_forced {
+            return Ok(());
+        }
+        let detail = format!(
+            "device {} has desired properties, so it may be in use: check the id, or force the replacement",
+            new.id
+        );
+        Err(conflict("device-in-use", detail))
+    }
+
+    async fn check_changes(&self, store: &impl TwinStore, old: &Snapshot) -> Result<(), HttpProblem> {
+        if self.is_forced {
+            return Ok(());
+        }
+        let Some(change) = store.pending_change(old).await? else { return Ok(()) };
+        let detail = format!(
+            "the unfinished bulk change {change} may still update device {}, and its replacement would miss that update: repeat the \
+             request after the change has finished, or force it",
+            old.id
+        );
+        Err(conflict("change-pending", detail))
+    }
+
+    /// The new twin's tags and desired properties, and the pointers of those that it does not get.
+    fn copy_of(&self, old: &Snapshot, new: Option<&Snapshot>) -> Result<(Members, Members, Vec<String>), HttpProblem> {
+        let own_model = new.and_then(|new| new.tags.get(MODEL));
+        let is_same_model = match (old.tags.get(MODEL), own_model) {
+            (Some(model), Some(own)) if model != own => {
+                let detail = format!(
+                    "devices {} and {} are different models (tags.{MODEL}): register the new device with its own settings instead",
+                    self.old, self.new
+                );
+                return Err(conflict("other-model", detail));
+            }
+            (Some(_), Some(_)) => true,
+            _ => self.is_same_model,
+        };
+        let mut tags = old.tags.clone();
+        let mut desired = old.released_desired();
+        let mut omitted = Vec::new();
+        if !is_same_model {
+            // With the old model's tag, the next attempt or rollout would give the device that model's firmware.
+            tags.remove(MODEL);
+            remove_content(&mut desired, &Path::root(), &mut omitted);
+        }
+        if let Some(new) = new {
+            desired = new.with_held(desired, HeldValue::impose);
+        }
+        if let Some(model) = own_model {
+            tags.insert(MODEL.into(), model.clone());
+        }
+        tags.insert(REPLACES.into(), old.id.as_str().into());
+        tags.insert(REPLACES_INCARNATION.into(), incarnation_tag(old));
+        Ok((tags, desired, omitted))
+    }
+}
+
+/// As text: after restores, an incarnation may exceed the range of a document's integers.
+fn incarnation_tag(twin: &Snapshot) -> Value {
+    twin.incarnation.to_string().as_str().into()
+}
+
+/// Removes the properties that name content, and adds their pointers to `removed`. An array is one property.
+fn remove_content(members: &mut Members, at: &Path, removed: &mut Vec<String>) {
+    members.retain(|key, value| {
+        if let Value::Object(below) = value {
+            remove_content(below, &at.child(key), removed);
+            return true;
+        }
+        let is_content = names_content(value);
+        if is_content {
+            removed.push(at.child(key).to_string());
+        }
+        !is_content
+    });
+}
+
+fn names_content(value: &Value) -> bool {
+    match value {
+        Value::String(text) => text.match_indices(CONTENT_PREFIX).any(|(at, _)| {
+            let hash = text.as_bytes()[at + CONTENT_PREFIX.len()..].get(..CONTENT_HASH_DIGITS);
+            hash.is_some_and(|hash| hash.iter().all(u8::is_ascii_hexdigit))
+        }),
+        Value::Array(items) => items.iter().any(names_content),
+        Value::Object(members) => members.values().any(names_content),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
+}

@@ -1,0 +1,144 @@
+//! The reads and writes that swaps are made of.
+
+use actix_web::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use twin_automation::HeldValue;
+use twin_core::command::{Precondition, TwinCommand};
+use twin_core::document::TwinDocument;
+use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::merge::{ops_of_patch, strip_reserved};
+use twin_core::op::Op;
+use twin_core::value::{Members, Value};
+
+use crate::limits::{FORWARD_RETRY_AFTER, SWAP_ATTEMPTS_MAX};
+use crate::request::problem::HttpProblem;
+
+/// A twin as it was read. Also sent between nodes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Snapshot {
+    pub(super) id: TwinId,
+    pub(super) site: SiteId,
+    pub(super) incarnation: u64,
+    pub(super) etag: String,
+    pub(super) tags: Members,
+    pub(super) desired: Members,
+    pub(super) status_reason: String,
+    /// The desired properties that rules hold. Sent separately, as earlier releases refuse further fields.
+    #[serde(skip)]
+    pub(super) held: Vec<HeldValue>,
+}
+
+impl From<TwinDocument> for Snapshot {
+    fn from(document: TwinDocument) -> Self {
+        let plain = |section: Value| {
+            let Value::Object(mut members) = section else { return Members::new() };
+            strip_reserved(&mut members);
+            members
+        };
+        Self {
+            id: document.id,
+            site: document.site,
+            incarnation: document.incarnation.get(),
+            etag: document.steering_etag,
+            tags: plain(document.tags),
+            desired: plain(document.desired),
+            status_reason: document.status_reason,
+            held: Vec::new(),
+        }
+    }
+}
+
+impl Snapshot {
+    /// Is the twin as a gateway creates it, without tags and desired properties?
+    pub(super) fn is_blank(&self) -> bool {
+        self.tags.is_empty() && !self.has_own_desired()
+    }
+
+    /// Has the twin a desired property that no rule holds?
+    pub(super) fn has_own_desired(&self) -> bool {
+        let is_held = |op: &Op| self.held.iter().any(|held| op.path().covers(&held.path));
+        !self.desired.is_empty() && !ops_of_patch(Value::Object(self.desired.clone())).iter().all(is_held)
+    }
+
+    /// The desired properties for a copy of the twin, which its rules do not follow: as if they had ended.
+    pub(super) fn released_desired(&self) -> Members {
+        self.with_held(self.desired.clone(), HeldValue::release)
+    }
+
+    /// Applies each of the twin's held values to these desired properties.
+    pub(super) fn with_held(&self, desired: Members, apply: fn(&HeldValue, &mut Value)) -> Members {
+        let mut desired = Value::Object(desired);
+        for held in &self.held {
+            apply(held, &mut desired);
+        }
+        if let Value::Object(members) = desired { members } else { Members::new() }
+    }
+
+    /// The condition that the twin has not changed since.
+    pub(super) fn unchanged(&self) -> Precondition {
+        Precondition::AnyOf(vec![self.etag.clone()])
+    }
+}
+
+/// The twins of the cell that runs a swap. A write returns `false` if its precondition failed or its twin is gone.
+pub(super) trait TwinStore {
+    /// Reads a twin of this cell.
+    async fn read(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem>;
+
+    /// Like [`Self::read`], but an id that another cell holds counts as absent. Creating its twin is then refused with `other-site`.
+    async fn read_if_here(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem>;
+
+    /// Reads a twin that another cell holds.
+    async fn read_if_elsewhere(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem>;
+
+    /// Writes to a twin of this cell.
+    async fn write(&self, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem>;
+
+    /// Writes to an existing twin, in a transaction which requires that `guard` is unchanged.
+    async fn write_guarded(&self, guard: &Snapshot, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem>;
+
+    /// An open change that may still write to a twin of this cell.
+    async fn pending_change(&self, twin: &Snapshot) -> Result<Option<ChangeId>, HttpProblem>;
+
+    /// Refuses if the filters or the document rules would refuse the command that creates a twin.
+    fn check_creation(&self, twin: &TwinId, command: TwinCommand) -> Result<(), HttpProblem>;
+
+    /// Reads a twin of any cell. Refuses if its credentials keep it from moving to site `to` of this one.
+    async fn read_movable(&self, twin: &TwinId, to: &SiteId) -> Result<Option<Snapshot>, HttpProblem>;
+
+    /// Deletes a twin of any cell, unless it has changed.
+    async fn delete_unchanged(&self, twin: &Snapshot) -> Result<bool, HttpProblem>;
+}
+
+/// The command that gives a twin these sections, if it is still as it was read: `current`, or absent.
+pub(super) fn put(site: &SiteId, tags: Members, desired: Members, current: Option<&Snapshot>) -> TwinCommand {
+    TwinCommand::PutBriefly {
+        site: Some(site.clone()),
+        tags: Some(Value::Object(tags)),
+        desired: Some(Value::Object(desired)),
+        precondition: current.map_or(Precondition::Absent, Snapshot::unchanged),
+        credentials: None,
+    }
+}
+
+/// Refuses the twin of a box: its id belongs to its gateway, and its `desired` configures the box.
+pub(super) fn check_is_device(twin: &TwinId, site: &SiteId) -> Result<(), HttpProblem> {
+    if !twin.is_of_box_in(site) {
+        return Ok(());
+    }
+    let message = format!(
+        "twin {twin} represents a gateway box (store computer), not a device; to replace a box, use `twinctl gateway accept --replace`"
+    );
+    Err(HttpProblem::rule("box-twin", "", message))
+}
+
+pub(super) fn conflict(code: &'static str, detail: String) -> HttpProblem {
+    HttpProblem::new(StatusCode::CONFLICT, code, detail)
+}
+
+/// The answer once all attempts have met other writes. Not `busy`, which would say that nothing changed.
+pub(super) fn contended(twin: &TwinId) -> HttpProblem {
+    let detail =
+        format!("twin {twin} changed during each of {SWAP_ATTEMPTS_MAX} attempts; repeat the request to finish");
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail).retry_after(FORWARD_RETRY_AFTER)
+}

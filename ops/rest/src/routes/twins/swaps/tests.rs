@@ -1,0 +1,264 @@
+//! Swaps over twins in memory, which are interrupted or disturbed at each step.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::ready;
+
+use futures_util::FutureExt as _;
+use twin_core::command::{Precondition, TwinCommand};
+use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::json::parse;
+use twin_core::later_writes::OpenChanges;
+use twin_core::numbers::{Floor, WallTime};
+use twin_core::twin::{StepContext, Twin};
+use twin_core::value::{Members, Value};
+
+use super::cluster_store::took_effect;
+use super::relocation::Relocation;
+use super::replacement::Replacement;
+use super::store::{Snapshot, TwinStore, put};
+use crate::request::problem::HttpProblem;
+
+/// Something that happens before a step. `false` interrupts the request.
+type Incident = fn(&Memory) -> bool;
+const INTERRUPT: Incident = |_| false;
+
+#[derive(Default)]
+struct Memory {
+    twins: RefCell<BTreeMap<TwinId, Twin>>,
+    floor: Cell<u64>,
+    steps: Cell<usize>,
+    incident: Cell<Option<(usize, Incident)>>,
+    /// An incident's write was acknowledged.
+    was_written: Cell<bool>,
+}
+
+fn id(text: &str) -> TwinId {
+    TwinId::new(text).unwrap()
+}
+
+fn object(text: &str) -> Members {
+    parse(text.as_bytes(), "a test").unwrap().as_object().unwrap().clone()
+}
+
+impl Memory {
+    /// Twin `old` in site `a`, with an incident before the step of this number.
+    fn with_label(incident: Option<(usize, Incident)>) -> Self {
+        let memory = Self::default();
+        memory.set("old", "a", r#"{"shelf": 7}"#, r#"{"price": 1}"#);
+        memory.incident.set(incident);
+        memory
+    }
+
+    fn get(&self, twin: &str) -> Option<Snapshot> {
+        Some(self.twins.borrow().get(twin)?.document().ok()?.into())
+    }
+
+    fn set(&self, twin: &str, site: &str, tags: &str, desired: &str) {
+        let command = put(&SiteId::new(site).unwrap(), object(tags), object(desired), self.get(twin).as_ref());
+        assert!(self.apply(&id(twin), command).unwrap());
+    }
+
+    /// As a gateway with open enrolment does.
+    fn attach(&self, site: &str) -> bool {
+        if self.get("old").is_none() {
+            self.set("old", site, "{}", "{}");
+        }
+        true
+    }
+
+    /// Changes the price of `old`, if it is still in its site.
+    fn reprice(&self) -> bool {
+        if self.get("old").is_some_and(|old| old.site.as_str() == "a") {
+            self.set("old", "a", r#"{"shelf": 7}"#, r#"{"price": 2}"#);
+            self.was_written.set(true);
+        }
+        true
+    }
+
+    fn last_price(&self) -> Members {
+        object(if self.was_written.get() { r#"{"price": 2}"# } else { r#"{"price": 1}"# })
+    }
+
+    fn count(&self) -> usize {
+        self.twins.borrow().values().filter(|twin| twin.exists()).count()
+    }
+
+    fn apply(&self, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem> {
+        let context = StepContext {
+            now: WallTime::new(1),
+            floor: Floor::new(self.floor.replace(self.floor.get() + 100)),
+            observed: false,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        };
+        let mut twins = self.twins.borrow_mut();
+        let twin = twins.entry(twin.clone()).or_insert_with(|| Twin::absent(twin.clone()));
+        took_effect(twin.step(command, context).answer.err())
+    }
+
+    async fn step<T>(&self, act: impl FnOnce() -> Result<T, HttpProblem>) -> Result<T, HttpProblem> {
+        let number = self.steps.replace(self.steps.get() + 1);
+        let goes_on = self.incident.get().is_none_or(|(at, incident)| at != number || incident(self));
+        ready(if goes_on { act() } else { Err(HttpProblem::internal("interrupted")) }).await
+    }
+}
+
+impl TwinStore for Memory {
+    async fn read(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
+        self.step(|| Ok(self.get(twin.as_str()))).await
+    }
+
+    async fn read_if_here(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
+        self.read(twin).await
+    }
+
+    async fn read_if_elsewhere(&self, _: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
+        self.step(|| Ok(None)).await
+    }
+
+    async fn write(&self, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem> {
+        self.step(|| self.apply(twin, command)).await
+    }
+
+    async fn write_guarded(&self, guard: &Snapshot, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem> {
+        let holds = || self.get(guard.id.as_str()).is_some_and(|now| now.etag == guard.etag);
+        self.step(|| Ok(holds() && self.apply(twin, command)?)).await
+    }
+
+    async fn pending_change(&self, _: &Snapshot) -> Result<Option<ChangeId>, HttpProblem> {
+        self.step(|| Ok(None)).await
+    }
+
+    fn check_creation(&self, _: &TwinId, _: TwinCommand) -> Result<(), HttpProblem> {
+        Ok(())
+    }
+
+    async fn read_movable(&self, twin: &TwinId, _: &SiteId) -> Result<Option<Snapshot>, HttpProblem> {
+        self.read(twin).await
+    }
+
+    async fn delete_unchanged(&self, twin: &Snapshot) -> Result<bool, HttpProblem> {
+        self.write(&twin.id, TwinCommand::Delete { precondition: twin.unchanged() }).await
+    }
+}
+
+fn replace(memory: &Memory, is_same_model: bool) -> Result<Vec<String>, &'static str> {
+    let replacement = Replacement { old: id("old"), new: id("new"), is_same_model, is_forced: false };
+    replacement.run(memory).now_or_never().unwrap().map_err(|problem| problem.code())
+}
+
+fn relocate(memory: &Memory, site: &str, desired: Option<&str>) -> Result<bool, &'static str> {
+    let relocation = Relocation { twin: id("old"), site: SiteId::new(site).unwrap(), desired: desired.map(object) };
+    relocation.run(memory).now_or_never().unwrap().map_err(|problem| problem.code())
+}
+
+/// More steps than an undisturbed swap has, so the last runs only repeat a finished one.
+const STEPS: usize = 9;
+
+#[test]
+fn a_replacement_has_the_last_acknowledged_price_whatever_happens_at_any_step() {
+    let incidents: [Incident; 4] = [
+        INTERRUPT,
+        Memory::reprice,
+        |memory| !memory.reprice(),
+        |memory| memory.reprice() && replace(memory, false).is_ok(),
+    ];
+    for (kind, incident) in incidents.into_iter().enumerate() {
+        for at in 0..STEPS {
+            let memory = Memory::with_label(None);
+            if at % 2 == kind % 2 {
+                memory.set("new", "a", "{}", "{}");
+            }
+            memory.incident.set(Some((at, incident)));
+            if replace(&memory, false).is_err() {
+                replace(&memory, false).unwrap();
+            }
+            memory.incident.set(None);
+            assert!(memory.get("old").is_none(), "{kind} at {at}");
+            // The response is lost, and the old device's gateway creates its twin again.
+            memory.attach("a");
+            replace(&memory, false).unwrap();
+            let new = memory.get("new").unwrap();
+            assert_eq!(new.desired, memory.last_price(), "{kind} at {at}");
+            assert_eq!((&new.tags["shelf"], &new.tags["replaces"]), (&Value::from(7_i64), &Value::from("old")));
+        }
+    }
+}
+
+#[test]
+fn content_goes_only_to_a_device_of_the_same_model() {
+    let content = format!("https://store.lan/content/{}/a.bin", "9f".repeat(32));
+    let desired =
+        format!(r#"{{"price": 1, "fw": {{"url": "{content}"}}, "list": ["{content}"], "page": "content/9f"}}"#);
+    let (model, other) = (r#"{"model": "x"}"#, r#"{"model": "y"}"#);
+    for (tags, is_same_model, expected) in [
+        ("{}", false, Ok(vec!["/fw/url".to_owned(), "/list".to_owned()])),
+        ("{}", true, Ok(Vec::new())),
+        (model, false, Ok(Vec::new())),
+        (other, true, Err("other-model")),
+    ] {
+        // Interrupted after the copy, which must not make the model look known.
+        let memory = Memory::with_label(Some((4, INTERRUPT)));
+        memory.set("old", "a", model, &desired);
+        memory.set("new", "a", tags, "{}");
+        assert!(replace(&memory, is_same_model).is_err());
+        assert_eq!(replace(&memory, is_same_model), expected, "{tags}");
+        assert_eq!(memory.get("new").unwrap().desired.contains_key("list"), expected == Ok(Vec::new()));
+    }
+}
+
+#[test]
+fn a_replacement_overwrites_no_device_that_is_in_use() {
+    let memory = Memory::with_label(None);
+    memory.set("new", "a", "{}", r#"{"price": 5}"#);
+    assert_eq!(replace(&memory, false), Err("device-in-use"));
+    memory.set("new", "a", "{}", "{}");
+    replace(&memory, false).unwrap();
+    memory.set("old", "a", "{}", r#"{"price": 5}"#);
+    assert_eq!(replace(&memory, false), Err("already-replaced"));
+    assert_eq!(memory.get("new").unwrap().desired, memory.last_price());
+}
+
+#[test]
+fn a_move_keeps_the_tags_and_has_the_right_price_whatever_happens_at_any_step() {
+    let incidents: [Incident; 7] = [
+        INTERRUPT,
+        Memory::reprice,
+        |memory| !memory.reprice(),
+        |memory| memory.attach("a"),
+        |memory| !memory.attach("a"),
+        |memory| memory.attach("b"),
+        |memory| !memory.attach("b"),
+    ];
+    for (kind, incident) in incidents.into_iter().enumerate() {
+        for at in 0..STEPS {
+            for desired in [None, Some(r#"{"price": 9}"#)] {
+                let memory = Memory::with_label(Some((at, incident)));
+                if relocate(&memory, "b", desired).is_err() {
+                    assert_eq!(relocate(&memory, "b", desired), Ok(true), "{kind} at {at}");
+                }
+                memory.incident.set(None);
+                assert_eq!(relocate(&memory, "b", Some("{}")), Ok(false), "{kind} at {at}");
+                let moved = memory.get("old").unwrap();
+                assert_eq!((moved.site.as_str(), memory.count()), ("b", 1), "{kind} at {at}");
+                assert_eq!(moved.tags, object(r#"{"shelf": 7}"#), "{kind} at {at}");
+                assert_eq!(moved.desired, desired.map_or_else(|| memory.last_price(), object), "{kind} at {at}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_unfinished_move_is_not_mixed_with_another() {
+    // Interrupted when the twin is deleted.
+    let memory = Memory::with_label(Some((5, INTERRUPT)));
+    assert_eq!(relocate(&memory, "b", None), Err("internal"));
+    assert!(memory.get("old").is_none());
+    assert_eq!(relocate(&memory, "c", None), Err("move-unfinished"));
+    memory.set("old", "a", "{}", r#"{"price": 5}"#);
+    assert_eq!(relocate(&memory, "b", None), Err("move-unfinished"));
+    assert!(memory.apply(&id("old"), TwinCommand::Delete { precondition: Precondition::None }).unwrap());
+    assert_eq!(relocate(&memory, "b", None), Ok(true));
+    assert_eq!(memory.get("old").unwrap().desired, memory.last_price());
+}

@@ -1,0 +1,197 @@
+//! `POST /api/v1/twins:transact`: patches of several twins of one site, applied together or not at all.
+
+use std::collections::BTreeMap;
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
+use twin_core::grain::{TransactionOutcome, TransactionRefusal};
+use twin_core::ids::TwinId;
+use twin_core::json::to_compact;
+use twin_core::limits::TRANSACTION_TWINS_MAX;
+use twin_core::once::IdempotentChange;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::used_keys::KeyedChange;
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use super::history::author;
+use crate::RestState;
+use crate::limits::REQUEST_BYTES;
+use crate::openapi::section_schema::SectionInput;
+use crate::request::body::{AcceptedContentType, members, members_at, read_json, without_reserved};
+use crate::request::conditional::{precondition_of_text, unconditional};
+use crate::request::document::json;
+use crate::request::idempotency::{keyed, tell_outcome};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::routing::guard::audit_detail;
+
+/// The request body of a transaction.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Transaction {
+    /// The patches by twin id: 1 to 32 existing twins of one site.
+    twins: BTreeMap<String, TransactionPatch>,
+}
+
+/// An RFC 7396 merge patch of one twin. With only `ifMatch`, the twin is a condition of the transaction and is not changed.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct TransactionPatch {
+    /// Merged into desired; null empties it.
+    #[schema(value_type = Option<SectionInput>)]
+    desired: (),
+    /// Merged into tags; null empties them.
+    #[schema(value_type = Option<SectionInput>)]
+    tags: (),
+    /// Works like the `If-Match` header: one or more etags, or `*`.
+    #[schema(value_type = String, required = false)]
+    if_match: Option<String>,
+}
+
+/// The result of a transaction.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TransactionBody {
+    /// The twins' versions after the transaction. Empty if the response is a replay: read the twins.
+    twins: BTreeMap<String, TransactedTwin>,
+}
+
+/// A twin's versions after a transaction.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TransactedTwin {
+    /// The version of the whole twin.
+    version: u64,
+    /// The version of `desired`.
+    desired_version: u64,
+    /// The etag, for `ifMatch`.
+    etag: String,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/twins:transact", tag = "twins", operation_id = "transact",
+    summary = "Patches up to 32 twins of one site atomically",
+    description = "All patches are committed in one log entry, or none is. The `pointer` of an error names the twin that caused it.",
+    request_body(content = Transaction, content_type = "application/json"),
+    responses(
+        (status = 200, description = "Committed", body = TransactionBody),
+        (status = 404, description = "A twin does not exist, or is not in the site of the twin with the lowest id"),
+        (status = 412, description = "An `ifMatch` precondition failed"),
+    ),
+)]
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    unconditional(&request, "a transaction")?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let mut key = keyed(&request, "transaction 1", &[to_compact(&body.value).as_str()])?;
+    let patches = patches(body.value)?;
+    let ids: Vec<String> = patches.keys().map(TwinId::to_string).collect();
+    audit_detail(&request, format!("twins {}", ids.join(" ")));
+
+    let (author, has_key) = (author(&request, &rest), key.is_some());
+    // The twin with the lowest id remembers the key.
+    let commands = patches.into_iter().map(|(twin, change)| {
+        let change = match key.take() {
+            Some(KeyedChange { key, fingerprint }) => {
+                TwinCommand::Once(Box::new(IdempotentChange { key, fingerprint, change }))
+            }
+            None => change,
+        };
+        (twin, change.by(author.clone()))
+    });
+    let outcome = Box::pin(rest.cluster.transact(commands.collect(), REQUEST_BYTES + body.bytes)).await?;
+    let (answers, is_replayed) = match outcome {
+        TransactionOutcome::Committed(answers) => (answers, false),
+        TransactionOutcome::Replayed => (Vec::new(), true),
+    };
+    let count = ids.len();
+    let twins = ids.into_iter().zip(answers).filter_map(|(id, answer)| Some((id, versions(answer)?))).collect();
+    let mut response = json(StatusCode::OK, &TransactionBody { twins })?;
+    if has_key {
+        tell_outcome(&mut response, &format!("twins={count}"), is_replayed);
+    }
+    Ok(response)
+}
+
+impl From<TransactionRefusal> for HttpProblem {
+    fn from(TransactionRefusal { twin, refusal }: TransactionRefusal) -> Self {
+        // The usual advice of these refusals applies to requests for one twin.
+        let detail = match &refusal {
+            Refusal::NotFound { twin: missing } => format!(
+                "there is no twin {missing}; all twins of a transaction must exist, and be in the same site as the twin with the lowest id"
+            ),
+            Refusal::PreconditionFailed { .. } => {
+                refusal.to_string().replace(" (a twin sent as the request body is compared by its `etag` member)", "")
+            }
+            _ => refusal.to_string(),
+        };
+        let problem = Self::from(refusal).map_detail(|_| detail);
+        let Some(twin) = twin else { return problem };
+        let place = Path::from_keys(["twins", twin.as_str()]).to_string();
+        if matches!(problem.code(), "document-rule" | "filter" | "too-large") {
+            problem.below(&place)
+        } else {
+            problem.at(place)
+        }
+    }
+}
+
+fn patches(body: Value) -> Result<BTreeMap<TwinId, TwinCommand>, HttpProblem> {
+    let Some(Value::Object(twins)) = members(body, &["twins"], "a transaction")?.remove("twins") else {
+        return Err(HttpProblem::rule(
+            "not-an-object",
+            "/twins",
+            "twins must be an object with a patch for each twin id",
+        ));
+    };
+    if !(1..=TRANSACTION_TWINS_MAX).contains(&twins.len()) {
+        let detail = format!("a transaction must have 1 to {TRANSACTION_TWINS_MAX} twins, but has {}", twins.len());
+        return Err(HttpProblem::rule("twin-count", "/twins", detail).with_limit(TRANSACTION_TWINS_MAX as u64));
+    }
+    twins.into_iter().map(|(id, value)| patch(&id, value)).collect()
+}
+
+fn patch(id: &str, value: Value) -> Result<(TwinId, TwinCommand), HttpProblem> {
+    let twin = TwinId::new(id).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()).at("/twins"))?;
+    let place = Path::from_keys(["twins", id]);
+    let mut given = members_at(&place, value, &["desired", "tags", "ifMatch"], "a twin's patch")?;
+    // Null is refused: a client that lost its etag must not write unconditionally.
+    let precondition = match given.remove("ifMatch") {
+        None => Ok(Precondition::None),
+        Some(Value::String(text)) => precondition_of_text(&text),
+        Some(_) => Err(HttpProblem::rule("not-a-string", "", "ifMatch must be a string (an etag)")),
+    };
+    let precondition = precondition.map_err(|problem| problem.at(format!("{place}/ifMatch")))?;
+    let mut change = |name: &str| {
+        given.remove(name).map(|value| SectionChange {
+            at: Path::root(),
+            kind: if value == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(without_reserved(value)) },
+        })
+    };
+    let (tags, desired) = (change("tags"), change("desired"));
+    Ok((twin, TwinCommand::SteerBriefly { tags, desired, precondition }))
+}
+
+fn versions(answer: CommandAnswer) -> Option<TransactedTwin> {
+    let (version, desired_version, etag) = match answer {
+        CommandAnswer::Steered { version, desired_version, steering_etag, .. } => {
+            (version, desired_version, steering_etag)
+        }
+        CommandAnswer::Once(once) => {
+            let outcome = once.outcome;
+            (outcome.version, outcome.desired_version, outcome.steering_etag)
+        }
+        _ => return None,
+    };
+    Some(TransactedTwin { version, desired_version: desired_version.get(), etag })
+}

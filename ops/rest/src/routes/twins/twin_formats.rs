@@ -1,0 +1,284 @@
+//! Twins as `GET` shows them, as Azure IoT Hub writes them and as AWS IoT writes its shadows: taken wherever a twin is written.
+//!
+//! What they hold beside `tags` and `desired` is passed over, and named to the caller: what a device reported comes from the device. Only an
+//! import takes over how a device signs in. A member that none of them has is refused like any other.
+
+use actix_web::HttpResponse;
+use actix_web::http::header::{HeaderName, HeaderValue};
+use twin_core::command::Precondition;
+use twin_core::ids::TwinId;
+use twin_core::value::{Members, Value};
+
+use crate::request::conditional::precondition_of_text;
+use crate::request::problem::HttpProblem;
+use crate::routing::authentication::{self, DeviceAuthentication};
+
+/// The members that `GET` of a twin and Azure's documents and exports have besides the steering part and [`IdentityMembers`].
+const PASSED_OVER: [&str; 22] = [
+    "availability",
+    "capabilities",
+    "cloudToDeviceMessageCount",
+    "configurations",
+    "connectionState",
+    "connectionStateUpdatedTime",
+    "convergence",
+    "deviceEtag",
+    "deviceScope",
+    "eTag",
+    "etag",
+    "generationId",
+    "incarnation",
+    "lastActivityTime",
+    "modelId",
+    "parentScopes",
+    "statusReason",
+    "statusUpdateTime",
+    "twinETag",
+    "version",
+    // The whole of the shadow, with what was reported.
+    "metadata",
+    "timestamp",
+];
+
+/// The device as its hub knows it, beside its twin: members of a bulk export, and of a twin as it is shown.
+const IDENTITY: [&str; 4] = ["authentication", "authenticationType", "status", "x509Thumbprint"];
+
+/// The members of a document that are listed in [`IDENTITY`].
+#[derive(Debug, PartialEq)]
+pub(crate) struct IdentityMembers(Members);
+
+impl IdentityMembers {
+    /// The device's means of authentication; `None` if the document does not specify it.
+    pub(crate) fn authentication(&self) -> Result<Option<DeviceAuthentication>, HttpProblem> {
+        if let Some(Value::Object(given)) = self.0.get("authentication") {
+            return DeviceAuthentication::read(given);
+        }
+        // A twin has the same members one level higher, and no keys.
+        let of_twin = [("type", "authenticationType"), ("x509Thumbprint", "x509Thumbprint")];
+        let given = of_twin.iter().filter_map(|(name, here)| Some(((*name).into(), self.0.get(*here)?.clone())));
+        DeviceAuthentication::read(&given.collect())
+    }
+
+    /// The members that are there.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
+        IDENTITY.into_iter().filter(|name| self.0.contains_key(*name))
+    }
+
+    /// Is the device locked out there? Whatever is no status of Azure's says nothing.
+    pub(crate) fn is_disabled(&self) -> bool {
+        authentication::is_disabled(&self.0).is_ok_and(|is_disabled| is_disabled == Some(true))
+    }
+}
+
+/// A twin in the form that the route reads.
+pub(crate) struct NormalizedTwin {
+    /// The twin, with `id` if it named its twin, `site`, `tags` and `desired`.
+    pub(crate) value: Value,
+    /// The state that it was read in, if it was read here.
+    pub(crate) etag: Option<String>,
+    /// The device's identity, if the document has one.
+    pub(crate) identity: Option<IdentityMembers>,
+    /// The names of the members that are ignored.
+    pub(crate) ignored: Vec<&'static str>,
+}
+
+/// Brings a document of another form into ours; every other value stays as it is.
+pub(crate) fn in_our_form(value: Value) -> NormalizedTwin {
+    let mut members = match value {
+        Value::Object(members) if is_other_form(&members) => members,
+        value => return NormalizedTwin { value, etag: None, identity: None, ignored: Vec::new() },
+    };
+    // Another service's etag says nothing about the twin here.
+    let is_ours = members.contains_key("incarnation");
+    let etag = members.get("etag").filter(|_| is_ours).and_then(Value::as_str).map(str::to_owned);
+    let mut ignored: Vec<&'static str> =
+        PASSED_OVER.into_iter().filter(|name| members.remove(*name).is_some()).collect();
+    let identity: Members =
+        IDENTITY.into_iter().filter_map(|name| Some((name.into(), members.remove(name)?))).collect();
+    for name in ["properties", "state"] {
+        let Some(Value::Object(sections)) = members.get_mut(name) else { continue };
+        let desired = sections.remove("desired");
+        ignored.extend(["reported", "delta"].into_iter().filter(|name| sections.remove(*name).is_some()));
+        // What is left is refused by its name.
+        let is_read = sections.is_empty();
+        if let Some(desired) = desired
+            && !members.contains_key("desired")
+        {
+            members.insert("desired".into(), desired);
+        }
+        if is_read {
+            members.remove(name);
+        }
+    }
+    for name in ["deviceId", "thingName"] {
+        if !members.contains_key("id")
+            && let Some(id) = members.remove(name)
+        {
+            members.insert("id".into(), id);
+        }
+    }
+    let identity = (!identity.is_empty()).then_some(IdentityMembers(identity));
+    NormalizedTwin { value: Value::Object(members), etag, identity, ignored }
+}
+
+/// Reads a merge patch that may come from a document written elsewhere. A patch moves no twin to another site, so the site is ignored too
+/// if the document was read from somewhere, including a line of this service's export, whose etag is not a condition.
+pub(crate) fn as_patch(mut value: Value) -> NormalizedTwin {
+    let passed_over: &[&'static str] = match &value {
+        Value::Object(members) if is_other_form(members) => &["site"],
+        Value::Object(members) if EXPORTED.iter().all(|name| members.contains_key(*name)) => &OF_EXPORTS,
+        _ => &[],
+    };
+    let mut passed_over = passed_over.to_vec();
+    if let Value::Object(members) = &mut value {
+        passed_over.retain(|name| members.remove(*name).is_some());
+    }
+    let mut written = in_our_form(value);
+    written.ignored.extend(passed_over);
+    written
+}
+
+/// Members that each line of an export has, and no patch.
+const EXPORTED: [&str; 4] = ["etag", "reported", "site", "version"];
+/// Members that a line of an export may have, and no patch.
+const OF_EXPORTS: [&str; 5] = ["etag", "history", "reported", "site", "version"];
+
+/// Each line of a hub's bulk export has these; `properties` only where its twin is not empty.
+const OF_A_HUB: [&str; 4] = ["deviceId", "authentication", "eTag", "twinETag"];
+
+fn is_other_form(members: &Members) -> bool {
+    let is_object = |name| matches!(members.get(name), Some(Value::Object(_)));
+    is_object("properties") || is_object("state") || OF_A_HUB.into_iter().any(|name| members.contains_key(name))
+}
+
+/// Names what a document has that was not taken over.
+const IGNORED: HeaderName = HeaderName::from_static("twinmesh-ignored");
+
+/// The body of a request for one twin.
+pub(crate) struct TwinRequestBody {
+    /// The body as it would be written by hand.
+    pub(crate) value: Value,
+    /// The request's, or that which the body brings if the request has none.
+    pub(crate) precondition: Precondition,
+    /// The names of the members that are ignored.
+    pub(crate) ignored: Vec<&'static str>,
+}
+
+/// Says in the answer what was not taken over.
+pub(crate) fn tell_ignored(mut answer: HttpResponse, ignored: &[&str]) -> HttpResponse {
+    if let Some(names) = HeaderValue::from_str(&ignored.join(", ")).ok().filter(|names| !names.is_empty()) {
+        answer.headers_mut().insert(IGNORED, names);
+    }
+    answer
+}
+
+/// Reads the body of a request for one twin.
+pub(crate) fn of_twin(
+    twin: &TwinId,
+    written: NormalizedTwin,
+    asked: Precondition,
+) -> Result<TwinRequestBody, HttpProblem> {
+    let NormalizedTwin { mut value, etag, identity, mut ignored } = written;
+    ignored.extend(identity.iter().flat_map(IdentityMembers::names));
+    if let Value::Object(members) = &mut value
+        && let Some(named) = members.remove("id")
+        && named.as_str() != Some(twin.as_str())
+    {
+        let detail = format!("the id in the body does not match twin {twin} in the URL");
+        return Err(HttpProblem::rule("other-twin", "/deviceId", detail));
+    }
+    let precondition = match (asked, etag) {
+        (Precondition::None, Some(etag)) => {
+            ignored.retain(|name| *name != "etag");
+            precondition_of_text(&etag).map_err(|problem| problem.at("/etag"))?
+        }
+        (asked, _) => asked,
+    };
+    Ok(TwinRequestBody { value, precondition, ignored })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use twin_core::json::{parse, to_compact};
+
+    fn read(text: &str) -> (String, Option<String>) {
+        let NormalizedTwin { value, etag, .. } = in_our_form(parse(text.as_bytes(), "x").unwrap());
+        (to_compact(&value), etag)
+    }
+
+    #[test]
+    fn the_steering_part_is_taken_whoever_wrote_the_document() {
+        let exported = r#"{"id":"valve-07","eTag":"MTIz","status":"enabled","authentication":{"type":"sas"},"twinETag":"AA=",
+            "tags":{"hall":"north"},"properties":{"desired":{"pollSecs":30},"reported":{"fw":"1.0.3"}},"capabilities":{"iotEdge":false}}"#;
+        assert_eq!(read(exported).0, r#"{"desired":{"pollSecs":30},"id":"valve-07","tags":{"hall":"north"}}"#);
+        let shown = r#"{"deviceId":"v","etag":"AA=","version":15,"connectionState":"Disconnected","properties":{"desired":{}}}"#;
+        assert_eq!(read(shown), (r#"{"desired":{},"id":"v"}"#.to_owned(), None));
+        let shadow = r#"{"thingName":"lamp","state":{"desired":{"on":true},"reported":{"on":false},"delta":{"on":true}},
+            "metadata":{},"version":4,"timestamp":1}"#;
+        assert_eq!(read(shadow).0, r#"{"desired":{"on":true},"id":"lamp"}"#);
+    }
+
+    #[test]
+    fn how_a_device_signs_in_is_read_of_its_registry_and_of_its_twin_and_the_rest_is_named() {
+        let written = |text: &str| in_our_form(parse(text.as_bytes(), "x").unwrap());
+        let exported = r#"{"id":"v","eTag":"MQ==","status":"disabled","authentication":{"type":"sas","symmetricKey":
+            {"primaryKey":"Zmlyc3Qga2V5IG9mIGEgaHVi"}},"properties":{"desired":{},"reported":{}}}"#;
+        let NormalizedTwin { identity, ignored, .. } = written(exported);
+        let identity = identity.unwrap();
+        assert!(matches!(identity.authentication(), Ok(Some(DeviceAuthentication::Sas(keys))) if keys.len() == 1));
+        assert_eq!((identity.is_disabled(), ignored), (true, vec!["eTag", "reported"]));
+        let shown = format!(
+            r#"{{"deviceId":"v","status":"enabled","authenticationType":"selfSigned","x509Thumbprint":{{"primaryThumbprint":"{}"}}}}"#,
+            "0a".repeat(32)
+        );
+        let identity = written(&shown).identity.unwrap();
+        let thumbprints = DeviceAuthentication::SelfSigned(vec![vec![10; 32]]);
+        assert_eq!((identity.authentication().ok(), identity.is_disabled()), (Some(Some(thumbprints)), false));
+        assert_eq!(written(r#"{"thingName":"t","state":{"desired":{}}}"#).identity, None);
+    }
+
+    #[test]
+    fn a_twin_that_was_read_here_brings_its_etag() {
+        let ours = r#"{"deviceId":"t","etag":"1-1-1","incarnation":1,"site":"s","tags":{},"properties":{"desired":{},"reported":{}}}"#;
+        assert_eq!(
+            read(ours),
+            (r#"{"desired":{},"id":"t","site":"s","tags":{}}"#.to_owned(), Some("1-1-1".to_owned()))
+        );
+    }
+
+    #[test]
+    fn what_a_change_does_not_take_over_is_named() {
+        let ignored = |text: &str| {
+            let written = as_patch(parse(text.as_bytes(), "x").unwrap());
+            of_twin(&TwinId::new("t").unwrap(), written, Precondition::None).unwrap().ignored
+        };
+        let shown = r#"{"deviceId":"t","etag":"AA=","status":"enabled","configurations":{},"properties":{"desired":{},"reported":{}}}"#;
+        assert_eq!(ignored(shown), ["configurations", "etag", "reported", "status"]);
+        let ours = r#"{"deviceId":"t","etag":"1-1-1","incarnation":1,"site":"s","properties":{"desired":{}}}"#;
+        assert_eq!(ignored(ours), ["incarnation", "site"], "its etag is a condition");
+        let exported = r#"{"id":"t","site":"s","version":3,"etag":"1-1-1","tags":{},"desired":{},"reported":{}}"#;
+        assert_eq!(ignored(exported), ["etag", "reported", "site", "version"]);
+        assert_eq!(ignored(r#"{"desired":{}}"#), [""; 0]);
+    }
+
+    #[test]
+    fn everything_else_stays_as_it_came() {
+        for text in [r#"{"desired":{"a":1},"id":"t","version":3}"#, r#"{"propertis":{},"tags":{}}"#, "[1]"] {
+            assert_eq!(read(text), (text.to_owned(), None));
+        }
+        // To be refused by name.
+        assert_eq!(read(r#"{"properties":{"desird":{}}}"#).0, r#"{"properties":{"desird":{}}}"#);
+        assert_eq!(read(r#"{"deviceId":"t","importMode":"delete"}"#).0, r#"{"id":"t","importMode":"delete"}"#);
+        let by_hand = parse(br#"{"site":"s","tags":{}}"#, "x").unwrap();
+        assert_eq!(as_patch(by_hand.clone()).value, by_hand);
+    }
+
+    #[test]
+    fn a_document_goes_to_its_own_twin_only() {
+        let twin = TwinId::new("a").unwrap();
+        let of = |text: &str| of_twin(&twin, in_our_form(parse(text.as_bytes(), "x").unwrap()), Precondition::None);
+        assert_eq!(of(r#"{"deviceId":"b","properties":{}}"#).err().unwrap().code(), "document-rule");
+        assert_eq!(of(r#"{"deviceId":"a","properties":{}}"#).unwrap().precondition, Precondition::None);
+    }
+}

@@ -1,0 +1,441 @@
+//! `?wait=delivered|applied&timeout=`: a change is answered once it has come that far.
+//!
+//! A request that waits follows the twin: it is woken by what is committed for this one twin, and then reads it. Reports of other devices
+//! cost what they always do.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use actix_web::http::header::{self, HeaderName, HeaderValue};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Deserialize;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use twin_cluster::followers::TwinFollower;
+use twin_cluster::membership::ClusterMember;
+use twin_core::command::{CommandAnswer, TwinCommand};
+use twin_core::document::TwinDocument;
+use twin_core::ids::TwinId;
+use twin_core::numbers::{Incarnation, Version};
+use twin_core::refusal::Refusal;
+use twin_core::value::{Number, Value};
+use utoipa::Modify;
+use utoipa::openapi::path::{ParameterBuilder, ParameterIn};
+use utoipa::openapi::schema::{ObjectBuilder, SchemaType, Type};
+use utoipa::openapi::{RefOr, Required};
+
+use super::steer::{AGAIN, steered};
+use crate::RestState;
+use crate::limits::{
+    ELECTION_RETRY_AFTER, LEAD_PATIENCE, REQUEST_BYTES, WAIT_DEFAULT, WAIT_READ_RETRY, WAIT_RETRY_AFTER,
+    WAIT_SECONDS_MAX,
+};
+use crate::request::document::{answer_write, answer_written};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::percent_encode;
+use crate::routing::forward::{lead_lost, look};
+
+/// The header with the outcome of waiting for the device.
+const WAIT_OUTCOME: HeaderName = HeaderName::from_static("wait-outcome");
+
+/// How far a change is to come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WaitGoal {
+    Delivered,
+    Applied,
+}
+
+/// The goal and timeout of the wait that the caller asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct WaitRequest {
+    goal: WaitGoal,
+    timeout: Duration,
+}
+
+/// The progress that a change had made when the wait ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WaitOutcome {
+    /// Not as far as was asked for.
+    Pending,
+    Delivered,
+    Applied,
+    /// The device refused some of the change.
+    Rejected,
+    /// Other values were desired before it came that far.
+    Superseded,
+}
+
+impl WaitOutcome {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Delivered => "delivered",
+            Self::Applied => "applied",
+            Self::Rejected => "rejected",
+            Self::Superseded => "superseded",
+        }
+    }
+
+    /// The status of the answer to a change; `done` is its status without a wait.
+    fn status(self, done: StatusCode) -> StatusCode {
+        if self == Self::Pending { StatusCode::ACCEPTED } else { done }
+    }
+
+    /// Adds the outcome to an answer as a header.
+    fn on(self, mut answer: HttpResponse) -> HttpResponse {
+        answer.headers_mut().insert(WAIT_OUTCOME, HeaderValue::from_static(self.name()));
+        answer
+    }
+}
+
+impl WaitRequest {
+    /// Reads the wait from a request's query.
+    pub(crate) fn read(query: &QueryParameters) -> Result<Option<Self>, HttpProblem> {
+        let seconds = query.number("timeout", 1..=WAIT_SECONDS_MAX)?;
+        let timeout = seconds.map_or(WAIT_DEFAULT, Duration::from_secs);
+        let goal = match (query.get("wait"), seconds) {
+            (Some("delivered"), _) => WaitGoal::Delivered,
+            (Some("applied"), _) => WaitGoal::Applied,
+            (Some(other), _) => {
+                let detail = format!("query parameter \"wait\" must be `delivered` or `applied`, not {other:?}");
+                return Err(HttpProblem::bad_request("bad-parameter", detail));
+            }
+            (None, None) => return Ok(None),
+            (None, Some(_)) => {
+                let detail = "query parameter \"timeout\" requires query parameter \"wait\"";
+                return Err(HttpProblem::bad_request("missing-parameter", detail));
+            }
+        };
+        Ok(Some(Self { goal, timeout }))
+    }
+
+    /// Takes a place among those that wait, before the change is made.
+    pub(crate) fn begin(
+        self,
+        rest: &RestState,
+        request: HttpRequest,
+        twin: &TwinId,
+    ) -> Result<ConvergenceWaiter, HttpProblem> {
+        Ok(ConvergenceWaiter { wait: self, request, twin: twin.clone(), follower: follow(rest, twin)? })
+    }
+}
+
+/// Follows a twin, if there is room for one more request that waits.
+pub(crate) fn follow(rest: &RestState, twin: &TwinId) -> Result<TwinFollower, HttpProblem> {
+    rest.cluster.follow(twin).ok_or_else(|| {
+        let limit = twin_cluster::limits::FOLLOWERS_MAX;
+        let detail = format!("the limit of {limit} requests waiting for devices is reached; nothing was changed");
+        let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(limit as u64);
+        problem.retry_after(WAIT_RETRY_AFTER)
+    })
+}
+
+/// A request that waits for a twin to converge.
+pub(crate) struct ConvergenceWaiter {
+    wait: WaitRequest,
+    request: HttpRequest,
+    twin: TwinId,
+    follower: TwinFollower,
+}
+
+impl ConvergenceWaiter {
+    /// The answer to the change, from its own document on: `done` once it has come as far as was asked. At the timeout, and when the node
+    /// stops, with the twin as last read. Where another node takes the lead, at once with the twin as that one has it.
+    pub(crate) async fn answer(
+        mut self,
+        rest: &RestState,
+        done: StatusCode,
+        mut document: Box<TwinDocument>,
+        version: Version,
+    ) -> Result<HttpResponse, HttpProblem> {
+        let had_some = !states_at(&document.convergence, version).is_empty();
+        let made = AwaitedChange { version, incarnation: document.incarnation, had_some };
+        let leader = tokio::select! {
+            reached = self.until(rest, &mut document, &made) => {
+                return shown(rest, reached?, done, &document);
+            }
+            leader = lead_lost(&rest.cluster) => leader,
+        };
+        if let Some(leader) = leader
+            && let Some(answer) = self.ask(rest, &leader, done, &made).await?
+        {
+            return Ok(answer);
+        }
+        // What became of it can be read again, once a node leads.
+        let mut answer = shown(rest, WaitOutcome::Pending, done, &document)?;
+        answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(ELECTION_RETRY_AFTER.as_secs()));
+        Ok(answer)
+    }
+
+    /// Follows the twin here, and reads it again and again.
+    async fn until(
+        &mut self,
+        rest: &RestState,
+        document: &mut Box<TwinDocument>,
+        made: &AwaitedChange,
+    ) -> Result<WaitOutcome, HttpProblem> {
+        let deadline = Instant::now() + self.wait.timeout;
+        loop {
+            let reached = reached(document, made, self.wait.goal);
+            if reached != WaitOutcome::Pending {
+                return Ok(reached);
+            }
+            tokio::select! {
+                stirred = timeout_at(deadline, self.follower.stirred()) => if stirred.is_err() {
+                    return Ok(WaitOutcome::Pending);
+                },
+                () = rest.closing.cancelled() => return Ok(WaitOutcome::Pending),
+            }
+            match self.read(rest, deadline).await {
+                Some(Ok(now)) if now.incarnation == made.incarnation => *document = now,
+                Some(Ok(_) | Err(Refusal::NotFound { .. })) => return Err(self.deleted()),
+                // The change is committed whatever a reading says: at the deadline the answer is what was last known.
+                Some(Err(_)) | None => return Ok(WaitOutcome::Pending),
+            }
+        }
+    }
+
+    fn deleted(&self) -> HttpProblem {
+        let detail = format!(
+            "the change was committed, but twin {} was deleted while the request was waiting for the device",
+            self.twin
+        );
+        HttpProblem::new(StatusCode::GONE, "twin-deleted", detail)
+    }
+
+    /// The answer by what the new leader says of the twin. `None`: it says nothing, or not in time.
+    async fn ask(
+        &self,
+        rest: &RestState,
+        leader: &ClusterMember,
+        done: StatusCode,
+        made: &AwaitedChange,
+    ) -> Result<Option<HttpResponse>, HttpProblem> {
+        let target = format!("/api/v1/twins/{}", percent_encode(self.twin.as_str()));
+        let asked = async {
+            loop {
+                match look(rest, &self.request, leader, &target).await {
+                    // It is just taking over.
+                    Ok((StatusCode::SERVICE_UNAVAILABLE, _)) => sleep_until(Instant::now() + WAIT_READ_RETRY).await,
+                    answer => return answer.ok(),
+                }
+            }
+        };
+        let answer = tokio::select! {
+            answer = timeout(LEAD_PATIENCE, asked) => answer.ok().flatten(),
+            () = rest.closing.cancelled() => None,
+        };
+        let twin = match answer {
+            Some((StatusCode::OK, twin)) => twin,
+            Some((StatusCode::NOT_FOUND, _)) => return Err(self.deleted()),
+            _ => return Ok(None),
+        };
+        let Ok(seen) = serde_json::from_slice::<RemoteTwin>(&twin) else { return Ok(None) };
+        if seen.incarnation != made.incarnation.get() {
+            return Err(self.deleted());
+        }
+        let reached = seen.reached(made, self.wait.goal);
+        Ok(Some(reached.on(answer_written(reached.status(done), &seen.etag, twin))))
+    }
+
+    /// Reads the twin; again where the node has no room or no leader at the moment. `None`: not before the deadline.
+    async fn read(&self, rest: &RestState, deadline: Instant) -> Option<Result<Box<TwinDocument>, Refusal>> {
+        loop {
+            let read = rest.cluster.call(&self.twin, TwinCommand::Read, REQUEST_BYTES);
+            match timeout_at(deadline, read).await.ok()? {
+                Ok(CommandAnswer::Document { document, .. }) => return Some(Ok(document)),
+                Ok(other) => {
+                    let message = format!("unexpected reply from the twin: expected a document, got {other:?}");
+                    return Some(Err(Refusal::Invalid { message }));
+                }
+                Err(refusal) if refusal.retry_after().is_some() => {
+                    let again = Instant::now() + WAIT_READ_RETRY;
+                    if again >= deadline {
+                        return None;
+                    }
+                    sleep_until(again).await;
+                }
+                Err(refusal) => return Some(Err(refusal)),
+            }
+        }
+    }
+}
+
+/// The answer with the twin as this node read it last.
+fn shown(
+    rest: &RestState,
+    reached: WaitOutcome,
+    done: StatusCode,
+    document: &TwinDocument,
+) -> Result<HttpResponse, HttpProblem> {
+    Ok(reached.on(answer_write(reached.status(done), document, rest.cluster.is_connected(document))?))
+}
+
+/// The change that is waited for.
+struct AwaitedChange {
+    /// The version of `desired` that the change made.
+    version: Version,
+    /// The twin's life.
+    incarnation: Incarnation,
+    /// The change set at least one property.
+    had_some: bool,
+}
+
+/// The fields that are read from a twin as another node returns it.
+#[derive(Deserialize)]
+struct RemoteTwin {
+    etag: String,
+    incarnation: u64,
+    convergence: BTreeMap<String, RemoteProperty>,
+}
+
+#[derive(Deserialize)]
+struct RemoteProperty {
+    state: String,
+    version: u64,
+}
+
+impl RemoteTwin {
+    fn reached(&self, made: &AwaitedChange, goal: WaitGoal) -> WaitOutcome {
+        let of_change = self.convergence.values().filter(|property| property.version == made.version.get());
+        let states: Vec<&str> = of_change.map(|property| &*property.state).collect();
+        // How far a version came by which nothing stands is not shown.
+        of_states(&states, made, goal, (false, false))
+    }
+}
+
+/// How far a change has come.
+fn reached(document: &TwinDocument, made: &AwaitedChange, goal: WaitGoal) -> WaitOutcome {
+    let whole = (document.delivered >= made.version, document.acked >= made.version);
+    of_states(&states_at(&document.convergence, made.version), made, goal, whole)
+}
+
+/// Judges a change by the states of its own properties where some stand, or by whether its version as a whole is delivered
+/// and acknowledged.
+fn of_states(
+    states: &[&str],
+    made: &AwaitedChange,
+    goal: WaitGoal,
+    (is_delivered, is_acked): (bool, bool),
+) -> WaitOutcome {
+    let all = |among: &[&str]| !states.is_empty() && states.iter().all(|state| among.contains(state));
+    if states.contains(&"rejected") {
+        WaitOutcome::Rejected
+    } else if is_acked || all(&["applied"]) {
+        WaitOutcome::Applied
+    } else if made.had_some && states.is_empty() {
+        WaitOutcome::Superseded
+    } else if goal == WaitGoal::Delivered && (is_delivered || all(&["applied", "delivered"])) {
+        WaitOutcome::Delivered
+    } else {
+        WaitOutcome::Pending
+    }
+}
+
+/// States of the properties that this version set.
+fn states_at(convergence: &Value, version: Version) -> Vec<&str> {
+    let wanted = i64::try_from(version.get()).unwrap_or(i64::MAX);
+    let properties = convergence.as_object().into_iter().flat_map(|properties| properties.values());
+    properties
+        .filter_map(Value::as_object)
+        .filter(|property| matches!(property.get("version"), Some(Value::Number(Number::Integer(at))) if *at == wanted))
+        .filter_map(|property| property.get("state").and_then(Value::as_str))
+        .collect()
+}
+
+/// Adds waiting to the OpenAPI description.
+pub(crate) struct AddWaitParameters;
+
+impl Modify for AddWaitParameters {
+    fn modify(&self, openapi: &mut utoipa::openapi::OpenApi) {
+        steered(openapi).for_each(describe);
+    }
+}
+
+fn describe(operation: &mut utoipa::openapi::path::Operation) {
+    let text = "Delays the response until the new version of `desired` is delivered to the device's gateway or applied by the device, or \
+                until it is rejected or superseded. The `Wait-Outcome` header gives the result: `delivered`, `applied`, `rejected` or \
+                `superseded`; or `pending`, with status 202, after a timeout or a failover";
+    let goals = ObjectBuilder::new()
+        .schema_type(SchemaType::Type(Type::String))
+        .enum_values(Some(["delivered", "applied"]))
+        .build();
+    let seconds = ObjectBuilder::new()
+        .schema_type(SchemaType::Type(Type::Integer))
+        .minimum(Some(1))
+        .maximum(Some(WAIT_SECONDS_MAX as usize))
+        .build();
+    let parameters = operation.parameters.get_or_insert_default();
+    let again = "Resends the desired values to the device, even if they are unchanged. With PUT, the twin must \
+                 already exist";
+    let flag = ObjectBuilder::new().schema_type(SchemaType::Type(Type::Boolean)).build();
+    for (name, text, schema) in [
+        ("wait", text, goals),
+        ("timeout", "With `wait`: the maximum time to wait, in seconds (default: 30)", seconds),
+        (AGAIN, again, flag),
+    ] {
+        let parameter = ParameterBuilder::new()
+            .name(name)
+            .parameter_in(ParameterIn::Query)
+            .required(Required::False)
+            .description(Some(text))
+            .schema(Some(schema))
+            .build();
+        parameters.push(RefOr::T(parameter));
+    }
+    let responses = &mut operation.responses.responses;
+    if let Some(RefOr::T(done)) = responses.get("200") {
+        let mut pending = done.clone();
+        "The change is committed, but did not reach the `wait` state before the timeout or a failover; `convergence` shows the progress. \
+         If `Retry-After` is present, there is no leader, and the body shows the twin as of the change: read it again after that time"
+            .clone_into(&mut pending.description);
+        responses.insert("202".to_owned(), RefOr::T(pending));
+    }
+    let gone = utoipa::openapi::ResponseBuilder::new()
+        .description("The change was committed, but the twin was deleted during the wait");
+    responses.insert("410".to_owned(), RefOr::T(gone.build()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::test::TestRequest;
+    use serde_json::json;
+
+    fn read(query: &str) -> Result<Option<WaitRequest>, &'static str> {
+        let request = TestRequest::with_uri(&format!("/x?{query}")).to_http_request();
+        let query = QueryParameters::read(&request, &["wait", "timeout"]).map_err(|problem| problem.code())?;
+        WaitRequest::read(&query).map_err(|problem| problem.code())
+    }
+
+    #[test]
+    fn what_another_node_shows_of_a_twin_says_how_far_its_change_has_come() {
+        let made = AwaitedChange { version: Version::new(3), incarnation: Incarnation::new(1), had_some: true };
+        let seen = |states: &[(&str, u64)]| {
+            let property = |(at, (state, version)): (usize, &(&str, u64))| {
+                (format!("/{at}"), json!({"state": state, "version": version, "reason": null}))
+            };
+            let convergence: serde_json::Map<_, _> = states.iter().enumerate().map(property).collect();
+            let twin = json!({"deviceId": "t", "etag": "1-1-1", "incarnation": 1, "convergence": convergence});
+            let twin: RemoteTwin = serde_json::from_value(twin).unwrap();
+            [WaitGoal::Delivered, WaitGoal::Applied].map(|goal| twin.reached(&made, goal).name())
+        };
+        assert_eq!(seen(&[("pending", 3), ("applied", 2)]), ["pending", "pending"]);
+        assert_eq!(seen(&[("delivered", 3), ("applied", 3)]), ["delivered", "pending"]);
+        assert_eq!(seen(&[("applied", 3), ("pending", 4)]), ["applied", "applied"]);
+        assert_eq!(seen(&[("applied", 3), ("rejected", 3)]), ["rejected", "rejected"]);
+        assert_eq!(seen(&[("pending", 4)]), ["superseded", "superseded"]);
+    }
+
+    #[test]
+    fn a_wait_names_its_goal_and_is_bounded() {
+        assert_eq!(read(""), Ok(None));
+        assert_eq!(read("wait=applied"), Ok(Some(WaitRequest { goal: WaitGoal::Applied, timeout: WAIT_DEFAULT })));
+        let delivered = WaitRequest { goal: WaitGoal::Delivered, timeout: Duration::from_secs(120) };
+        assert_eq!(read("wait=delivered&timeout=120"), Ok(Some(delivered)));
+        for bad in ["wait=reported", "wait=applied&timeout=121", "wait=applied&timeout=0", "timeout=3"] {
+            assert!(read(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Alarms, reminders and series on behalf of a request.
+
+use std::sync::Arc;
+
+use twin_automation::store::{EditPolicy, EditRecord, PolicyChange};
+use twin_automation::{AlarmAction, AlarmSelector, BehaviourView, HeldValue, NewReminder, ReminderView, SeriesView};
+use twin_automation_engine::{AlarmPage, AlarmQuery, Automation, AutomationSettings, ListedAlarm};
+use twin_cluster::FeatureError;
+use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_core::used_keys::KeyedChange;
+use twin_core::value::Value;
+
+use super::ClusterAccess;
+use crate::request::problem::HttpProblem;
+
+/// Automation within the site limit of a request. Each method is [`Automation`]'s of the same name.
+pub(crate) struct AutomationAccess<'a> {
+    access: &'a ClusterAccess,
+    automation: Automation,
+}
+
+impl ClusterAccess {
+    pub(crate) fn automation(&self) -> AutomationAccess<'_> {
+        AutomationAccess { access: self, automation: self.cell.feature() }
+    }
+}
+
+impl AutomationAccess<'_> {
+    /// The handle that edits definitions. Refused for a site's token.
+    pub(crate) fn of_all_sites(&self) -> Result<Automation, HttpProblem> {
+        Ok(self.access.node()?.first_cell().feature())
+    }
+
+    /// The handle of the request's cell, without a limit. Refused for a site's token.
+    pub(crate) fn of_this_cell(&self) -> Result<Automation, HttpProblem> {
+        Ok(self.access.cell()?.feature())
+    }
+
+    /// This node's settings. Refused for a site's token.
+    pub(crate) fn settings(&self) -> Result<Arc<AutomationSettings>, HttpProblem> {
+        Ok(self.access.cell()?.feature_context().settings())
+    }
+
+    pub(crate) async fn alarms(
+        &self,
+        query: AlarmQuery,
+        is_partial: bool,
+    ) -> Result<(AlarmPage, Vec<CellId>), Refusal> {
+        self.automation.alarms(AlarmQuery { site: self.access.limit(query.site)?, ..query }, is_partial).await
+    }
+
+    pub(crate) async fn act_on_alarm(
+        &self,
+        twin: &TwinId,
+        action: (AlarmAction, AlarmSelector),
+        by: String,
+    ) -> Result<Option<ListedAlarm>, FeatureError> {
+        self.automation.act_on_alarm(twin, self.access.site_limit(), action, by).await
+    }
+
+    pub(crate) async fn act_on_site_alarm(
+        &self,
+        site: &SiteId,
+        action: (AlarmAction, AlarmSelector),
+        by: String,
+    ) -> Result<Option<ListedAlarm>, Refusal> {
+        self.access.limit(Some(site.clone()))?;
+        self.automation.act_on_site_alarm(site, action, by).await
+    }
+
+    pub(crate) async fn edit_policy(&self, site: &SiteId) -> Result<EditPolicy, Refusal> {
+        self.access.limit(Some(site.clone()))?;
+        self.automation.edit_policy(site).await
+    }
+
+    pub(crate) async fn change_edit_policy(
+        &self,
+        site: &SiteId,
+        change: PolicyChange,
+    ) -> Result<EditPolicy, FeatureError> {
+        self.access.limit(Some(site.clone()))?;
+        self.automation.change_edit_policy(site, change).await
+    }
+
+    pub(crate) async fn edits(&self, site: &SiteId, only_overruled: bool) -> Result<Vec<EditRecord>, Refusal> {
+        self.access.limit(Some(site.clone()))?;
+        self.automation.edits(site, only_overruled).await
+    }
+
+    pub(crate) async fn reminders(&self, twin: &TwinId) -> Result<Vec<ReminderView>, Refusal> {
+        self.automation.reminders(twin, self.access.site_limit()).await
+    }
+
+    pub(crate) async fn put_reminder(
+        &self,
+        twin: &TwinId,
+        reminder: NewReminder,
+    ) -> Result<(ReminderView, bool), FeatureError> {
+        self.automation.put_reminder(twin, self.access.site_limit(), reminder).await
+    }
+
+    pub(crate) async fn delete_reminder(&self, twin: &TwinId, name: DefinitionName) -> Result<bool, Refusal> {
+        self.automation.delete_reminder(twin, self.access.site_limit(), name).await
+    }
+
+    pub(crate) async fn behaviour(&self, twin: &TwinId) -> Result<Option<BehaviourView>, Refusal> {
+        self.automation.behaviour(twin, self.access.site_limit()).await
+    }
+
+    pub(crate) async fn send_message(
+        &self,
+        twin: &TwinId,
+        message: (DefinitionName, &Value),
+        once: Option<KeyedChange>,
+    ) -> Result<Option<(String, bool)>, Refusal> {
+        self.automation.send_message(twin, self.access.site_limit(), message, once).await
+    }
+
+    pub(crate) async fn held_values(&self, twin: &TwinId) -> Result<Vec<HeldValue>, Refusal> {
+        self.automation.held_values(twin, self.access.site_limit()).await
+    }
+
+    pub(crate) async fn series(&self, twin: &TwinId) -> Result<Vec<SeriesView>, Refusal> {
+        self.automation.series(twin, self.access.site_limit()).await
+    }
+}

@@ -1,0 +1,343 @@
+//! The stream sent to an observer: the events that it missed, then live ones.
+//!
+//! **Invariant:** an observer that reads its stream, and comes back with the last id that it read, is sent each event and alarm of a device that
+//! was committed, or hears that some are missing. Wherever the live stream has a gap, because the observer was away or too slow, the
+//! [kept events](twin_cluster::replay) behind the last one that it has come first.
+//!
+//! **Invariant:** a stream of one site has no event of a deleted site with that id. Kept events carry their site's incarnation. Those in the
+//! ring do not, so such a stream is not resumed from the ring across the site's departure.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use actix_web::web::Bytes;
+use actix_web::{HttpRequest, HttpResponse};
+use futures_util::Stream;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::broadcast::error::{RecvError, TryRecvError};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
+use tokio_util::sync::CancellationToken;
+use twin_cluster::CellHandle;
+use twin_cluster::event_ring::{EventId, EventWithId, ObserverEvent, StoredEventCursor, StreamResetReason};
+use twin_cluster::event_stream::EventStream;
+use twin_cluster::observers::EventSubscription;
+use twin_cluster::replay::{EventPredicate, EventReplay, ReplayPage};
+use twin_core::event::EventNo;
+use twin_core::refusal::Refusal;
+
+use super::cluster_access::ClusterAccess;
+use crate::RestState;
+use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_FILTERED_PAUSE, EVENTS_KEEP_ALIVE, EVENTS_PER_CHUNK};
+use crate::routes::twins::events::{head, is_part, write_event};
+use crate::routes::twins::events_filter::EventFilter;
+use crate::routing::forward::another_leads;
+
+/// A subscription to a cell's events. It is read only through [`Self::stream`], which applies the filter.
+pub(crate) struct FilteredSubscription {
+    observation: EventSubscription,
+    filter: EventFilter,
+}
+
+impl ClusterAccess {
+    /// Subscribes to the events that pass a filter and the site limit: from now on, or after an id.
+    pub(crate) async fn observe(
+        &self,
+        mut filter: EventFilter,
+        after: Option<Result<EventId, StreamResetReason>>,
+    ) -> Result<FilteredSubscription, Refusal> {
+        filter.site = self.limit(filter.site)?;
+        if let Some(site) = &filter.site {
+            filter.site_incarnation = self.cell.site_incarnation(site)?;
+        }
+        Ok(FilteredSubscription { observation: self.cell.observe_with(&filter.reports(), after).await, filter })
+    }
+}
+
+impl FilteredSubscription {
+    /// The response to an observer.
+    pub(crate) fn stream(self, rest: &RestState, request: &HttpRequest, place: OwnedSemaphorePermit) -> HttpResponse {
+        let Self { observation, filter } = self;
+        let mut silence = interval(EVENTS_KEEP_ALIVE);
+        silence.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let EventSubscription { mut reset, heard, begun_at, mut missed, events } = observation;
+        let is_part = is_part(request);
+        // A merged stream follows its site through moves. For any other, a site that left may have been replaced in another cell.
+        let ends_site = |observed: &Arc<EventWithId>| match &observed.event {
+            ObserverEvent::Departure { site, is_deleted } => {
+                filter.site.as_ref() == Some(site) && (*is_deleted || !is_part)
+            }
+            _ => false,
+        };
+        if missed.iter().any(ends_site) {
+            reset = Some(StreamResetReason::TooOld);
+            missed.clear();
+        }
+        let missed_up_to = if missed.is_empty() { 0 } else { begun_at.number };
+        missed.truncate(EVENTS_PER_CHUNK);
+        missed.shrink_to_fit();
+        let filter = Arc::new(filter);
+        let mut greeting = ": observing\n\n".to_owned();
+        let (mut at, mut catching_up) = (begun_at, None);
+        if let Some(reset) = reset {
+            // The ring gives nothing after number 0: an observer that is cut off before it has the kept events has to read anew again.
+            let life = begun_at.kept.map(|kept| kept.life).unwrap_or_default();
+            at = EventId {
+                number: 0,
+                kept: Some(StoredEventCursor { life, no: heard.unwrap_or_default() }),
+                ..begun_at
+            };
+            let replay = replay_after(&rest.cluster.cell, heard, &filter);
+            catching_up = Some(ReplayState { replay, reset: Some(reset), then: begun_at });
+        } else if missed.is_empty() {
+            // Also who hears nothing for long, or nothing of what it filters, knows where it was.
+            write_id(&mut greeting, begun_at);
+        }
+        let observer = EventObserver {
+            greeting,
+            catching_up,
+            replayed_up_to: EventNo::default(),
+            missed,
+            missed_up_to,
+            events,
+            at,
+            filter,
+            silence,
+            is_part,
+            is_of_only_cell: rest.cell.is_none(),
+            cluster: rest.cluster.cell.clone(),
+            closing: rest.closing.clone(),
+            _place: place,
+        };
+        head().streaming(observer.chunks())
+    }
+}
+
+struct EventObserver {
+    greeting: String,
+    /// The replay of kept events that the observer lacks, which comes before anything else.
+    catching_up: Option<ReplayState>,
+    /// The observer was sent the kept events up to this number; some of them arrive again live.
+    replayed_up_to: EventNo,
+    /// The next few of the events that it missed while it was away. The others stay in the ring, so that a slow observer keeps none in memory.
+    missed: VecDeque<Arc<EventWithId>>,
+    /// Number in the ring of the last event that it missed; 0: it has them all.
+    missed_up_to: u64,
+    /// Live events, since before the kept events were read, so that nothing lies between the two.
+    events: EventStream,
+    /// The last event that it passed, sent or filtered out.
+    at: EventId,
+    filter: Arc<EventFilter>,
+    silence: Interval,
+    /// The observer is a node that merges all cells, and is sent the marks of sites' arrivals.
+    is_part: bool,
+    /// The observer named no cell, as there was only one.
+    is_of_only_cell: bool,
+    cluster: CellHandle,
+    closing: CancellationToken,
+    _place: OwnedSemaphorePermit,
+}
+
+/// An observer is sent kept events.
+struct ReplayState {
+    replay: EventReplay,
+    /// The reason why the observer must read anew, if it has not been told yet.
+    reset: Option<StreamResetReason>,
+    /// The observer's position in the ring once it has caught up.
+    then: EventId,
+}
+
+impl EventObserver {
+    fn chunks(self) -> impl Stream<Item = Result<Bytes, Infallible>> {
+        futures_util::stream::unfold(self, async |mut observer| {
+            let chunk = observer.next_chunk().await?;
+            Some((Ok(chunk.into()), observer))
+        })
+    }
+
+    /// Waits for something to say. `None`: the node is stopping, cannot read what it keeps, or is not the one to observe any more.
+    async fn next_chunk(&mut self) -> Option<String> {
+        let mut chunk = std::mem::take(&mut self.greeting);
+        while let Some(mut catching_up) = self.catching_up.take() {
+            let page = tokio::select! {
+                () = self.closing.cancelled() => return None,
+                page = catching_up.replay.next_page() => page.ok()?,
+            };
+            self.write_page(&mut chunk, catching_up, page);
+            if !chunk.is_empty() {
+                break;
+            }
+        }
+        if !chunk.is_empty() {
+            self.silence.reset();
+            return Some(chunk);
+        }
+        loop {
+            if self.is_of_only_cell && self.cluster.registry().has_further_cells() {
+                // The observer comes back with its id, and then hears of all cells.
+                return None;
+            }
+            while chunk.len() < EVENTS_CHUNK_BYTES
+                && let Some(event) = self.next_missed(&mut chunk)
+            {
+                self.write(&mut chunk, &event).await;
+            }
+            if !chunk.is_empty() {
+                return Some(chunk);
+            }
+            tokio::select! {
+                () = self.closing.cancelled() => return None,
+                _ = self.silence.tick() => {
+                    // An observation that began just after the lead was lost is not ended by that loss.
+                    if another_leads(&self.cluster) {
+                        return None;
+                    }
+                    chunk.push_str(": still here\n");
+                    write_id(&mut chunk, self.at);
+                    return Some(chunk);
+                }
+                received = self.events.recv() => match received {
+                    Ok(event) => self.write(&mut chunk, &event).await,
+                    Err(RecvError::Lagged(missed)) => self.write_lagged(&mut chunk, missed),
+                    Err(RecvError::Closed) => return None,
+                },
+            }
+            // What else is there goes into the same chunk.
+            let mut is_drained = false;
+            for _ in 1..EVENTS_PER_CHUNK {
+                if chunk.len() >= EVENTS_CHUNK_BYTES || self.catching_up.is_some() {
+                    break;
+                }
+                match self.events.try_recv() {
+                    Ok(event) => self.write(&mut chunk, &event).await,
+                    Err(TryRecvError::Lagged(missed)) => self.write_lagged(&mut chunk, missed),
+                    Err(TryRecvError::Empty | TryRecvError::Closed) => {
+                        is_drained = true;
+                        break;
+                    }
+                }
+            }
+            if !chunk.is_empty() {
+                self.silence.reset();
+                return Some(chunk);
+            }
+            if is_drained {
+                // Waiting for the next event at once would have the committer wake this thread for each one that is filtered out.
+                sleep_until(Instant::now() + EVENTS_FILTERED_PAUSE).await;
+            }
+        }
+    }
+
+    /// The next event that the observer missed while it was away. Where the ring has given it up since, the observer has lagged.
+    fn next_missed(&mut self, chunk: &mut String) -> Option<Arc<EventWithId>> {
+        if self.missed.is_empty() && self.missed_up_to > 0 {
+            let left = self.missed_up_to.saturating_sub(self.at.number);
+            match self.cluster.events_after(self.at, EVENTS_PER_CHUNK.min(left as usize)) {
+                Ok(events) => self.missed = events.into(),
+                Err(_) if left > 0 => self.write_lagged(chunk, left),
+                Err(_) => {}
+            }
+            if self.missed.is_empty() {
+                self.missed_up_to = 0;
+            }
+        }
+        self.missed.pop_front()
+    }
+
+    async fn write(&mut self, chunk: &mut String, observed: &Arc<EventWithId>) {
+        self.at = at_kept(observed.id, self.replayed_up_to);
+        let is_replayed = observed.event.kept_no().is_some_and(|no| no <= self.replayed_up_to);
+        if !is_replayed && self.filter.passes(&observed.event) && self.holds(observed).await {
+            self.write_passed(chunk, observed);
+        }
+    }
+
+    /// Writes an event that has passed the filter. A site's arrival ends a gap, since the site's events before it are in another cell: a
+    /// node that merges all cells fills the gap, and any other observer gets a `reset`.
+    fn write_passed(&self, chunk: &mut String, observed: &EventWithId) {
+        if !self.is_part && matches!(observed.event, ObserverEvent::Arrival(_)) {
+            write_reset(chunk, observed.id, StreamResetReason::Unknown, false);
+        } else {
+            write_event(chunk, observed);
+        }
+    }
+
+    /// Does the observer's condition hold for the event's twin? It is read off this thread, which has other clients.
+    async fn holds(&self, observed: &Arc<EventWithId>) -> bool {
+        if !self.filter.has_condition() {
+            return true;
+        }
+        let (filter, observed) = (Arc::clone(&self.filter), Arc::clone(observed));
+        let looked = tokio::task::spawn_blocking(move || match &observed.event {
+            ObserverEvent::Twin(event) => filter.concerns(&event.twin, &event.site),
+            ObserverEvent::Gateway(_) | ObserverEvent::Departure { .. } | ObserverEvent::MoreReports => false,
+            ObserverEvent::Arrival(_) => true,
+        });
+        looked.await.unwrap_or(true)
+    }
+
+    /// Tells an observer that it was too slow, and replays the kept events among those that it missed.
+    fn write_lagged(&mut self, chunk: &mut String, missed: u64) {
+        let _ = write!(chunk, "event: lagged\ndata: {{\"missed\":{missed}}}\n\n");
+        let heard = self.at.kept.map(|kept| kept.no);
+        let replay = replay_after(&self.cluster, heard, &self.filter);
+        self.catching_up = Some(ReplayState { replay, reset: None, then: self.at });
+    }
+
+    fn write_page(&mut self, chunk: &mut String, mut catching_up: ReplayState, page: ReplayPage) {
+        let up_to = catching_up.replay.up_to();
+        if page.events.is_empty() && !page.more {
+            self.at = at_kept(catching_up.then, up_to);
+        }
+        match catching_up.reset.take() {
+            Some(reset) => write_reset(chunk, self.at, reset, !page.lacks_some),
+            // They were deleted while it was sent those before them.
+            None if page.lacks_some => write_reset(chunk, self.at, StreamResetReason::TooOld, false),
+            None => {}
+        }
+        let arrival = page.arrival.map(ObserverEvent::Arrival).filter(|arrival| self.filter.passes(arrival));
+        for event in page.events.into_iter().map(ObserverEvent::Twin).chain(arrival) {
+            self.at = at_kept(self.at, event.kept_no().unwrap_or_default());
+            self.write_passed(chunk, &EventWithId { id: self.at, event });
+        }
+        if page.more {
+            self.at = at_kept(self.at, up_to);
+            self.catching_up = Some(catching_up);
+            return;
+        }
+        self.replayed_up_to = up_to;
+        let then = at_kept(catching_up.then, up_to);
+        if self.at != then {
+            self.at = then;
+            write_id(chunk, then);
+        }
+    }
+}
+
+/// Replays the kept events after `heard` that pass a filter.
+fn replay_after(cell: &CellHandle, heard: Option<EventNo>, filter: &Arc<EventFilter>) -> EventReplay {
+    let wanted = Arc::clone(filter);
+    let wants: EventPredicate = Arc::new(move |twin, site| wanted.passes_what_happened_to(twin, site));
+    cell.replay(heard, wants).of_site_incarnation(filter.site_incarnation)
+}
+
+/// The id of the same position in the ring, for an observer that has at least the kept events up to `no`.
+fn at_kept(id: EventId, no: EventNo) -> EventId {
+    let kept = id.kept.unwrap_or_default();
+    EventId { kept: Some(StoredEventCursor { no: kept.no.max(no), ..kept }), ..id }
+}
+
+/// An id by itself: no event, but where a stream that ends here is to be taken up.
+fn write_id(chunk: &mut String, id: EventId) {
+    let _ = write!(chunk, "id: {id}\n\n");
+}
+
+fn write_reset(chunk: &mut String, id: EventId, reset: StreamResetReason, events_follow: bool) {
+    let _ = write!(chunk, "id: {id}\n{}", reset_event(reset, events_follow));
+}
+
+/// The lines of a `reset` behind its id.
+pub(crate) fn reset_event(reset: StreamResetReason, events_follow: bool) -> String {
+    format!("event: reset\ndata: {{\"reason\":\"{}\",\"eventsFollow\":{events_follow}}}\n\n", reset.code())
+}

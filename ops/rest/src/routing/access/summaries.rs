@@ -1,0 +1,111 @@
+//! The summary of a cell's sites, computed once for all who look, and only while they do.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_web::HttpResponse;
+use actix_web::web::{Bytes, Data};
+use tokio::sync::Mutex;
+use twin_cluster::FIRST_CELL;
+use twin_core::ids::SiteId;
+use twin_core::numbers::{CellId, WallTime};
+use twin_health::{CellCounts, Health};
+
+use crate::RestState;
+use crate::limits::{SITES_FOUND_MAX, SITES_PART, SUMMARY_INTERVAL};
+use crate::request::body::JSON;
+use crate::request::document::{render, time};
+use crate::request::problem::HttpProblem;
+use crate::routes::sites::summary::{SiteSummaryBody, SummaryBody};
+
+/// The summary that was computed last.
+#[derive(Default)]
+struct CachedSummary {
+    /// The time of the counts of twins in `sites`.
+    counted_at: Option<WallTime>,
+    /// When the sites were looked at, by the monotonic clock.
+    made: Option<Duration>,
+    at: WallTime,
+    sites: Vec<SiteSummaryBody>,
+    /// The whole summary as JSON.
+    body: Bytes,
+}
+
+/// The summary of a cell's sites, which all who look share.
+#[derive(Clone, Default)]
+struct SiteSummary(Arc<Mutex<CachedSummary>>);
+
+/// The summaries of all cells that this node was asked about.
+#[derive(Clone, Default)]
+pub(crate) struct SiteSummaries(Arc<parking_lot::Mutex<BTreeMap<CellId, SiteSummary>>>);
+
+impl SiteSummaries {
+    fn of(&self, cell: CellId) -> SiteSummary {
+        self.0.lock().entry(cell).or_default().clone()
+    }
+}
+
+impl CachedSummary {
+    /// Summarizes the sites anew, unless that was done lately with these counts.
+    async fn renew(&mut self, rest: &RestState, counts: Option<&CellCounts>) -> Result<(), HttpProblem> {
+        let now = rest.clock.monotonic();
+        let counted_at = counts.map(|counts| counts.at);
+        if self.counted_at == counted_at && self.made.is_some_and(|made| now.saturating_sub(made) < SUMMARY_INTERVAL) {
+            return Ok(());
+        }
+        let health = rest.cluster.cell.feature::<Health>();
+        let at = rest.clock.wall();
+        let mut sites = Vec::new();
+        let mut page = rest.cluster.cell.sites().sites(None, SITES_PART).await?;
+        let alarms = health.open_alarms(None).await;
+        loop {
+            let problems = health.assess(&page.sites, counts, alarms.as_ref()).await?;
+            sites.extend(
+                page.sites.iter().zip(problems).map(|(site, problems)| SiteSummaryBody::new(site, counts, problems)),
+            );
+            let Some(last) = page.next else { break };
+            page = rest.cluster.cell.sites().sites_of_copy(Some(last), SITES_PART).await?;
+        }
+        self.body = render_summary(at, counts, &sites)?;
+        (self.made, self.at, self.counted_at, self.sites) = (Some(now), at, counted_at, sites);
+        Ok(())
+    }
+}
+
+fn render_summary(at: WallTime, counts: Option<&CellCounts>, sites: &[SiteSummaryBody]) -> Result<Bytes, HttpProblem> {
+    let counted_at = counts.and_then(|counts| time(counts.at));
+    Ok(render(&SummaryBody { at: time(at), counted_at: counted_at.as_deref(), sites, missing: Vec::new() })?.into())
+}
+
+/// Answers with the summary of `only` one site or of all, within the site limit. `sought`: only sites with a gateway whose title has this text.
+pub(crate) async fn summarize(
+    rest: &Data<RestState>,
+    only: Option<SiteId>,
+    sought: Option<&str>,
+) -> Result<HttpResponse, HttpProblem> {
+    let only = rest.cluster.limit(only)?;
+    let health = rest.cluster.cell.feature::<Health>();
+    let counts = health.counts().await;
+    let counts = counts.as_deref();
+    let matching = |sites: &[SiteSummaryBody], sought: &str| -> Vec<_> {
+        let folded = sought.to_lowercase();
+        sites.iter().filter_map(|site| site.with_gateways_found(&folded)).take(SITES_FOUND_MAX).collect()
+    };
+    let body = if let Some(only) = only {
+        // Only the counts of twins are shared: a store's page shows its gateways and alarms as they are now.
+        let site = [rest.cluster.site(&only).await?];
+        let problems = health.assess(&site, counts, health.open_alarms(Some(only)).await.as_ref()).await?;
+        let one = vec![SiteSummaryBody::new(&site[0], counts, problems.concat())];
+        render_summary(rest.clock.wall(), counts, &sought.map(|sought| matching(&one, sought)).unwrap_or(one))?
+    } else {
+        let summary = rest.summaries.of(rest.cell.unwrap_or(FIRST_CELL));
+        let mut latest = summary.0.lock().await;
+        latest.renew(rest, counts).await?;
+        match sought {
+            None => latest.body.clone(),
+            Some(sought) => render_summary(latest.at, counts, &matching(&latest.sites, sought))?,
+        }
+    };
+    Ok(HttpResponse::Ok().content_type(JSON).body(body))
+}

@@ -1,0 +1,130 @@
+//! The bearer token that everything under `/api/v1` needs.
+
+use actix_web::HttpRequest;
+use actix_web::dev::ServiceRequest;
+use actix_web::http::header::HeaderMap;
+use actix_web::http::{StatusCode, header};
+use twin_cluster::tokens::{AuthenticatedAdmin, TokenRejection};
+
+use super::forward::ActiveNode;
+use crate::RestState;
+use crate::audit::SecurityEventKind;
+use crate::connections::unauthenticated::AnonymousConnection;
+use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE};
+use crate::request::problem::HttpProblem;
+use crate::request::stale;
+
+/// A request's source address without the port, by which its security events are grouped.
+pub(crate) fn source(request: &ServiceRequest) -> String {
+    request.peer_addr().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string())
+}
+
+/// Authenticates a request's token. This precedes any look at what is requested: a stranger learns nothing, not even which routes exist.
+///
+/// There is no lock-out after failures: tokens have 256 random bits, a wrong one costs one hash and one row looked for, and clients that
+/// are behind the same proxy as an attacker would be locked out with him.
+///
+/// **Invariant:** a token is refused only by what there was when the request came. This node may have lost the lead without knowing it, and
+/// the token may have been made under the next one.
+pub(crate) async fn admit(rest: &RestState, request: &ServiceRequest) -> Result<AuthenticatedAdmin, HttpProblem> {
+    let token = shown(request.headers())?;
+    let admitted = match rest.cluster.cell.registry().admit(token) {
+        // Boxed, so that nobody else carries the room that this needs.
+        Err(TokenRejection::Unknown) => Box::pin(look_for(rest, token)).await?,
+        admitted => admitted,
+    };
+    let admin = admitted.map_err(|not| refuse(rest, request, not))?;
+    request.conn_data::<AnonymousConnection>().inspect(|stranger| stranger.known());
+    Ok(admin)
+}
+
+/// Looks for a token that this node does not know. If it is active, it proves its lead. If not, it waits until its copy has the token, or all
+/// that there was when the request came.
+///
+/// # Errors
+/// 503: the copy may lack it.
+async fn look_for(rest: &RestState, token: &str) -> Result<Result<AuthenticatedAdmin, TokenRejection>, HttpProblem> {
+    if rest.nodes.active() == ActiveNode::Here {
+        return Ok(rest.cluster.cell.registry().admit_proven(token).await);
+    }
+    let (came, mut looks) = (rest.clock.monotonic(), tokio::time::interval(COPY_LOOK_INTERVAL));
+    loop {
+        let waited = rest.clock.monotonic().saturating_sub(came);
+        let is_whole = rest.nodes.staleness().is_some_and(|age| age <= waited);
+        let admitted = rest.cluster.cell.registry().admit(token);
+        if is_whole || !matches!(admitted, Err(TokenRejection::Unknown)) {
+            return Ok(admitted);
+        }
+        if waited > COPY_PATIENCE {
+            return Err(stale::unknown());
+        }
+        looks.tick().await;
+    }
+}
+
+/// The admin whose token a request shows that [`admit`] let in.
+///
+/// # Errors
+/// 401: it ended since.
+pub(crate) fn admitted(rest: &RestState, request: &HttpRequest) -> Result<AuthenticatedAdmin, HttpProblem> {
+    rest.cluster
+        .cell
+        .registry()
+        .admit(shown(request.headers())?)
+        .map_err(|_| refused("the token has just expired or been revoked"))
+}
+
+fn refused(detail: &str) -> HttpProblem {
+    HttpProblem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail)
+}
+
+/// The token that a request shows.
+pub(crate) fn shown(headers: &HeaderMap) -> Result<&str, HttpProblem> {
+    let mut given = headers.get_all(header::AUTHORIZATION);
+    let (Some(value), None) = (given.next(), given.next()) else {
+        return Err(refused(
+            "send exactly one admin token, as `Authorization: Bearer <token>`; the initial token is in admin.token in the data directory",
+        ));
+    };
+    let (scheme, token) = value.to_str().unwrap_or_default().split_once(' ').unwrap_or_default();
+    if !scheme.eq_ignore_ascii_case("bearer") {
+        return Err(refused("the Authorization header must have the form `Bearer <token>`"));
+    }
+    Ok(token.trim())
+}
+
+/// Why a token is not taken, for the audit log as well.
+fn refuse(rest: &RestState, request: &ServiceRequest, not: TokenRejection) -> HttpProblem {
+    match not {
+        TokenRejection::Unknown => {
+            let from = source(request);
+            rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
+                record.from = Some(from);
+                record.target = Some(format!("{} {}", request.method(), request.path()));
+            });
+            refused("the token is unknown to this cluster, or has been revoked")
+        }
+        TokenRejection::Expired { name } => {
+            let from = source(request);
+            rest.watch.seen(SecurityEventKind::TokenExpired, from.clone(), |record| {
+                record.who = Some(name.to_string());
+                record.from = Some(from);
+            });
+            let detail = format!("token {name} has expired; ask an operator for a new token");
+            HttpProblem::new(StatusCode::UNAUTHORIZED, "token-expired", detail)
+        }
+        TokenRejection::ForBoxes { name } => {
+            let from = source(request);
+            rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
+                record.who = Some(name.to_string());
+                record.from = Some(from);
+                record.target = Some(format!("{} {}", request.method(), request.path()));
+            });
+            refused(&format!(
+                "token {name} has the scope edit, which nodes do not accept: it is for handheld terminals that \
+                 connect to a gateway in the store"
+            ))
+        }
+        TokenRejection::Unavailable(refusal) => refusal.into(),
+    }
+}

@@ -1,0 +1,37 @@
+//! A connection to another node's REST, for one request.
+
+use std::net::SocketAddr;
+
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper_util::rt::TokioIo;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+use twin_cluster::membership::ClusterMember;
+
+use super::bodies::ForwardedRequestBody;
+use super::nodes::ByteStream;
+use crate::RestState;
+use crate::limits::{FORWARD_BUFFER_BYTES_MAX, FORWARD_OPEN_TIMEOUT};
+
+/// Connects to a node, and returns the request sender and the task that carries both bodies. `is_download` marks a request for a backup or
+/// an export. The node received nothing if this fails.
+pub(super) async fn connect(
+    rest: &RestState,
+    to: &ClusterMember,
+    client: Option<SocketAddr>,
+    is_download: bool,
+) -> Result<(SendRequest<ForwardedRequestBody>, AbortOnDropHandle<()>), String> {
+    let opened = timeout(FORWARD_OPEN_TIMEOUT, rest.nodes.open(to, client, is_download)).await;
+    over(opened.map_err(|late| late.to_string())?.map_err(|error| error.to_string())?).await
+}
+
+/// Sets up the request sender and its task over a stream that is already open.
+pub(super) async fn over(
+    stream: Box<dyn ByteStream>,
+) -> Result<(SendRequest<ForwardedRequestBody>, AbortOnDropHandle<()>), String> {
+    let connecting = http1::Builder::new().max_buf_size(FORWARD_BUFFER_BYTES_MAX).handshake(TokioIo::new(stream)).await;
+    let (sender, connection) = connecting.map_err(|error| error.to_string())?;
+    // Its end, early or not, shows in the answer.
+    let connection = actix_web::rt::spawn(async { drop(connection.await) });
+    Ok((sender, AbortOnDropHandle::new(connection)))
+}

@@ -1,0 +1,42 @@
+//! Tells requests under way here that another node has taken the lead, as this node can do no more for them.
+
+use tokio::time::timeout;
+use twin_cluster::CellHandle;
+use twin_cluster::membership::ClusterMember;
+use twin_cluster::membership::role::NodeRole;
+
+use crate::ClusterAccess;
+use crate::limits::LEAD_PATIENCE;
+
+/// The node that leads, if that is known to be another one.
+fn other(role: &NodeRole) -> Option<&ClusterMember> {
+    match role {
+        NodeRole::Standby { active } => active.as_ref(),
+        NodeRole::Active | NodeRole::TakingOver => None,
+    }
+}
+
+/// Is another node known to lead?
+pub(crate) fn another_leads(cluster: &CellHandle) -> bool {
+    cluster.with_role(|role| other(role).is_some())
+}
+
+/// Resolves once another node is known to lead.
+pub(crate) async fn until_another_leads(cluster: &CellHandle) {
+    // The sender lives as long as the cluster's handle.
+    let _ = cluster.roles().wait_for(|role| other(role).is_some()).await;
+}
+
+/// Resolves once this node has lost the lead, with the node that has it. `None`: after [`LEAD_PATIENCE`] none is known to have it.
+pub(crate) async fn lead_lost(cluster: &ClusterAccess) -> Option<ClusterMember> {
+    let mut roles = cluster.cell.roles();
+    loop {
+        let _ = roles.wait_for(|role| !role.is_active()).await;
+        let is_settled = |role: &NodeRole| role.is_active() || other(role).is_some();
+        let settled = timeout(LEAD_PATIENCE, roles.wait_for(is_settled)).await;
+        let Ok(Ok(role)) = settled else { return None };
+        if let Some(member) = other(&role) {
+            return Some(member.clone());
+        }
+    }
+}

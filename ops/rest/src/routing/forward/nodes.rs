@@ -1,0 +1,171 @@
+//! The active node, the other nodes, and the way to them. The REST asks for this with each request; the links between nodes answer.
+
+use std::future::ready;
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use twin_cluster::CellHandle;
+use twin_cluster::membership::ClusterMember;
+use twin_cluster::membership::role::NodeRole;
+use twin_core::numbers::CellId;
+
+use crate::limits::ELECTION_RETRY_AFTER;
+
+pub(crate) use twin_cluster::peers::ByteStream;
+
+/// The node that answers requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ActiveNode {
+    /// This node is the active one.
+    Here,
+    /// Another node is the active one.
+    There(ClusterMember),
+    /// No node is active at the moment.
+    Nowhere {
+        /// When there may be one again.
+        retry_after: Duration,
+    },
+}
+
+/// The way to the other nodes.
+pub trait NodeRouting: Send + Sync {
+    /// Asked for each request: must neither wait nor allocate where the answer is [`ActiveNode::Here`].
+    fn active(&self) -> ActiveNode;
+
+    /// How old this node's copy may be: it has all that was committed before. `None`: it cannot know.
+    fn staleness(&self) -> Option<Duration>;
+
+    /// All nodes of the cluster but this one, whether they run or not.
+    fn all(&self) -> Vec<ClusterMember>;
+
+    /// Opens a stream to the REST of one of them, on behalf of a client at this address. What is sent over it arrives at
+    /// [`ForwardedStreams::serve`](crate::ForwardedStreams::serve) there. `is_download`: for a backup or an export.
+    fn open(
+        &self,
+        to: &ClusterMember,
+        client: Option<SocketAddr>,
+        is_download: bool,
+    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
+}
+
+fn active(role: &NodeRole) -> ActiveNode {
+    match role {
+        NodeRole::Active => ActiveNode::Here,
+        NodeRole::Standby { active: Some(active) } => ActiveNode::There(active.clone()),
+        NodeRole::Standby { active: None } | NodeRole::TakingOver => {
+            ActiveNode::Nowhere { retry_after: ELECTION_RETRY_AFTER }
+        }
+    }
+}
+
+/// The routing of a node in a cluster: the cluster says which node is active, and its links lead there.
+pub struct ClusterRouting(pub CellHandle);
+
+impl NodeRouting for ClusterRouting {
+    fn active(&self) -> ActiveNode {
+        self.0.with_role(active)
+    }
+
+    fn staleness(&self) -> Option<Duration> {
+        self.0.staleness()
+    }
+
+    fn all(&self) -> Vec<ClusterMember> {
+        self.0.node().other_nodes()
+    }
+
+    fn open(
+        &self,
+        to: &ClusterMember,
+        client: Option<SocketAddr>,
+        is_download: bool,
+    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        let (cluster, to) = (self.0.clone(), to.clone());
+        Box::pin(async move { cluster.open_rest(&to, client, is_download).await })
+    }
+}
+
+/// The routing for a cell that this node does not replicate.
+pub(crate) struct RemoteCellRouting(pub(crate) CellHandle, pub(crate) CellId);
+
+impl NodeRouting for RemoteCellRouting {
+    fn active(&self) -> ActiveNode {
+        match active(&self.0.node().role_in(self.1)) {
+            // It has got a part only now, which this request does not know.
+            ActiveNode::Here => ActiveNode::Nowhere { retry_after: ELECTION_RETRY_AFTER },
+            active => active,
+        }
+    }
+
+    fn staleness(&self) -> Option<Duration> {
+        None
+    }
+
+    fn all(&self) -> Vec<ClusterMember> {
+        self.0.node().other_nodes()
+    }
+
+    fn open(
+        &self,
+        to: &ClusterMember,
+        client: Option<SocketAddr>,
+        is_download: bool,
+    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        ClusterRouting(self.0.clone()).open(to, client, is_download)
+    }
+}
+
+/// The routing for a request to all cells: the node that was asked merges their answers.
+pub(crate) struct AllCellsRouting(pub(crate) CellHandle);
+
+impl NodeRouting for AllCellsRouting {
+    fn active(&self) -> ActiveNode {
+        ActiveNode::Here
+    }
+
+    fn staleness(&self) -> Option<Duration> {
+        None
+    }
+
+    fn all(&self) -> Vec<ClusterMember> {
+        self.0.node().other_nodes()
+    }
+
+    fn open(
+        &self,
+        to: &ClusterMember,
+        client: Option<SocketAddr>,
+        is_download: bool,
+    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        ClusterRouting(self.0.clone()).open(to, client, is_download)
+    }
+}
+
+/// A node by itself.
+#[derive(Debug)]
+pub struct SingleNodeRouting;
+
+impl NodeRouting for SingleNodeRouting {
+    fn active(&self) -> ActiveNode {
+        ActiveNode::Here
+    }
+
+    fn staleness(&self) -> Option<Duration> {
+        Some(Duration::ZERO)
+    }
+
+    fn all(&self) -> Vec<ClusterMember> {
+        Vec::new()
+    }
+
+    fn open(
+        &self,
+        _to: &ClusterMember,
+        _client: Option<SocketAddr>,
+        _is_download: bool,
+    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(ready(Err(io::ErrorKind::Unsupported.into())))
+    }
+}

@@ -1,0 +1,266 @@
+//! The standby's side: what becomes of a request that the active node has to answer.
+
+use actix_web::HttpMessage as _;
+use actix_web::HttpResponse;
+use actix_web::dev::{Payload, ServiceRequest};
+use actix_web::http::header::ContentLength;
+use actix_web::http::{Method, StatusCode};
+use actix_web::web::Bytes;
+use tokio::time::{Instant, sleep_until};
+use twin_backup::MEDIA_TYPE;
+use twin_cluster::membership::ClusterMember;
+
+use super::bodies::ForwardedRequestBody;
+use super::connect::connect;
+use super::heads::{CELL_HEADER, answer_of, request_of};
+use super::nodes::ActiveNode;
+use crate::RestState;
+use crate::connections::forwarded::FromStandbyMarker;
+use crate::connections::unauthenticated::AnonymousConnection;
+use crate::limits::{FORWARD_KEPT_BYTES_MAX, FORWARD_REPEAT_INTERVAL, FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER};
+use crate::request::body::read_bytes;
+use crate::request::departure::{client_left, has_gone};
+use crate::request::idempotency::KEY;
+use crate::request::problem::HttpProblem;
+use crate::request::segments::node_name;
+use crate::routing::routes::API;
+
+const LIST_PREVIEW: &str = "/api/v1/lists:preview";
+
+/// Why there is no answer of the active node.
+enum ForwardFailure {
+    /// The node received nothing of the request.
+    Unreached(String),
+    /// The node may have received the request.
+    Lost(String),
+    /// The client's own request broke off.
+    Broken(String),
+}
+
+/// The part of a request that can be forwarded more than once.
+enum ResendableBody {
+    /// No body, since the request only reads: what a GET may carry is looked at by nobody, here or there.
+    Nothing,
+    /// The body of a change with an idempotency key, by which the active node knows it again.
+    Kept(Bytes),
+}
+
+/// Does the request change nothing, but give the node work that its body decides: a query, a preview, or a test of a rule or behaviour?
+fn is_query(request: &ServiceRequest) -> bool {
+    let path = request.match_info().as_str();
+    let is_test = path.ends_with("/behaviour/test") || path.starts_with("/api/v1/rules/") && path.ends_with("/test");
+    *request.method() == Method::POST
+        && (is_test || matches!(path, "/api/v1/query" | "/devices/query" | "/api/v1/changes:preview" | LIST_PREVIEW))
+}
+
+/// Does the request carry a price list?
+fn is_list_file(request: &ServiceRequest) -> bool {
+    let path = request.match_info().as_str();
+    path == LIST_PREVIEW
+        || *request.method() == Method::PUT && path.starts_with("/api/v1/changes/") && path.ends_with("/list")
+}
+
+impl ResendableBody {
+    /// `None`: it may be sent on once, and its body stays with it.
+    async fn of(request: &mut ServiceRequest) -> Result<Option<Self>, HttpProblem> {
+        if matches!(*request.method(), Method::GET | Method::HEAD) {
+            return Ok(Some(Self::Nothing));
+        }
+        if is_query(request) || is_list_file(request) || !request.headers().contains_key(KEY) {
+            return Ok(None);
+        }
+        let length = request.get_header::<ContentLength>().map(|length| *length);
+        let payload = request.take_payload();
+        if matches!(payload, Payload::None) || length.is_some_and(|length| length <= FORWARD_KEPT_BYTES_MAX) {
+            let body = read_bytes(request, payload).await?.into();
+            return Ok(Some(Self::Kept(body)));
+        }
+        request.set_payload(payload);
+        Ok(None)
+    }
+
+    fn payload(&self) -> Payload {
+        match self {
+            Self::Kept(body) if !body.is_empty() => Payload::from(body.clone()),
+            Self::Nothing | Self::Kept(_) => Payload::None,
+        }
+    }
+}
+
+/// The active node's answer to a request. `None`: this node is the active one, and the request is as it was.
+pub(crate) async fn forward(rest: &RestState, request: &mut ServiceRequest) -> Option<HttpResponse> {
+    let node = match rest.nodes.active() {
+        ActiveNode::Here => return None,
+        ActiveNode::There(node) => node,
+        ActiveNode::Nowhere { retry_after } => {
+            let detail =
+                "no node is active at the moment: an election is in progress, or too few nodes can reach each other";
+            return Some(refuse(rest, request, no_active_node(detail).retry_after(retry_after)));
+        }
+    };
+    if request.conn_data::<FromStandbyMarker>().is_some() {
+        let detail = "the request was forwarded to a node that is no longer active; nothing was changed";
+        return Some(refuse(rest, request, no_active_node(detail).retry_after(FORWARD_RETRY_AFTER)));
+    }
+    let content = match ResendableBody::of(request).await {
+        Ok(content) => content,
+        Err(problem) => return Some(HttpResponse::from_error(problem)),
+    };
+    let payload = content.as_ref().map_or_else(|| request.take_payload(), ResendableBody::payload);
+    let sent = tokio::select! {
+        sent = send(rest, &node, request, payload) => sent,
+        // Closing the stream ends the active node's work on the file.
+        () = has_gone(request.request()), if is_list_file(request) => return Some(client_left().response()),
+    };
+    let problem = match sent {
+        Ok(answer) => return Some(answer),
+        Err(ForwardFailure::Broken(error)) => {
+            HttpProblem::bad_request("broken-body", format!("failed to read the request body: {error}"))
+        }
+        Err(ForwardFailure::Unreached(error)) => {
+            tracing::debug!(node = node.name, %error, "failed to reach the active node");
+            let detail = "the active node is unreachable from this node; nothing was changed";
+            no_active_node(detail).retry_after(FORWARD_RETRY_AFTER)
+        }
+        Err(ForwardFailure::Lost(error)) => {
+            tracing::debug!(node = node.name, %error, "lost the connection to the active node before it responded");
+            match content {
+                Some(content) => return repeat(rest, request, &content).await,
+                None if is_query(request) => query_interrupted("the active node was lost before it responded"),
+                None => lost(false),
+            }
+        }
+    };
+    Some(refuse(rest, request, problem))
+}
+
+/// Responds with a problem that names the request's cell. Only the REST API checks the token before it finds the cell.
+fn refuse(rest: &RestState, request: &ServiceRequest, problem: HttpProblem) -> HttpResponse {
+    HttpResponse::from_error(match rest.cell {
+        Some(cell) if request.match_info().as_str().starts_with(API) => rest.cluster.blame_cell(cell, problem),
+        _ => problem,
+    })
+}
+
+/// Sends a request again whose answer was lost, once, as soon as there is an active node that takes it. `None`: that is this one.
+async fn repeat(rest: &RestState, request: &mut ServiceRequest, content: &ResendableBody) -> Option<HttpResponse> {
+    let reads = !matches!(content, ResendableBody::Kept(_));
+    let deadline = Instant::now() + FORWARD_REPEAT_PATIENCE;
+    while Instant::now() < deadline {
+        match rest.nodes.active() {
+            ActiveNode::Here => {
+                if !matches!(content, ResendableBody::Nothing) {
+                    request.set_payload(content.payload());
+                }
+                return None;
+            }
+            ActiveNode::Nowhere { .. } => {}
+            ActiveNode::There(node) => match send(rest, &node, request, content.payload()).await {
+                // It says that nothing was changed, which is true of this time only.
+                Ok(answer) if !reads && is_for_now(answer.status()) => {}
+                Ok(answer) => return Some(answer),
+                Err(ForwardFailure::Unreached(_)) => {}
+                Err(ForwardFailure::Lost(_) | ForwardFailure::Broken(_)) => break,
+            },
+        }
+        sleep_until(Instant::now() + FORWARD_REPEAT_INTERVAL).await;
+    }
+    Some(refuse(rest, request, lost(reads)))
+}
+
+/// Is this the status of a node that has no room, or does not lead yet?
+fn is_for_now(status: StatusCode) -> bool {
+    matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
+}
+
+/// The answer of the node that the path names, to a client whose token holds. `None`: it is this one, or nobody; the request is as it was.
+pub(crate) async fn forward_to_named(rest: &RestState, request: &mut ServiceRequest) -> Option<HttpResponse> {
+    let name = node_name(request.request()).ok()?;
+    if request.conn_data::<FromStandbyMarker>().is_some() || name == rest.cluster.cell.node().this_node().name {
+        return None;
+    }
+    // Names are unique but for a node that is being replaced, which is the older one.
+    let node = rest.nodes.all().into_iter().rfind(|node| node.name == name)?;
+    let payload = request.take_payload();
+    let problem = match send(rest, &node, request, payload).await {
+        Ok(answer) => return Some(answer),
+        Err(ForwardFailure::Broken(error)) => {
+            HttpProblem::bad_request("broken-body", format!("failed to read the request body: {error}"))
+        }
+        Err(ForwardFailure::Unreached(error)) => {
+            let detail = format!("node {name} is unreachable, and nothing was changed: {error}");
+            let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "node-unreachable", detail);
+            problem.retry_after(FORWARD_RETRY_AFTER)
+        }
+        Err(ForwardFailure::Lost(error)) => {
+            let detail = format!(
+                "the connection to node {name} was lost before it responded, so the outcome is unknown: {error}"
+            );
+            HttpProblem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+        }
+    };
+    Some(problem.response())
+}
+
+/// Names no node: it may answer a client whose token was not checked.
+fn no_active_node(detail: &str) -> HttpProblem {
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "no-active-node", detail)
+}
+
+/// The problem of a query whose node was lost. Clients do not retry it.
+pub(super) fn query_interrupted(loss: &str) -> HttpProblem {
+    let detail = format!(
+        "{loss}. Nothing was changed. The request may have caused the loss: check that node's log before you retry"
+    );
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "query-interrupted", detail).retry_after(FORWARD_RETRY_AFTER)
+}
+
+fn lost(reads: bool) -> HttpProblem {
+    if reads {
+        let detail = "the connection to the active node was lost before it responded; retry the request";
+        return no_active_node(detail).retry_after(FORWARD_RETRY_AFTER);
+    }
+    let detail = "the connection to the active node was lost after the request was forwarded: whether it took effect is unknown. If the \
+                  request had an Idempotency-Key, retry with the same key; otherwise read the current state first";
+    HttpProblem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+}
+
+/// Does the request ask for a backup or an export, by the path that clients write?
+fn is_download(request: &ServiceRequest) -> bool {
+    matches!(request.path().strip_prefix(API), Some("/backup" | "/exports"))
+}
+
+/// Sends the request over a stream of its own.
+async fn send(
+    rest: &RestState,
+    node: &ClusterMember,
+    request: &ServiceRequest,
+    payload: Payload,
+) -> Result<HttpResponse, ForwardFailure> {
+    rest.metrics.forwarding.sent.inc();
+    let connected = connect(rest, node, request.peer_addr(), is_download(request)).await;
+    let (mut to, connection) = connected.map_err(ForwardFailure::Unreached)?;
+    let body = ForwardedRequestBody::new(request.headers(), payload);
+    let mut sent = request_of(request, body).map_err(|error| ForwardFailure::Broken(error.to_string()))?;
+    if let Some(cell) = rest.cell {
+        sent.headers_mut().insert(CELL_HEADER, cell.get().into());
+    }
+    let answer = to.send_request(sent).await.map_err(|error| match error {
+        error if error.is_canceled() => ForwardFailure::Unreached(error.to_string()),
+        error if error.is_user() => ForwardFailure::Broken(error.to_string()),
+        error => {
+            rest.metrics.forwarding.lost.inc();
+            ForwardFailure::Lost(error.to_string())
+        }
+    })?;
+    if answer.status().is_success()
+        && let Some(client) = request.conn_data::<AnonymousConnection>()
+    {
+        // Only a token leads there.
+        client.known();
+        if answer.headers().get("content-type").is_some_and(|kind| kind == MEDIA_TYPE) {
+            client.takes_backup();
+        }
+    }
+    Ok(answer_of(answer, connection, &rest.closing))
+}

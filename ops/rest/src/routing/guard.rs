@@ -1,0 +1,180 @@
+//! Around every route: is the token's scope enough, and what of it goes into the audit log.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use actix_web::body::{BodySize, BoxBody, MessageBody};
+use actix_web::dev::{Service as _, ServiceRequest, ServiceResponse};
+use actix_web::http::{Method, StatusCode};
+use actix_web::web::{Bytes, Data};
+use actix_web::{HttpMessage as _, HttpRequest};
+use tokio::sync::oneshot;
+use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
+
+use super::auth::source;
+use super::dispatch::RouteService;
+use super::site_streams::SiteStreamPermit;
+use crate::RestState;
+use crate::all_cells::continues_backup;
+use crate::audit::{Kind, Record, SecurityEventKind};
+use crate::limits::{ADMISSION_CHECK_INTERVAL, AUDIT_RETRY_AFTER};
+use crate::request::problem::HttpProblem;
+use crate::routes::fleet::tunnels;
+
+/// A handler's description of a change for the audit log, where the path does not say enough.
+struct AuditDetail(String);
+
+/// Says more of a change than its path does. Never a secret.
+pub(crate) fn audit_detail(request: &HttpRequest, detail: impl Into<String>) {
+    request.extensions_mut().insert(AuditDetail(detail.into()));
+}
+
+/// The end of a change that goes on behind the head of its answer.
+struct DeferredAuditDetail(oneshot::Receiver<String>);
+
+/// Says that what is to be said of a change is known only when it ends.
+pub(crate) fn audit_end(request: &HttpRequest, detail: oneshot::Receiver<String>) {
+    request.extensions_mut().insert(DeferredAuditDetail(detail));
+}
+
+/// A route that needs a scope.
+#[derive(Clone, Copy)]
+pub(crate) struct ScopedRoute<'a> {
+    pub(crate) scope: TokenScope,
+    /// The route's path as the table has it.
+    pub(crate) route: &'static str,
+    pub(crate) service: &'a RouteService,
+}
+
+/// Lets a request pass to its route.
+///
+/// **Invariant:** a change that needs scope `operate` is in the audit log, on the disk, before it is begun, and its outcome before it
+/// is answered. If the caller goes meanwhile, or the node is killed, the first line stays without an outcome, which is the truth.
+pub(crate) async fn guard(
+    guarded: ScopedRoute<'_>,
+    admin: AuthenticatedAdmin,
+    rest: &Data<RestState>,
+    request: ServiceRequest,
+) -> Result<ServiceResponse, actix_web::Error> {
+    let ScopedRoute { scope, .. } = guarded;
+    if admin.scope < scope {
+        let from = source(&request);
+        let asked = format!("{} {}", request.method(), request.path());
+        rest.watch.seen(SecurityEventKind::ScopeRefused, admin.name.to_string(), |record| {
+            record.who = Some(admin.name.to_string());
+            record.from = Some(from);
+            record.target = Some(asked);
+        });
+        return Ok(request.error_response(HttpProblem::scope(&admin, scope)));
+    }
+    let kind = match (scope, request.method()) {
+        (_, &Method::GET | &Method::HEAD) | (TokenScope::Read, _) => None,
+        (TokenScope::Edit | TokenScope::Steer, _) => Some(Kind::Steering),
+        (TokenScope::Operate, _) => Some(Kind::Changes),
+    };
+    let is_recorded_earlier = guarded.route == tunnels::USE_ROUTE || continues_backup(request.request());
+    let Some(kind) = kind.filter(|_| !is_recorded_earlier) else {
+        return Ok(while_admitted(guarded.service.call(request).await?, admin, rest));
+    };
+    // Boxed, so that reads do not carry the room that this needs from hand to hand.
+    Box::pin(recorded(kind, guarded, admin, rest, request)).await
+}
+
+/// A change, with its lines in the audit log.
+async fn recorded(
+    kind: Kind,
+    ScopedRoute { route, service, .. }: ScopedRoute<'_>,
+    admin: AuthenticatedAdmin,
+    rest: &Data<RestState>,
+    request: ServiceRequest,
+) -> Result<ServiceResponse, actix_web::Error> {
+    let mut record = Record::new(kind, format!("{} {route}", request.method()));
+    record.who = Some(admin.name.to_string());
+    record.from = request.peer_addr().map(|peer| peer.to_string());
+    record.target = Some(request.path().to_owned());
+    if kind == Kind::Changes {
+        match rest.audit.write(record.clone()).await {
+            Ok(number) => record.begun = Some(number),
+            Err(error) => return Ok(request.error_response(unaudited(&error))),
+        }
+    }
+    // A route may do more for who may do more, and log more of it.
+    request.extensions_mut().insert(admin.clone());
+    let response = service.call(request).await?;
+    record.status = Some(response.status().as_u16());
+    record.code =
+        response.response().error().and_then(|error| Some(error.as_error::<HttpProblem>()?.code().to_owned()));
+    record.detail = response.request().extensions().get::<AuditDetail>().map(|detail| detail.0.clone());
+    let end = response.request().extensions_mut().remove::<DeferredAuditDetail>();
+    if let Some(DeferredAuditDetail(ended)) = end.filter(|_| response.status().is_success()) {
+        write_at_end(rest, record, ended).await;
+        return Ok(while_admitted(response, admin, rest));
+    }
+    // It is done, whatever becomes of the line; a lost one is counted and logged there.
+    let _counted = rest.audit.write(record).await;
+    Ok(while_admitted(response, admin, rest))
+}
+
+/// Writes that a change was begun, and how it ended when it has.
+async fn write_at_end(rest: &Data<RestState>, mut record: Record, ended: oneshot::Receiver<String>) {
+    let begun = Record { status: None, ..record.clone() };
+    record.begun = rest.audit.write(begun).await.ok();
+    let audit = rest.audit.clone();
+    rest.runtime.spawn(async move {
+        record.detail = ended.await.ok();
+        let _counted = audit.write(record).await;
+    });
+}
+
+pub(crate) fn unaudited(error: &crate::audit::AuditError) -> HttpProblem {
+    let detail = format!("nothing was changed, because the audit entry could not be written: {error}");
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "audit-unavailable", detail).retry_after(AUDIT_RETRY_AFTER)
+}
+
+/// An answer that goes on and on ends when its token does, or when the token's site has left the cell that answers.
+fn while_admitted(response: ServiceResponse, admin: AuthenticatedAdmin, rest: &Data<RestState>) -> ServiceResponse {
+    let permit = response.request().extensions_mut().remove::<SiteStreamPermit>();
+    if !matches!(response.response().body().size(), BodySize::Stream) {
+        return response;
+    }
+    // That of the request is of its cell, and limited to the site of its token.
+    let rest = response.request().app_data::<Data<RestState>>().unwrap_or(rest).clone();
+    response.map_body(|_, body| {
+        let checked_at = rest.clock.monotonic();
+        BoxBody::new(TokenCheckedBody { body, admin, rest, checked_at, _permit: permit })
+    })
+}
+
+struct TokenCheckedBody {
+    body: BoxBody,
+    admin: AuthenticatedAdmin,
+    rest: Data<RestState>,
+    /// Monotonic.
+    checked_at: Duration,
+    _permit: Option<SiteStreamPermit>,
+}
+
+impl MessageBody for TokenCheckedBody {
+    type Error = Box<dyn std::error::Error>;
+
+    fn size(&self) -> BodySize {
+        self.body.size()
+    }
+
+    fn poll_next(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Box<dyn std::error::Error>>>> {
+        let chunk = std::task::ready!(Pin::new(&mut self.body).poll_next(context));
+        let now = self.rest.clock.monotonic();
+        if now.saturating_sub(self.checked_at) >= ADMISSION_CHECK_INTERVAL {
+            self.checked_at = now;
+            if !self.rest.cluster.cell.registry().still_admits(&self.admin) || self.rest.cluster.has_limit_moved() {
+                tracing::info!(token = %self.admin.name, "closing a streaming HTTP response because its token is no longer valid");
+                return Poll::Ready(None);
+            }
+        }
+        Poll::Ready(chunk)
+    }
+}

@@ -1,0 +1,86 @@
+//! The share of event streams and exports that site tokens may hold: all together, so that stores cannot shut the back office out, and
+//! those of each site, so that one store cannot shut the others out.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use actix_web::http::StatusCode;
+use parking_lot::Mutex;
+use twin_core::ids::SiteId;
+
+use crate::RestState;
+use crate::limits::{EVENTS_GONE_AFTER, EXPORTS_MAX, SITE_EXPORTS_MAX, SITE_OBSERVERS_MAX, SITE_TOKENS_SHARE};
+use crate::request::problem::HttpProblem;
+
+/// A site, and the name of a kind of stream.
+type StreamKey = (SiteId, &'static str);
+
+/// Counts the open streams of each site's tokens on this node. Only sites with an open stream have an entry.
+#[derive(Clone, Default)]
+pub(crate) struct SiteStreams(Arc<Mutex<HashMap<StreamKey, usize>>>);
+
+/// Counts as an open stream until it is dropped.
+pub(super) struct SiteStreamPermit {
+    streams: SiteStreams,
+    key: StreamKey,
+}
+
+impl SiteStreams {
+    /// `None`: `limit` streams are open. The limit is at least 1.
+    fn try_acquire(&self, key: StreamKey, limit: usize) -> Option<SiteStreamPermit> {
+        let mut counts = self.0.lock();
+        let open = counts.entry(key.clone()).or_default();
+        if *open >= limit {
+            return None;
+        }
+        *open += 1;
+        Some(SiteStreamPermit { streams: self.clone(), key })
+    }
+}
+
+impl Drop for SiteStreamPermit {
+    fn drop(&mut self) {
+        let mut counts = self.streams.0.lock();
+        match counts.get_mut(&self.key) {
+            Some(open) if *open > 1 => *open -= 1,
+            _ => _ = counts.remove(&self.key),
+        }
+    }
+}
+
+/// Admits a site token's request for a path in the table of routes. `None`: the path is no stream.
+///
+/// # Errors
+/// 429: site tokens, or those of this site, have their share.
+pub(super) fn admit_stream(
+    rest: &RestState,
+    path: &str,
+    site: &SiteId,
+) -> Result<Option<SiteStreamPermit>, HttpProblem> {
+    let (places, all, site_max, what) = match path {
+        "/events" | "/twins/{id}/events" => (&rest.observers, rest.observers_max, SITE_OBSERVERS_MAX, "event streams"),
+        "/exports" => (&rest.exports, EXPORTS_MAX, SITE_EXPORTS_MAX, "exports"),
+        _ => return Ok(None),
+    };
+    let share = all / SITE_TOKENS_SHARE;
+    if all.saturating_sub(places.available_permits()) >= share {
+        let detail =
+            format!("{share} {what} are open, which is the limit for tokens restricted to a site; try again later");
+        return Err(busy(detail, share));
+    }
+    // A node with few open files has a small share, and one site must not fill that either.
+    let limit = site_max.min(share.div_ceil(2));
+    let permit = rest.site_streams.try_acquire((site.clone(), what), limit);
+    permit.map(Some).ok_or_else(|| {
+        busy(
+            format!("site {site} has {limit} open {what}, which is the limit for one site; close one, or retry later"),
+            limit,
+        )
+    })
+}
+
+fn busy(detail: String, limit: usize) -> HttpProblem {
+    HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail)
+        .with_limit(limit as u64)
+        .retry_after(EVENTS_GONE_AFTER)
+}

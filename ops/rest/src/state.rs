@@ -1,0 +1,221 @@
+//! The state that the handlers share, and the parts of the node that it is made from.
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use ring::rand::SecureRandom;
+use tokio::sync::{Semaphore, watch};
+use tokio_util::sync::CancellationToken;
+use twin_cluster::CellHandle;
+use twin_cluster::feature::Features;
+use twin_core::clock::Clock;
+use twin_core::numbers::CellId;
+use twin_mqtt::MqttStats;
+use twin_storage::{BackupSource, StateKey, StorageBudgets, StorageFailure, StorageStats};
+use twin_transports::server::TransportStats;
+use twin_transports::tls::NodeCertificates;
+
+use crate::audit::{AuditLog, SecurityMonitor};
+use crate::connections::forwarded::ForwardedStreams;
+use crate::limits::{BATCHES_MAX, CONTENT_DOWNLOADS_MAX, EXPORTS_MAX, LIST_FILES_MAX, LONG_LISTS_MAX, OBSERVERS_MAX};
+use crate::metrics::{MetricSources, Metrics};
+use crate::response_memory::AnswerMemory;
+use crate::routes::bulk::batch::BatchPacer;
+use crate::routes::cluster::backup::BackupContext;
+use crate::routes::console::codes::ConsoleCodes;
+use crate::routing::access::{ClusterAccess, SiteSummaries};
+use crate::routing::forward::{ActiveNode, NodeRouting};
+use crate::routing::site_streams::SiteStreams;
+
+/// The parts of a node that its REST API works on.
+pub struct RestOptions {
+    /// This node's replica of the first cell.
+    pub cluster: CellHandle,
+    /// The node's features.
+    pub features: Features,
+    /// Finds the active node, and reaches the others.
+    pub nodes: Arc<dyn NodeRouting>,
+    /// The node's id, which its backups record.
+    pub node_id: String,
+    /// The names by which clients reach this node.
+    pub names: Vec<String>,
+    /// The certificates that this node presents.
+    pub certificates: Arc<NodeCertificates>,
+    /// The storage's unwritten data and free disk space.
+    pub budgets: Arc<StorageBudgets>,
+    /// The storage's permanent failure, if any.
+    pub failure: watch::Receiver<Option<StorageFailure>>,
+    /// The rows of backups.
+    pub backups: BackupSource,
+    /// Encrypts backups, if the state is encrypted.
+    pub backup_key: Option<StateKey>,
+    /// The audit log.
+    pub audit: AuditLog,
+    /// The record of security events.
+    pub watch: SecurityMonitor,
+    /// The program that parses workbooks.
+    pub workbook_reader: Arc<Path>,
+    /// Event streams at a time, up to [`OBSERVERS_MAX`].
+    pub observers_max: usize,
+    /// How long a client may leave a response unread.
+    pub unread_timeout: Duration,
+    /// The cells' budget for admitted commands, for the metrics.
+    pub admitted_bytes_max: u64,
+    /// The storage's counters.
+    pub storage_stats: Arc<StorageStats>,
+    /// The counters of gateways' sessions.
+    pub transport_stats: Arc<TransportStats>,
+    /// The counters of MQTT devices.
+    pub mqtt_stats: Arc<MqttStats>,
+    /// Reads the number of log lines that were dropped.
+    pub log_lines_dropped: fn() -> u64,
+    /// The node's source of random numbers.
+    pub random: Arc<dyn SecureRandom + Send + Sync>,
+    /// The node's clock.
+    pub clock: Arc<dyn Clock>,
+    /// When the node began to start, by the monotonic clock.
+    pub started: Duration,
+    /// Cancelled when the node begins to stop.
+    pub closing: CancellationToken,
+}
+
+/// The state that the handlers work on.
+#[derive(Clone)]
+pub(crate) struct RestState {
+    /// The cell that answers the request, within the site of the request's token.
+    pub(crate) cluster: ClusterAccess,
+    /// The cell that the request is for, if there are several.
+    pub(crate) cell: Option<CellId>,
+    /// The request is for all of several cells.
+    pub(crate) is_for_all_cells: bool,
+    /// The way to this node's own REST, by which it asks the cells that it leads.
+    pub(crate) own: Arc<OnceLock<ForwardedStreams>>,
+    /// The names by which clients reach this node.
+    pub(crate) names: Vec<String>,
+    /// Says which node answers, and provides the way to the others.
+    pub(crate) nodes: Arc<dyn NodeRouting>,
+    /// The storage's unwritten data and free disk space.
+    pub(crate) budgets: Arc<StorageBudgets>,
+    /// The storage's permanent failure, if any.
+    pub(crate) failure: watch::Receiver<Option<StorageFailure>>,
+    /// The audit log of changes.
+    pub(crate) audit: AuditLog,
+    /// The record of security events, such as refused tokens.
+    pub(crate) watch: SecurityMonitor,
+    /// The certificates that this node presents, and whose CA new gateways' credentials carry.
+    pub(crate) certificates: Arc<NodeCertificates>,
+    /// Bounds the open event streams.
+    pub(crate) observers: Arc<Semaphore>,
+    /// Bounds the streams that this node merges of all cells. Apart from `observers`, where their parts need places.
+    pub(crate) observers_of_all_cells: Arc<Semaphore>,
+    /// Places of each of these two.
+    pub(crate) observers_max: usize,
+    /// How long a client may leave a response unread.
+    pub(crate) unread_timeout: Duration,
+    /// Bounds the event streams and exports of each site's tokens.
+    pub(crate) site_streams: SiteStreams,
+    /// Bounds the batches under way.
+    pub(crate) batches: Arc<Semaphore>,
+    /// Bounds the batches that this node splits among cells. Apart from `batches`, where their parts need places.
+    pub(crate) split_batches: Arc<Semaphore>,
+    /// Bounds the changes of sites' lists that are held in memory, as they came in lines.
+    pub(crate) long_lists: Arc<Semaphore>,
+    /// Bounds the exports under way.
+    pub(crate) exports: Arc<Semaphore>,
+    /// Permits to hold a price list in memory.
+    pub(crate) list_files: Arc<Semaphore>,
+    /// The program that parses workbooks.
+    pub(crate) workbook_reader: Arc<Path>,
+    /// Bounds the downloads of contents with a token.
+    pub(crate) content_downloads: Arc<Semaphore>,
+    /// Bounds the downloads of public contents.
+    pub(crate) public_downloads: Arc<Semaphore>,
+    /// Bounds the memory of answers to queries and lists.
+    pub(crate) answers: Arc<AnswerMemory>,
+    /// Bounds what all batches together have under way.
+    pub(crate) pace: Arc<BatchPacer>,
+    pub(crate) backups: Arc<BackupContext>,
+    /// Codes that sign browsers in.
+    pub(crate) codes: Arc<ConsoleCodes>,
+    /// The sites of each cell in a few numbers, for all who look at them.
+    pub(crate) summaries: SiteSummaries,
+    /// The node's own threads, for work that must not be done on the REST's.
+    pub(crate) runtime: tokio::runtime::Handle,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// The node is stopping: event streams and batches end.
+    pub(crate) closing: CancellationToken,
+}
+
+impl RestState {
+    /// Creates the state. Work that must not run on the REST's threads goes to the current runtime.
+    pub(crate) fn new(options: RestOptions) -> Self {
+        let permits = |count| Arc::new(Semaphore::new(count));
+        let observers_max = options.observers_max.min(OBSERVERS_MAX);
+        let observers = permits(observers_max);
+        let batches = permits(BATCHES_MAX);
+        let sources = MetricSources {
+            cluster: options.cluster.clone(),
+            storage: options.storage_stats,
+            budgets: Arc::clone(&options.budgets),
+            admitted_bytes_max: options.admitted_bytes_max,
+            transport: options.transport_stats,
+            mqtt: options.mqtt_stats,
+            observers: Arc::clone(&observers),
+            observers_max,
+            batches: Arc::clone(&batches),
+            log_lines_dropped: options.log_lines_dropped,
+            clock: Arc::clone(&options.clock),
+            started: options.started,
+        };
+        let metrics = Metrics::new(sources, options.audit.clone(), &options.watch);
+        Self {
+            cluster: ClusterAccess::new(options.cluster),
+            cell: None,
+            is_for_all_cells: false,
+            own: Arc::default(),
+            names: options.names,
+            nodes: options.nodes,
+            budgets: options.budgets,
+            failure: options.failure,
+            audit: options.audit,
+            watch: options.watch,
+            certificates: options.certificates,
+            observers,
+            observers_of_all_cells: permits(observers_max),
+            observers_max,
+            unread_timeout: options.unread_timeout,
+            site_streams: SiteStreams::default(),
+            batches,
+            split_batches: permits(BATCHES_MAX),
+            long_lists: permits(LONG_LISTS_MAX),
+            exports: permits(EXPORTS_MAX),
+            list_files: permits(LIST_FILES_MAX),
+            workbook_reader: options.workbook_reader,
+            content_downloads: permits(CONTENT_DOWNLOADS_MAX),
+            public_downloads: permits(CONTENT_DOWNLOADS_MAX),
+            answers: Arc::default(),
+            pace: BatchPacer::new(metrics.batches.window.clone()),
+            backups: Arc::new(BackupContext {
+                source: options.backups,
+                node: options.node_id,
+                key: options.backup_key,
+                features: options.features,
+                random: Arc::clone(&options.random),
+                parts: <_>::default(),
+            }),
+            codes: Arc::new(ConsoleCodes::new(options.random)),
+            summaries: SiteSummaries::default(),
+            runtime: tokio::runtime::Handle::current(),
+            metrics: Arc::new(metrics),
+            clock: options.clock,
+            closing: options.closing,
+        }
+    }
+
+    /// Is this node the active one, which also knows who is connected?
+    pub(crate) fn is_active(&self) -> bool {
+        self.nodes.active() == ActiveNode::Here
+    }
+}

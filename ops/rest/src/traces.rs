@@ -1,0 +1,40 @@
+//! Continues the traces of callers.
+
+use std::collections::HashMap;
+
+use opentelemetry::Context;
+use opentelemetry::propagation::TextMapPropagator as _;
+use opentelemetry::trace::TraceContextExt as _;
+use opentelemetry_sdk::propagation::TraceContextPropagator;
+use tracing_opentelemetry::OpenTelemetrySpanExt as _;
+
+/// Target of the spans of reads over REST. They are at debug level, so they cost nothing unless traces are exported.
+pub(crate) const READS: &str = "twin_node::reads";
+
+/// Makes `span` a part of the trace that a `traceparent` (W3C) names. A malformed one gives it a trace of
+/// its own: trace contexts are never a reason to refuse anything.
+pub fn continue_trace(span: &tracing::Span, traceparent: &str) {
+    let carrier = HashMap::from([("traceparent".to_owned(), traceparent.to_owned())]);
+    join(span, &TraceContextPropagator::new().extract(&carrier));
+}
+
+/// See [`continue_trace`].
+pub(crate) fn join(span: &tracing::Span, parent: &Context) {
+    let remote = parent.span().span_context().clone();
+    if remote.is_valid() && span.set_parent(parent.clone()).is_err() {
+        // It has begun already, or nothing is exported at all; then the link goes nowhere.
+        span.add_link(remote);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_malformed_trace_context_is_no_reason_to_fail() {
+        for text in ["", "x", "00-zz-zz-01", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"] {
+            continue_trace(&tracing::Span::none(), text);
+        }
+    }
+}
