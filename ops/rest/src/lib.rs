@@ -2,7 +2,7 @@
 //!
 //! - `connections` accepts it, on threads of its own, and gives it to the `application`;
 //! - `routing` finds its route, checks its token, and forwards it if another node answers;
-//! - `routes` has the handlers, one module for each feature, which read it and write the response with `request`;
+//! - `routes` declares each `route` beside its handler, which reads it and writes the response with `request`;
 //! - `all_cells` merges the responses of several cells.
 //!
 //! `openapi` describes the routes. `azure` is the API that Azure's SDKs speak, on a port of its own.
@@ -18,6 +18,7 @@ mod metrics;
 mod openapi;
 mod request;
 mod response_memory;
+mod route;
 mod routes;
 mod routing;
 mod state;
@@ -28,7 +29,7 @@ pub use connections::forwarded::ForwardedStreams;
 pub use connections::server::{RestServer, RestTls};
 pub use connections::starting::answering;
 pub use connections::workers::HttpWorkers;
-pub use openapi::description::openapi_json;
+pub use openapi::pages::openapi_json;
 pub use routing::forward::{ActiveNode, ClusterRouting, NodeRouting, SingleNodeRouting};
 pub use state::RestOptions;
 

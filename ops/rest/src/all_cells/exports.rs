@@ -22,9 +22,9 @@ use crate::limits::{BATCH_RESULT_BYTES, CELL_ANSWER_BYTES_MAX, CELL_STREAM_BREAK
 use crate::request::body::NDJSON;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::API;
 use crate::routes::bulk::exports::{ExportBroken, ExportEnd};
 use crate::routing::forward::{CellAnswer, CellRequest, ask_cell, unavailable};
-use crate::routing::routes::API;
 
 /// A twin's place in an export.
 type ExportSortKey = (String, String);

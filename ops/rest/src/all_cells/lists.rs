@@ -17,8 +17,8 @@ use crate::request::body::JSON;
 use crate::request::document::{json, render};
 use crate::request::problem::HttpProblem;
 use crate::response_memory::counted_response;
+use crate::route::API;
 use crate::routing::forward::CellRequest;
-use crate::routing::routes::API;
 
 /// A cell's page of twins.
 #[derive(Deserialize)]

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 use crate::RestState;
 use crate::request::problem::HttpProblem;
 use crate::request::query::parameters;
-use crate::routing::routes::API;
+use crate::route::API;
 
 /// The query parameter.
 pub(crate) const PARTIAL: &str = "partial";

@@ -16,12 +16,12 @@ use crate::RestState;
 use crate::request::document::render;
 use crate::request::problem::HttpProblem;
 use crate::response_memory::answer_slot;
+use crate::route::API;
 use crate::routes::twins::queries::{check_cursor, unanswered};
 use crate::routing::forward::{
     CellAnswer, CellFailure, CellRequest, PART_HEADER, PART_SITE_HEADER, QUESTION, ask_cell, ask_cell_once,
     cell_query_interrupted, unavailable,
 };
-use crate::routing::routes::API;
 
 /// Content type of a cell's part of an answer.
 const PART: &str = "application/x-twinmesh-part";

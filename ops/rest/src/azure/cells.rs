@@ -1,7 +1,6 @@
 //! The cell that a request of Azure's back offices is for, where there are several.
 
 use actix_web::dev::ServiceRequest;
-use actix_web::http::Method;
 use actix_web::http::header::IF_MATCH;
 use actix_web::web::Data;
 use twin_cluster::FIRST_CELL;
@@ -12,32 +11,32 @@ use super::policy::admit;
 use crate::RestState;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::percent_decode;
-use crate::routing::dispatch::RoutedPath;
+use crate::route::{CellOf, Route};
 use crate::routing::of_cell::{on_cell, sent_on_for};
 
 /// Has the handlers work on the cell of the device; on that of the policy's site, where the request registers one; on all cells for questions
 /// and the whole registry; and on the first one for jobs.
 pub(super) async fn of_cell(
     rest: &Data<RestState>,
-    place: &RoutedPath,
+    route: &Route,
     request: &mut ServiceRequest,
 ) -> Result<Data<RestState>, HttpProblem> {
     let cell = match sent_on_for(request) {
         Some(cell) => Some(cell),
-        None if matches!(place.path(), "/devices/query" | "/devices" | "/devices/") => None,
-        None if place.path().starts_with("/jobs/") => Some(FIRST_CELL),
-        None => Some(find(rest, place, request).await?),
+        None if route.cell == CellOf::List => None,
+        None if route.cell == CellOf::First => Some(FIRST_CELL),
+        None => Some(find(rest, route, request).await?),
     };
     Ok(on_cell(rest, cell, request))
 }
 
-async fn find(rest: &RestState, place: &RoutedPath, request: &ServiceRequest) -> Result<CellId, HttpProblem> {
+async fn find(rest: &RestState, route: &Route, request: &ServiceRequest) -> Result<CellId, HttpProblem> {
     let named = request.path().split('/').nth(2).and_then(|id| percent_decode(id).ok());
     // Whoever answers refuses what is no id.
     let Some(device) = named.and_then(|id| TwinId::new(&id).ok()) else { return Ok(FIRST_CELL) };
     // With a condition it changes a device that there is.
-    let registers = *request.method() == Method::PUT && !request.headers().contains_key(IF_MATCH);
-    if place.path() != "/devices/{id}" || !registers {
+    let registers = route.cell == CellOf::NewTwin && !request.headers().contains_key(IF_MATCH);
+    if !registers {
         return rest.cluster.registry()?.cell_of_twin(&device).map_err(Into::into);
     }
     let (_, policy) = admit(rest, request).await?;

@@ -25,7 +25,6 @@ use crate::limits::{BUSY_RETRY_AFTER, DELETE_ATTEMPTS_MAX, REQUEST_BYTES};
 use crate::request::body::{AcceptedContentType, read_json};
 use crate::request::conditional::precondition;
 use crate::request::document::{is_declared_offline, json as answer_json, time};
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::twin_id;
@@ -100,7 +99,6 @@ pub(super) async fn put(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "registering a device (a retry gets 409 once the device is registered)")?;
     let device = twin_id(&request)?;
     let precondition = precondition(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
@@ -157,7 +155,6 @@ pub(super) async fn update_credentials(
 /// Deletes a device with its twin.
 pub(super) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "deleting a device")?;
     let (device, asked) = (twin_id(&request)?, precondition(&request)?);
     deregister(&rest, &device, &asked).await?;
     Ok(HttpResponse::NoContent().finish())

@@ -3,29 +3,30 @@
 //! A standby sends a request on as it came, and the active node does the rest, the token's signature included. Only whether the token was
 //! made for this service is looked at by the node that the client chose: it alone knows by which names it is reached.
 
+use std::collections::BTreeSet;
+use std::future::{Ready, ready};
 use std::rc::Rc;
+use std::sync::LazyLock;
 
 use actix_web::dev::{Service, ServiceFactory, ServiceRequest, ServiceResponse, always_ready};
 use actix_web::http::header::{HeaderName, HeaderValue, IF_MATCH};
 use actix_web::http::{Method, StatusCode, Uri};
-use actix_web::web::{self, Data};
+use actix_web::web::Data;
 use actix_web::{Error, HttpMessage as _};
 use futures_util::future::LocalBoxFuture;
-use twin_cluster::tokens::TokenScope;
 
 use super::cells::of_cell;
 use super::policy::{admit, made_for_this};
 use super::problem::in_azures_form;
-use super::{bulk, device_list, devices, jobs, methods, query, twins};
 use crate::RestState;
 use crate::connections::forwarded::FromStandbyMarker;
 use crate::metrics::RouteMetrics;
 use crate::request::problem::HttpProblem;
-use crate::routing::dispatch::{RoutedPath, find, places};
+use crate::route::{API, Route};
 use crate::routing::forward::{ActiveNode, forward};
 use crate::routing::guard::guard;
 use crate::routing::request_log::observe;
-use crate::routing::routes::{API, ApiEndpoint};
+use crate::routing::table::{RouteTable, RoutedPath};
 
 /// The query parameter that every request carries, and that is ignored.
 const API_VERSION: &str = "api-version=";
@@ -33,34 +34,7 @@ const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 /// Query parameter that the handlers of the admin REST are given for changes of twins.
 const SET_AGAIN: &str = "again=true";
 
-fn routes() -> Vec<ApiEndpoint> {
-    let registry =
-        |path| ApiEndpoint::at(path).on(Method::GET, web::to(device_list::list)).on(Method::POST, web::to(bulk::post));
-    vec![
-        ApiEndpoint::at("/twins/{id}")
-            .on(Method::GET, web::to(twins::get))
-            .on(Method::PATCH, web::to(twins::patch))
-            .on(Method::PUT, web::to(twins::put))
-            .changed_by(TokenScope::Steer),
-        ApiEndpoint::at("/twins/{id}/methods").on(Method::POST, web::to(methods::call)).changed_by(TokenScope::Steer),
-        ApiEndpoint::at("/devices/query").on(Method::POST, web::to(query::query)).changed_by(TokenScope::Read),
-        ApiEndpoint::at("/jobs").on(Method::GET, web::to(jobs::list_transfers)),
-        ApiEndpoint::at("/jobs/v2/query").on(Method::GET, web::to(jobs::list)),
-        ApiEndpoint::at("/jobs/v2/{id}")
-            .on(Method::GET, web::to(jobs::get))
-            .on(Method::PUT, web::to(jobs::put))
-            .changed_by(TokenScope::Steer),
-        ApiEndpoint::at("/jobs/v2/{id}/cancel").on(Method::POST, web::to(jobs::cancel)).changed_by(TokenScope::Steer),
-        // As registering a device by the admin REST, this needs scope `operate`.
-        ApiEndpoint::at("/devices/{id}")
-            .on(Method::GET, web::to(devices::get))
-            .on(Method::PUT, web::to(devices::put))
-            .on(Method::DELETE, web::to(devices::delete)),
-        registry("/devices"),
-        // The SDKs for C# and Node end the path with a slash.
-        registry("/devices/"),
-    ]
-}
+static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(super::routes::routes);
 
 /// Makes each worker its [`AzureRouter`].
 pub(crate) struct AzureRouterFactory(Data<RestState>);
@@ -68,7 +42,7 @@ pub(crate) struct AzureRouterFactory(Data<RestState>);
 /// The routes of a worker.
 pub(crate) struct AzureRouter {
     rest: Data<RestState>,
-    places: Vec<Rc<RoutedPath>>,
+    table: RouteTable,
     nowhere: Rc<RouteMetrics>,
 }
 
@@ -84,15 +58,18 @@ impl ServiceFactory<ServiceRequest> for AzureRouterFactory {
     type Config = ();
     type Service = AzureRouter;
     type InitError = ();
-    type Future = LocalBoxFuture<'static, Result<AzureRouter, ()>>;
+    type Future = Ready<Result<AzureRouter, ()>>;
 
     fn new_service(&self, (): ()) -> Self::Future {
-        let rest = self.0.clone();
-        Box::pin(async move {
-            let places = places(&rest, "", routes()).await?;
-            let nowhere = Rc::new(RouteMetrics::new(&rest.metrics.requests, "unmatched"));
-            Ok(AzureRouter { rest, places, nowhere })
-        })
+        ready(Ok(AzureRouter::new(self.0.clone())))
+    }
+}
+
+impl AzureRouter {
+    pub(crate) fn new(rest: Data<RestState>) -> Self {
+        let table = RouteTable::new(&rest.metrics.requests, "", ROUTES.iter());
+        let nowhere = Rc::new(RouteMetrics::new(&rest.metrics.requests, "unmatched"));
+        Self { rest, table, nowhere }
     }
 }
 
@@ -104,27 +81,23 @@ impl Service<ServiceRequest> for AzureRouter {
     always_ready!();
 
     fn call(&self, request: ServiceRequest) -> Self::Future {
-        let found = find(&self.places, request.match_info().unprocessed());
+        let found = self.table.find(request.match_info().unprocessed());
         let (rest, nowhere) = (self.rest.clone(), Rc::clone(&self.nowhere));
         Box::pin(async move {
             let metrics = found.as_ref().map_or(&*nowhere, |place| &place.metrics);
-            let answered = |request| async { answer(&rest, found.as_deref(), request).await.map(in_azures_form) };
-            observe(&rest, metrics, request, answered).await
+            let answered = |request| async { in_azures_form(answer(&rest, found.as_deref(), request).await) };
+            Ok(observe(&rest, metrics, request, answered).await)
         })
     }
 }
 
-async fn answer(
-    rest: &Data<RestState>,
-    place: Option<&RoutedPath>,
-    mut request: ServiceRequest,
-) -> Result<ServiceResponse, Error> {
+async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request: ServiceRequest) -> ServiceResponse {
     if let Some(service) = other_service(request.path()) {
         let detail = format!(
             "{service} is not supported: connect the device directly, with the connection string that `twinctl azure device ID` prints"
         );
         let problem = HttpProblem::new(StatusCode::NOT_FOUND, "not-served", detail);
-        return Ok(request.error_response(problem));
+        return request.error_response(problem);
     }
     // The SDK for Java has no PATCH.
     if *request.method() == Method::POST && request.headers().get(OVERRIDE).is_some_and(|method| method == "PATCH") {
@@ -133,15 +106,16 @@ async fn answer(
     if request.conn_data::<FromStandbyMarker>().is_none()
         && let Err(problem) = made_for_this(rest, &request)
     {
-        return Ok(request.error_response(problem));
+        return request.error_response(problem);
     }
+    let route = place.map(|place| place.route_or_first(request.method()));
     // Where there are several cells, each has its own active node.
     let of_its_cell;
     let mut leads = rest;
-    if let Some(place) = place.filter(|_| rest.cluster.has_further_cells()) {
-        match Box::pin(of_cell(rest, place, &mut request)).await {
+    if let Some(route) = route.filter(|_| rest.cluster.has_further_cells()) {
+        match Box::pin(of_cell(rest, route, &mut request)).await {
             Ok(found) => of_its_cell = found,
-            Err(problem) => return Ok(request.error_response(problem)),
+            Err(problem) => return request.error_response(problem),
         }
         leads = &of_its_cell;
     }
@@ -149,28 +123,27 @@ async fn answer(
         // The active node would take it for one of the admin REST.
         if place.is_none() {
             let problem = not_found(&request);
-            return Ok(request.error_response(problem));
+            return request.error_response(problem);
         }
-        if let Some(answer) = Box::pin(forward(leads, &mut request)).await {
+        if let Some(answer) = Box::pin(forward(leads, route, &mut request)).await {
             // Not by `into_response`, which forgets the problem that an answer was made of.
-            return Ok(ServiceResponse::new(request.into_parts().0, answer));
+            return ServiceResponse::new(request.into_parts().0, answer);
         }
     }
     let admitted = admit(rest, &request).await.and_then(|(admin, policy)| {
         let place = place.ok_or_else(|| not_found(&request))?;
-        let way = place.way(request.method())?;
-        Ok((admin, policy, way.guarded(place), in_our_form(&request)?))
+        Ok((admin, policy, place.route(request.method())?, in_our_form(&request)?))
     });
     match admitted {
-        Ok((admin, policy, guarded, target)) => {
+        Ok((admin, policy, route, target)) => {
             request.head_mut().uri = target;
             if request.headers().get(IF_MATCH).is_some_and(|given| given == "\"*\"") {
                 request.headers_mut().insert(IF_MATCH, HeaderValue::from_static("*"));
             }
             request.extensions_mut().insert(policy);
-            guard(guarded, admin, rest, request).await
+            guard(route, admin, rest, request).await
         }
-        Err(problem) => Ok(request.error_response(problem)),
+        Err(problem) => request.error_response(problem),
     }
 }
 
@@ -198,7 +171,8 @@ fn other_service(path: &str) -> Option<&'static str> {
 }
 
 fn not_found(request: &ServiceRequest) -> HttpProblem {
-    let served = routes().iter().map(|endpoint| endpoint.path).collect::<Vec<_>>().join(", ");
+    let served: BTreeSet<&str> = ROUTES.iter().map(|route| route.path.as_str()).collect();
+    let served = Vec::from_iter(served).join(", ");
     let detail = format!(
         "{} is not supported; the supported routes of Azure IoT Hub's service API are: {served}",
         request.uri().path()

@@ -18,6 +18,7 @@ mod methods;
 mod policy;
 mod problem;
 mod query;
+mod routes;
 mod twins;
 
 pub(crate) use device_jobs::ask_device_jobs;

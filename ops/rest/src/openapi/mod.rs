@@ -1,5 +1,6 @@
 //! The OpenAPI description of the REST.
 
 pub(crate) mod description;
-mod idempotency;
+pub(crate) mod idempotency;
+pub(crate) mod pages;
 pub(crate) mod section_schema;

@@ -46,7 +46,7 @@ pub(crate) fn key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, HttpPro
 }
 
 /// Refuses a key where nothing would keep it: ignored, it would promise what is not so.
-pub(crate) fn keyless(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
+pub(crate) fn refuse_key(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
     if !request.headers().contains_key(KEY) {
         return Ok(());
     }

@@ -11,3 +11,27 @@ pub(crate) mod fleet;
 pub(crate) mod monitoring;
 pub(crate) mod sites;
 pub(crate) mod twins;
+
+use std::sync::LazyLock;
+
+use crate::openapi;
+use crate::route::Route;
+
+/// All routes.
+pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    [
+        twins::routes(),
+        bulk::routes(),
+        sites::routes(),
+        changes::routes(),
+        automation::routes(),
+        content::routes(),
+        fleet::routes(),
+        cluster::routes(),
+        access::routes(),
+        console::routes(),
+        monitoring::routes(),
+        openapi::pages::routes(),
+    ]
+    .concat()
+});

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use actix_web::body::{BodySize, BoxBody, MessageBody};
-use actix_web::dev::{Service as _, ServiceRequest, ServiceResponse};
+use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::{Method, StatusCode};
 use actix_web::web::{Bytes, Data};
 use actix_web::{HttpMessage as _, HttpRequest};
@@ -13,14 +13,13 @@ use tokio::sync::oneshot;
 use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
 
 use super::auth::source;
-use super::dispatch::RouteService;
 use super::site_streams::SiteStreamPermit;
 use crate::RestState;
 use crate::all_cells::continues_backup;
 use crate::audit::{Kind, Record, SecurityEventKind};
 use crate::limits::{ADMISSION_CHECK_INTERVAL, AUDIT_RETRY_AFTER};
 use crate::request::problem::HttpProblem;
-use crate::routes::fleet::tunnels;
+use crate::route::{Route, RouteTrait};
 
 /// A handler's description of a change for the audit log, where the path does not say enough.
 struct AuditDetail(String);
@@ -38,26 +37,17 @@ pub(crate) fn audit_end(request: &HttpRequest, detail: oneshot::Receiver<String>
     request.extensions_mut().insert(DeferredAuditDetail(detail));
 }
 
-/// A route that needs a scope.
-#[derive(Clone, Copy)]
-pub(crate) struct ScopedRoute<'a> {
-    pub(crate) scope: TokenScope,
-    /// The route's path as the table has it.
-    pub(crate) route: &'static str,
-    pub(crate) service: &'a RouteService,
-}
-
 /// Lets a request pass to its route.
 ///
 /// **Invariant:** a change that needs scope `operate` is in the audit log, on the disk, before it is begun, and its outcome before it
 /// is answered. If the caller goes meanwhile, or the node is killed, the first line stays without an outcome, which is the truth.
 pub(crate) async fn guard(
-    guarded: ScopedRoute<'_>,
+    route: &Route,
     admin: AuthenticatedAdmin,
     rest: &Data<RestState>,
     request: ServiceRequest,
-) -> Result<ServiceResponse, actix_web::Error> {
-    let ScopedRoute { scope, .. } = guarded;
+) -> ServiceResponse {
+    let scope = route.scope.of_token().unwrap_or(TokenScope::Operate);
     if admin.scope < scope {
         let from = source(&request);
         let asked = format!("{} {}", request.method(), request.path());
@@ -66,42 +56,43 @@ pub(crate) async fn guard(
             record.from = Some(from);
             record.target = Some(asked);
         });
-        return Ok(request.error_response(HttpProblem::scope(&admin, scope)));
+        return request.error_response(HttpProblem::scope(&admin, scope));
     }
     let kind = match (scope, request.method()) {
         (_, &Method::GET | &Method::HEAD) | (TokenScope::Read, _) => None,
         (TokenScope::Edit | TokenScope::Steer, _) => Some(Kind::Steering),
         (TokenScope::Operate, _) => Some(Kind::Changes),
     };
-    let is_recorded_earlier = guarded.route == tunnels::USE_ROUTE || continues_backup(request.request());
+    let is_recorded_earlier =
+        route.has(RouteTrait::Unaudited) || route.has(RouteTrait::Backup) && continues_backup(request.request());
     let Some(kind) = kind.filter(|_| !is_recorded_earlier) else {
-        return Ok(while_admitted(guarded.service.call(request).await?, admin, rest));
+        return while_admitted(route.call(request).await, admin, rest);
     };
     // Boxed, so that reads do not carry the room that this needs from hand to hand.
-    Box::pin(recorded(kind, guarded, admin, rest, request)).await
+    Box::pin(recorded(kind, route, admin, rest, request)).await
 }
 
 /// A change, with its lines in the audit log.
 async fn recorded(
     kind: Kind,
-    ScopedRoute { route, service, .. }: ScopedRoute<'_>,
+    route: &Route,
     admin: AuthenticatedAdmin,
     rest: &Data<RestState>,
     request: ServiceRequest,
-) -> Result<ServiceResponse, actix_web::Error> {
-    let mut record = Record::new(kind, format!("{} {route}", request.method()));
+) -> ServiceResponse {
+    let mut record = Record::new(kind, format!("{} {}", request.method(), route.path));
     record.who = Some(admin.name.to_string());
     record.from = request.peer_addr().map(|peer| peer.to_string());
     record.target = Some(request.path().to_owned());
     if kind == Kind::Changes {
         match rest.audit.write(record.clone()).await {
             Ok(number) => record.begun = Some(number),
-            Err(error) => return Ok(request.error_response(unaudited(&error))),
+            Err(error) => return request.error_response(unaudited(&error)),
         }
     }
     // A route may do more for who may do more, and log more of it.
     request.extensions_mut().insert(admin.clone());
-    let response = service.call(request).await?;
+    let response = route.call(request).await;
     record.status = Some(response.status().as_u16());
     record.code =
         response.response().error().and_then(|error| Some(error.as_error::<HttpProblem>()?.code().to_owned()));
@@ -109,11 +100,11 @@ async fn recorded(
     let end = response.request().extensions_mut().remove::<DeferredAuditDetail>();
     if let Some(DeferredAuditDetail(ended)) = end.filter(|_| response.status().is_success()) {
         write_at_end(rest, record, ended).await;
-        return Ok(while_admitted(response, admin, rest));
+        return while_admitted(response, admin, rest);
     }
     // It is done, whatever becomes of the line; a lost one is counted and logged there.
     let _counted = rest.audit.write(record).await;
-    Ok(while_admitted(response, admin, rest))
+    while_admitted(response, admin, rest)
 }
 
 /// Writes that a change was begun, and how it ended when it has.

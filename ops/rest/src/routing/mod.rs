@@ -1,4 +1,4 @@
-//! The way of a request to its handler: the table of routes, who may use each, and the cell and the node that answer.
+//! The way of a request to its handler: its route, who may use it, and the cell and the node that answer.
 
 pub(crate) mod access;
 pub(crate) mod auth;
@@ -9,6 +9,6 @@ pub(crate) mod forward;
 pub(crate) mod guard;
 pub(crate) mod of_cell;
 pub(crate) mod request_log;
-pub(crate) mod routes;
 pub(crate) mod site_streams;
 pub(crate) mod site_tokens;
+pub(crate) mod table;

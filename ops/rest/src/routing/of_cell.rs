@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use actix_web::HttpMessage as _;
 use actix_web::dev::{Extensions, Payload, ServiceRequest};
+use actix_web::http::Uri;
 use actix_web::http::uri::PathAndQuery;
-use actix_web::http::{Method, Uri};
 use actix_web::web::{Bytes, Data};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -19,7 +19,6 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
 
 use super::auth::admit;
-use super::dispatch::RoutedPath;
 use super::forward::{AllCellsRouting, CELL_HEADER, ClusterRouting, RemoteCellRouting};
 use super::site_tokens::cell_of_token;
 use crate::ClusterAccess;
@@ -28,6 +27,7 @@ use crate::connections::forwarded::FromStandbyMarker;
 use crate::request::body::read_bytes;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::{percent_decode, site_id, twin_id};
+use crate::route::{CellOf, Route};
 
 /// The query parameter that says it, of requests that name no site and no twin.
 pub(crate) const CELL: &str = "cell";
@@ -52,18 +52,18 @@ struct PlacementFields {
 /// The token does not hold, or the request names a cell that there is not.
 pub(crate) async fn of_cell(
     rest: &Data<RestState>,
-    place: &RoutedPath,
+    route: &Route,
     request: &mut ServiceRequest,
 ) -> Result<Data<RestState>, HttpProblem> {
     if sent_on_for(request).is_none()
-        && let Some(cell) = cell_of_token(rest, place, request).await?
+        && let Some(cell) = cell_of_token(rest, route, request).await?
     {
         return Ok(on_cell(rest, Some(cell), request));
     }
     let cell = match sent_on_for(request) {
         Some(cell) => Some(cell),
-        None if is_for_all(rest, place, request)? => None,
-        None => Some(find(rest, place, request).await?),
+        None if is_for_all(rest, route, request)? => None,
+        None => Some(find(rest, route, request).await?),
     };
     Ok(on_cell(rest, cell, request))
 }
@@ -90,19 +90,14 @@ pub(crate) fn on_cell(rest: &Data<RestState>, cell: Option<CellId>, request: &mu
     of_cell
 }
 
-/// Paths that answer for all cells, unless the query names one, or a site.
-const LISTS: [&str; 5] = ["/twins", "/query", "/exports", "/sites", "/sites:summary"];
-
-/// Paths that stream to or from all cells, unless the query names one.
-const STREAMS: [&str; 5] = ["/twins:batchUpdate", "/twins:batchGet", "/imports", "/events", "/twins/{id}/events"];
-
 /// Is the request for all cells together?
-fn is_for_all(rest: &RestState, place: &RoutedPath, request: &ServiceRequest) -> Result<bool, HttpProblem> {
-    if STREAMS.contains(&place.path()) {
-        return Ok(rest.cluster.has_further_cells() && parameter(request, CELL)?.is_none());
-    }
-    let is_list = LISTS.contains(&place.path()) && rest.cluster.has_further_cells();
-    Ok(is_list && parameter(request, "site")?.is_none() && parameter(request, CELL)?.is_none())
+fn is_for_all(rest: &RestState, route: &Route, request: &ServiceRequest) -> Result<bool, HttpProblem> {
+    Ok(rest.cluster.has_further_cells()
+        && match route.cell {
+            CellOf::Stream => parameter(request, CELL)?.is_none(),
+            CellOf::List => parameter(request, "site")?.is_none() && parameter(request, CELL)?.is_none(),
+            _ => false,
+        })
 }
 
 /// The cell that the node found which sent the request on.
@@ -111,60 +106,46 @@ pub(crate) fn sent_on_for(request: &ServiceRequest) -> Option<CellId> {
     request.headers().get(CELL_HEADER)?.to_str().ok()?.parse().ok().map(CellId::new)
 }
 
-async fn find(rest: &Data<RestState>, place: &RoutedPath, request: &mut ServiceRequest) -> Result<CellId, HttpProblem> {
-    // A stranger learns nothing. Nor does one whose token is not enough: the first cell refuses him.
-    let admin = admit(rest, request).await?;
-    if place.way(request.method()).is_ok_and(|way| admin.scope < way.scope()) {
+async fn find(rest: &Data<RestState>, route: &Route, request: &mut ServiceRequest) -> Result<CellId, HttpProblem> {
+    // The first cell refuses a token whose scope is insufficient, so its holder learns nothing about the others.
+    if Some(admit(rest, request).await?.scope) < route.scope.of_token() {
         return Ok(FIRST_CELL);
     }
-    let cluster = &rest.cluster.cell;
-    let of_site = |site: &SiteId| Ok(cluster.registry().cell_of_site(site)?.unwrap_or(FIRST_CELL));
-    let makes = *request.method() == Method::PUT;
-    match place.path() {
-        path if LISTS.contains(&path) => match parameter(request, "site")? {
-            Some(site) => SiteId::new(&site).map_or(Ok(FIRST_CELL), |site| of_site(&site)),
-            None => Ok(named(rest, request)?.unwrap_or(FIRST_CELL)),
+    let registry = rest.cluster.cell.registry();
+    // Any cell refuses an invalid id, so the first one is as good as another.
+    let site_named = |text: Option<String>| text.and_then(|text| SiteId::new(&text).ok());
+    let of_site = |site: Option<SiteId>| site.map_or(Ok(None), |site| registry.cell_of_site(&site));
+    let of_twin = |twin: Option<TwinId>| twin.map(|twin| registry.cell_of_twin(&twin)).transpose();
+    let cell = match route.cell {
+        CellOf::ThisNode | CellOf::NamedNode | CellOf::First => None,
+        CellOf::List => match parameter(request, "site")? {
+            None => named(rest, request)?,
+            site => of_site(site_named(site))?,
         },
-        // Without a site, the first cell asks the others.
-        "/alarms" => parameter(request, "site")?
-            .and_then(|site| SiteId::new(&site).ok())
-            .map_or(Ok(FIRST_CELL), |site| of_site(&site)),
-        path if STREAMS.contains(&path) => Ok(named(rest, request)?.unwrap_or(FIRST_CELL)),
-        "/twins/{id}/move" => body(request)
-            .await?
-            .site
-            .and_then(|site| SiteId::new(&site).ok())
-            .map_or(Ok(FIRST_CELL), |site| of_site(&site)),
-        "/twins:transact" => {
+        CellOf::Stream => named(rest, request)?,
+        CellOf::SiteParameter => of_site(site_named(parameter(request, "site")?))?,
+        CellOf::Twin => of_twin(twin_id(request.request()).ok())?,
+        CellOf::NewTwin => match site_named(body(request).await?.site) {
+            None => of_twin(twin_id(request.request()).ok())?,
+            site => of_site(site)?,
+        },
+        CellOf::TwinsInBody => {
             let lowest = body(request).await?.twins.and_then(|twins| twins.into_keys().next());
-            let Some(twin) = lowest.and_then(|id| TwinId::new(&id).ok()) else { return Ok(FIRST_CELL) };
-            Ok(cluster.registry().cell_of_twin(&twin)?)
+            of_twin(lowest.and_then(|id| TwinId::new(&id).ok()))?
         }
-        path if path.starts_with("/twins/{id}") => {
-            let Ok(twin) = twin_id(request.request()) else { return Ok(FIRST_CELL) };
-            let cell = cluster.registry().cell_of_twin(&twin)?;
-            if !makes || path != "/twins/{id}" {
-                return Ok(cell);
-            }
-            match body(request).await?.site.and_then(|site| SiteId::new(&site).ok()) {
-                Some(site) => of_site(&site),
-                None => Ok(cell),
-            }
-        }
-        path if path.starts_with("/sites/{id}") => {
-            let Ok(site) = site_id(request.request()) else { return Ok(FIRST_CELL) };
-            let cell = match cluster.registry().cell_of_site(&site)? {
-                Some(cell) => cell,
-                None if makes => match body(request).await?.place.and_then(|place| place.cell) {
+        CellOf::Site => of_site(site_id(request.request()).ok())?,
+        CellOf::NewSite => match site_id(request.request()).ok() {
+            Some(site) if registry.cell_of_site(&site)?.is_none() => {
+                Some(match body(request).await?.place.and_then(|place| place.cell) {
                     Some(name) => cell_named(rest, &name)?,
-                    None => cluster.registry().cell_for_new_site()?,
-                },
-                None => FIRST_CELL,
-            };
-            Ok(cell)
-        }
-        _ => Ok(FIRST_CELL),
-    }
+                    None => registry.cell_for_new_site()?,
+                })
+            }
+            site => of_site(site)?,
+        },
+        CellOf::SiteInBody => of_site(site_named(body(request).await?.site))?,
+    };
+    Ok(cell.unwrap_or(FIRST_CELL))
 }
 
 /// The cell of a name.

@@ -30,12 +30,12 @@ const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 ///
 /// A read has a span only where it is wanted: one whose caller traces it, one while traces are exported (which want the target
 /// [`READS`]), or with `RUST_LOG` at debug. It would name a log line that a read never writes.
-pub(crate) async fn observe<F: Future<Output = Result<ServiceResponse, actix_web::Error>>>(
+pub(crate) async fn observe<F: Future<Output = ServiceResponse>>(
     rest: &RestState,
     metrics: &RouteMetrics,
     request: ServiceRequest,
     answer: impl FnOnce(ServiceRequest) -> F,
-) -> Result<ServiceResponse, actix_web::Error> {
+) -> ServiceResponse {
     let method = request.method().clone();
     let span = if request.headers().contains_key(&TRACEPARENT) {
         let span = tracing::info_span!("rest", method = method.as_str(), route = metrics.route(), status = Empty);
@@ -49,12 +49,10 @@ pub(crate) async fn observe<F: Future<Output = Result<ServiceResponse, actix_web
     let begun = rest.clock.monotonic();
     let mut response = answer(request).instrument(span.clone()).await;
     let took = rest.clock.monotonic().saturating_sub(begun);
-    if let Ok(response) = &mut response {
-        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        let status = response.status().as_u16();
-        span.record("status", status);
-        tracing::debug!(parent: &span, took_us = took.as_micros() as u64, "HTTP request served");
-        metrics.observe(method.as_str(), status, took);
-    }
+    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    let status = response.status().as_u16();
+    span.record("status", status);
+    tracing::debug!(parent: &span, took_us = took.as_micros() as u64, "HTTP request served");
+    metrics.observe(method.as_str(), status, took);
     response
 }

@@ -11,6 +11,7 @@ use twin_core::ids::SiteId;
 use crate::RestState;
 use crate::limits::{EVENTS_GONE_AFTER, EXPORTS_MAX, SITE_EXPORTS_MAX, SITE_OBSERVERS_MAX, SITE_TOKENS_SHARE};
 use crate::request::problem::HttpProblem;
+use crate::route::{Route, RouteTrait};
 
 /// A site, and the name of a kind of stream.
 type StreamKey = (SiteId, &'static str);
@@ -48,19 +49,21 @@ impl Drop for SiteStreamPermit {
     }
 }
 
-/// Admits a site token's request for a path in the table of routes. `None`: the path is no stream.
+/// Admits a site token's request. `None`: the route is not a stream.
 ///
 /// # Errors
 /// 429: site tokens, or those of this site, have their share.
 pub(super) fn admit_stream(
     rest: &RestState,
-    path: &str,
+    route: &Route,
     site: &SiteId,
 ) -> Result<Option<SiteStreamPermit>, HttpProblem> {
-    let (places, all, site_max, what) = match path {
-        "/events" | "/twins/{id}/events" => (&rest.observers, rest.observers_max, SITE_OBSERVERS_MAX, "event streams"),
-        "/exports" => (&rest.exports, EXPORTS_MAX, SITE_EXPORTS_MAX, "exports"),
-        _ => return Ok(None),
+    let (places, all, site_max, what) = if route.has(RouteTrait::EventStream) {
+        (&rest.observers, rest.observers_max, SITE_OBSERVERS_MAX, "event streams")
+    } else if route.has(RouteTrait::Export) {
+        (&rest.exports, EXPORTS_MAX, SITE_EXPORTS_MAX, "exports")
+    } else {
+        return Ok(None);
     };
     let share = all / SITE_TOKENS_SHARE;
     if all.saturating_sub(places.available_permits()) >= share {

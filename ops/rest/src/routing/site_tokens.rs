@@ -1,7 +1,7 @@
-//! The routes open to a site's token, and how each is limited to the site.
+//! Limits the requests of a site's token to its site, as each route declares.
 //!
-//! **Invariant:** a route that is not in the list refuses such a token, and so does whatever needs scope `operate`. The node that answers
-//! decides this, whichever node was asked.
+//! **Invariant:** a route that needs scope `operate` refuses such a token, whatever it declares. The node that answers decides this,
+//! whichever node was asked.
 
 use std::rc::Rc;
 
@@ -11,69 +11,18 @@ use actix_web::http::uri::PathAndQuery;
 use actix_web::http::{StatusCode, Uri};
 use actix_web::web::Data;
 use twin_cluster::FIRST_CELL;
-use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
+use twin_cluster::tokens::AuthenticatedAdmin;
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 
 use super::auth::{admit, source};
-use super::dispatch::RoutedPath;
 use super::site_streams::admit_stream;
 use crate::RestState;
 use crate::audit::SecurityEventKind;
 use crate::request::problem::HttpProblem;
 use crate::request::query::parameters;
 use crate::request::segments::site_id;
-
-/// How a route is limited to a site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SiteRestriction {
-    /// The route is about the token itself.
-    OwnToken,
-    /// The handler reaches twins through a [limited access](crate::ClusterAccess) alone.
-    Handle,
-    /// The query parameter `site` is the token's, and is added where it is missing.
-    SiteParameter,
-    /// The path names the token's site.
-    SiteInPath,
-}
-
-/// The limit of a path in the table of routes; `None`: it refuses tokens of sites.
-fn limit(path: &str) -> Option<SiteRestriction> {
-    Some(match path {
-        "/token" | "/console:invite" | "/console:signIn" | "/console:signOut" => SiteRestriction::OwnToken,
-        "/query"
-        | "/twins:transact"
-        | "/twins/{id}"
-        | "/twins/{id}/tags"
-        | "/twins/{id}/tags/{pointer:.*}"
-        | "/twins/{id}/desired"
-        | "/twins/{id}/desired/{pointer:.*}"
-        | "/twins/{id}/reported"
-        | "/twins/{id}/reported/{pointer:.*}"
-        | "/twins/{id}/delta"
-        | "/twins/{id}/alarms"
-        | "/twins/{id}/alarms/{name}/acknowledge"
-        | "/twins/{id}/alarms/{name}/clear"
-        | "/twins/{id}/reminders"
-        | "/twins/{id}/reminders/{name}"
-        | "/twins/{id}/behaviour"
-        | "/twins/{id}/messages/{name}"
-        | "/twins/{id}/series"
-        | "/twins/{id}/series/{name}"
-        | "/twins/{id}/history"
-        | "/twins/{id}/replace"
-        | "/twins/{id}/methods/{name}"
-        | "/twins/{id}/events" => SiteRestriction::Handle,
-        "/twins" | "/events" | "/exports" | "/sites:summary" | "/alarms" => SiteRestriction::SiteParameter,
-        "/sites/{id}"
-        | "/sites/{id}/devices"
-        | "/sites/{id}/edits"
-        | "/sites/{id}/content"
-        | "/sites/{id}/alarms/{name}/acknowledge"
-        | "/sites/{id}/alarms/{name}/clear" => SiteRestriction::SiteInPath,
-        _ => return None,
-    })
-}
+use crate::route::{Route, Scope, SiteTokens};
 
 /// The cell for a request with the token of a site: that of the site, whatever the request names. `None`: it shows another token.
 ///
@@ -81,13 +30,13 @@ fn limit(path: &str) -> Option<SiteRestriction> {
 /// 401, or the registry cannot be read.
 pub(crate) async fn cell_of_token(
     rest: &RestState,
-    place: &RoutedPath,
+    route: &Route,
     request: &ServiceRequest,
 ) -> Result<Option<CellId>, HttpProblem> {
     let Some(site) = admit(rest, request).await?.site else { return Ok(None) };
-    Ok(Some(match limit(place.path()) {
-        None | Some(SiteRestriction::OwnToken) => FIRST_CELL,
-        Some(_) => rest.cluster.cell.registry().cell_of_site(&site)?.unwrap_or(FIRST_CELL),
+    Ok(Some(match route.site_tokens {
+        SiteTokens::Refused | SiteTokens::OwnToken => FIRST_CELL,
+        _ => rest.cluster.cell.registry().cell_of_site(&site)?.unwrap_or(FIRST_CELL),
     }))
 }
 
@@ -97,17 +46,17 @@ pub(crate) async fn cell_of_token(
 /// 403 `outside-site`; 429 where tokens of sites have their share of streams.
 pub(crate) fn confine(
     rest: &RestState,
-    place: &RoutedPath,
+    route: &Route,
     admin: &AuthenticatedAdmin,
     request: &mut ServiceRequest,
 ) -> Result<(), HttpProblem> {
     let Some(site) = &admin.site else { return Ok(()) };
-    let needs_operate = place.way(request.method()).is_ok_and(|way| way.scope() == TokenScope::Operate);
-    let is_inside = match limit(place.path()).filter(|_| !needs_operate && !rest.is_for_all_cells) {
-        None => false,
-        Some(SiteRestriction::OwnToken | SiteRestriction::Handle) => true,
-        Some(SiteRestriction::SiteParameter) => force_site_parameter(request, site)?,
-        Some(SiteRestriction::SiteInPath) => site_id(request.request())? == *site,
+    let is_inside = match route.site_tokens {
+        _ if route.scope == Scope::Operate || rest.is_for_all_cells => false,
+        SiteTokens::Refused => false,
+        SiteTokens::OwnToken | SiteTokens::ClusterAccess => true,
+        SiteTokens::SiteParameter => force_site_parameter(request, site)?,
+        SiteTokens::SiteInPath => site_id(request.request())? == *site,
     };
     if !is_inside {
         rest.watch.seen(SecurityEventKind::ScopeRefused, admin.name.to_string(), |record| {
@@ -117,7 +66,7 @@ pub(crate) fn confine(
         });
         return Err(outside_site(site));
     }
-    if let Some(permit) = admit_stream(rest, place.path(), site)? {
+    if let Some(permit) = admit_stream(rest, route, site)? {
         // The guard moves it into the body of the response.
         request.extensions_mut().insert(permit);
     }

@@ -24,9 +24,9 @@ use crate::limits::{
     BACKUP_CHUNKS_MAX, BACKUP_HOLD_WAIT, BACKUP_POLL_INTERVAL, BACKUP_REREAD_KEYS_MAX, BACKUP_RETRY_AFTER,
 };
 use crate::request::problem::HttpProblem;
+use crate::route::API;
 use crate::routes::cluster::backup::{BackupRowFilter, begin, estimated, refused, streamed};
 use crate::routing::forward::{CellAnswer, CellRequest, PART_HEADER, ask_cell};
-use crate::routing::routes::API;
 
 /// The backup. `keys`: with secrets.
 pub(crate) async fn back_up_all_cells(

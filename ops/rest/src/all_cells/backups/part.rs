@@ -72,7 +72,7 @@ struct OpenPart {
 
 /// Is this a later step of a backup, whose beginning is in the audit log?
 pub(crate) fn continues_backup(request: &HttpRequest) -> bool {
-    request.path() == "/api/v1/backup" && PartRequest::of(request).is_some_and(|asked| asked.step != PartStep::Copy)
+    PartRequest::of(request).is_some_and(|asked| asked.step != PartStep::Copy)
 }
 
 impl PartRequest {

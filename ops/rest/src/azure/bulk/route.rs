@@ -20,7 +20,6 @@ use crate::azure::devices::policy;
 use crate::azure::problem::{ERROR_CODE, code};
 use crate::request::body::{AcceptedContentType, read_json};
 use crate::request::document::json as answer;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::routing::forward::{CellFailure, CellRequest, PART_HEADER, ask_cell_once, unavailable, wanted_part};
@@ -50,7 +49,6 @@ pub(in crate::azure) async fn post(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "a bulk operation on the registry")?;
     let items = read_items(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     let count = items.len();
     let described = items.iter().map(describe).collect::<Vec<_>>().join(", ");

@@ -2,3 +2,10 @@
 
 pub(crate) mod audit;
 pub(crate) mod tokens;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [audit::routes(), tokens::routes()].concat()
+}

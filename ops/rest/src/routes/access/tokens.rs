@@ -14,14 +14,62 @@ use utoipa::ToSchema;
 
 use crate::RestState;
 use crate::limits::TOKEN_LIFE_MAX;
+use crate::openapi::idempotency::CREDENTIAL_KEYS;
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::{json, render, time};
-use crate::request::idempotency::{keyed, keyless};
+use crate::request::idempotency::keyed;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{parse_site, parse_token, token_name};
+use crate::route::routes;
 use crate::routing::auth::admitted;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    GET "/token" => shown {
+        scope: Read, cell: First, site_tokens: OwnToken, idempotency: Ignored,
+        openapi(
+            tag = "access", operation_id = "getOwnToken", summary = "Reads the name and permissions of the request's own token",
+            responses((status = 200, description = "The token", body = TokenBody)),
+        )
+    }
+
+    GET "/tokens" => list {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "access", operation_id = "listTokens", summary = "Lists all admin tokens, without their secrets",
+            responses((status = 200, description = "The tokens", body = TokensBody)),
+        )
+    }
+
+    POST "/tokens" => post {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Keyed(CREDENTIAL_KEYS),
+        openapi(
+            tag = "access", operation_id = "addToken", summary = "Creates an admin token",
+            request_body(content = PostBody, content_type = "application/json"),
+            responses(
+                (status = 201, description = "The token, shown once", body = NewTokenBody),
+                (status = 404, description = "Site not found"),
+                (status = 409, description = "The name is taken, the site is being deleted, the limit of tokens is reached, or a node runs a release that does not support scope `edit`"),
+            ),
+        )
+    }
+
+    DELETE "/tokens/{name}" => delete {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("revoking a token (a retry gets 404 once the token is revoked)"),
+        openapi(
+            tag = "access", operation_id = "revokeToken",
+            summary = "Revokes an admin token, and closes the streams that were opened with it",
+            params(("name" = String, Path, description = "The token's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+            responses(
+                (status = 204, description = "Revoked"),
+                (status = 404, description = "There is no such token"),
+                (status = 409, description = "The token cannot be revoked: it is the last one that can create tokens"),
+            ),
+        )
+    }
+}
 
 /// The permissions of a token. Each scope but `edit` includes those before it.
 #[derive(Clone, Copy, Serialize, ToSchema)]
@@ -156,41 +204,20 @@ impl From<TokenError> for HttpProblem {
     }
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/token", tag = "access", operation_id = "getOwnToken", summary = "Reads the name and permissions of the request's own token",
-    responses((status = 200, description = "The token", body = TokenBody)),
-)]
-pub(crate) async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let admin = admitted(&rest, &request)?;
     let own = rest.cluster.own_token(&admin).await?;
     json(StatusCode::OK, &TokenBody::from(own.ok_or(TokenError::NotFound { name: admin.name })?))
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/tokens", tag = "access", operation_id = "listTokens", summary = "Lists all admin tokens, without their secrets",
-    responses((status = 200, description = "The tokens", body = TokensBody)),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let tokens = rest.cluster.registry()?.tokens().await?.into_iter().map(Into::into).collect();
     json(StatusCode::OK, &TokensBody { tokens })
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/tokens", tag = "access", operation_id = "addToken", summary = "Creates an admin token",
-    request_body(content = PostBody, content_type = "application/json"),
-    responses(
-        (status = 201, description = "The token, shown once", body = NewTokenBody),
-        (status = 404, description = "Site not found"),
-        (status = 409, description = "The name is taken, the site is being deleted, the limit of tokens is reached, or a node runs a release that does not support scope `edit`"),
-    ),
-)]
-pub(crate) async fn post(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["name", "scope", "expiresInSeconds", "azureSite", "site"], "a new token")?;
@@ -236,19 +263,8 @@ pub(crate) async fn post(
         .body(render(&body)?))
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/tokens/{name}", tag = "access", operation_id = "revokeToken",
-    summary = "Revokes an admin token, and closes the streams that were opened with it",
-    params(("name" = String, Path, description = "The token's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-    responses(
-        (status = 204, description = "Revoked"),
-        (status = 404, description = "There is no such token"),
-        (status = 409, description = "The token cannot be revoked: it is the last one that can create tokens"),
-    ),
-)]
-pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "revoking a token (a retry gets 404 once the token is revoked)")?;
     rest.cluster.registry()?.revoke_token(&token_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }

@@ -17,11 +17,62 @@ use crate::RestState;
 use crate::all_cells::{MissingCell, PARTIAL, missing_cells, suggest_partial};
 use crate::request::body::bodiless;
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{alarm_action, collection, parse_site, site_id, twin_id};
+use crate::route::{CellOf, Route, SiteTokens, routes};
 use crate::routes::twins::history::author;
+
+routes! {
+    GET "/alarms" => list {
+        scope: Read, cell: SiteParameter, site_tokens: SiteParameter, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "listAlarms", summary = "Lists open or recently cleared alarms",
+            params(
+                ("state" = Option<String>, Query, description = "`open` (the default), or `cleared` for the last eight cleared alarms of each twin and site", pattern = "^(open|cleared)?$"),
+                ("site" = Option<String>, Query, description = "Only alarms of this site"),
+                ("twin" = Option<String>, Query, description = "Only alarms of this twin"),
+                ("severity" = Option<String>, Query, description = "Only alarms of at least this severity", pattern = "^(info|warning|major|critical)?$"),
+                ("acknowledged" = Option<String>, Query, description = "Only acknowledged (`true`) or unacknowledged (`false`) alarms", pattern = "^(true|false)?$"),
+                ("limit" = Option<String>, Query, description = "Maximum number of alarms per page, 1 to 1000 (default: 100)", pattern = "^[0-9]*$"),
+                ("cursor" = Option<String>, Query, description = "`next` from the previous page"),
+                ("partial" = Option<bool>, Query, description = "`true`: leave out cells (Raft groups) that are unavailable, and name them in `missingCells`"),
+            ),
+            responses((status = 200, description = "One page of results", body = AlarmPageBody<'_>), (status = 404, description = "Site not found")),
+        )
+    }
+
+    POST "/{owner}s/{id}/alarms/{name}/{action}" => act {
+        scope: Steer, cell: Twin, site_tokens: ClusterAccess,
+        idempotency: Refused("acknowledging or clearing an alarm (use `number` instead)"),
+        variants: each_owner_and_action,
+        openapi(
+            tag = "automation", operation_id = "{action}{Owner}Alarm",
+            summary = "{Action}s an open alarm of a {owner}",
+            description = "An acknowledged alarm stays open. If the rule of a cleared alarm is still active, it reopens the alarm after its \
+                           `for` duration.",
+            params(
+                ("name" = String, Path, description = "The alarm's name, percent-encoded", min_length = 1, pattern = r"^(?!\.{1,2}$)"),
+                ("source" = Option<String>, Query, description = "The alarm's source. Required if several sources (device, rule, system) have an open alarm with this name", pattern = "^(device|rule|behaviour|system)?$"),
+                ("number" = Option<String>, Query, description = "The alarm's `number`. If given, a delayed request cannot affect a later alarm with the same name", pattern = "^[0-9]*$"),
+            ),
+            responses(
+                (status = 200, description = "The updated alarm", body = AlarmBody<'_>),
+                (status = 404, description = "The {owner} or the open alarm was not found"),
+                (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
+            ),
+        )
+    }
+}
+
+/// The routes that acknowledge and clear the alarms of twins and of sites.
+fn each_owner_and_action(template: Route) -> Vec<Route> {
+    let of_site = Route { cell: CellOf::Site, site_tokens: SiteTokens::SiteInPath, ..template.clone() };
+    let actions = |route: Route, owner| {
+        ["acknowledge", "clear"].map(|action| route.variant(&[("owner", owner), ("action", action)]))
+    };
+    [actions(template, "twin"), actions(of_site, "site")].concat()
+}
 
 const PAGE_DEFAULT: u64 = 100;
 
@@ -122,21 +173,7 @@ fn choice<T: Copy>(query: &QueryParameters, name: &str, choices: &[(&str, T)]) -
     })
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/alarms", tag = "automation", operation_id = "listAlarms", summary = "Lists open or recently cleared alarms",
-    params(
-        ("state" = Option<String>, Query, description = "`open` (the default), or `cleared` for the last eight cleared alarms of each twin and site", pattern = "^(open|cleared)?$"),
-        ("site" = Option<String>, Query, description = "Only alarms of this site"),
-        ("twin" = Option<String>, Query, description = "Only alarms of this twin"),
-        ("severity" = Option<String>, Query, description = "Only alarms of at least this severity", pattern = "^(info|warning|major|critical)?$"),
-        ("acknowledged" = Option<String>, Query, description = "Only acknowledged (`true`) or unacknowledged (`false`) alarms", pattern = "^(true|false)?$"),
-        ("limit" = Option<String>, Query, description = "Maximum number of alarms per page, 1 to 1000 (default: 100)", pattern = "^[0-9]*$"),
-        ("cursor" = Option<String>, Query, description = "`next` from the previous page"),
-        ("partial" = Option<bool>, Query, description = "`true`: leave out cells (Raft groups) that are unavailable, and name them in `missingCells`"),
-    ),
-    responses((status = 200, description = "One page of results", body = AlarmPageBody<'_>), (status = 404, description = "Site not found")),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(
         &request,
         &["state", "site", "twin", "severity", "acknowledged", "limit", "cursor", PARTIAL],
@@ -167,29 +204,8 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     json(StatusCode::OK, &AlarmPageBody { items, next, missing: missing_cells(&rest, missing)? })
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/{owner}s/{id}/alarms/{name}/{action}", tag = "automation", operation_id = "{action}{Owner}Alarm",
-    summary = "{Action}s an open alarm of a {owner}",
-    description = "An acknowledged alarm stays open. If the rule of a cleared alarm is still active, it reopens the alarm after its \
-                   `for` duration.",
-    params(
-        ("name" = String, Path, description = "The alarm's name, percent-encoded", min_length = 1, pattern = r"^(?!\.{1,2}$)"),
-        ("source" = Option<String>, Query, description = "The alarm's source. Required if several sources (device, rule, system) have an open alarm with this name", pattern = "^(device|rule|behaviour|system)?$"),
-        ("number" = Option<String>, Query, description = "The alarm's `number`. If given, a delayed request cannot affect a later alarm with the same name", pattern = "^[0-9]*$"),
-    ),
-    responses(
-        (status = 200, description = "The updated alarm", body = AlarmBody<'_>),
-        (status = 404, description = "The {owner} or the open alarm was not found"),
-        (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
-    ),
-)]
-pub(crate) async fn act(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn act(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["source", "number"])?;
-    keyless(&request, "acknowledging or clearing an alarm (use `number` instead)")?;
     bodiless(payload, "acknowledging or clearing an alarm").await?;
     let (name, action) = alarm_action(&request)?;
     let missing = HttpProblem::new(

@@ -21,11 +21,75 @@ use super::definitions::{DefinitionBody, not_found};
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, members, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::{keyed, keyless, tell_outcome};
+use crate::request::idempotency::{keyed, tell_outcome};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{definition_name, twin_id, twin_item_name};
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    POST "/behaviours/{name}/rollback" => roll_back {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Refused("rolling back a behaviour"),
+        openapi(
+            tag = "automation", operation_id = "rollBackBehaviour",
+            summary = "Restores the previous version of a behaviour", description = "Each twin keeps the state that the behaviour has stored. The newer version of the code is discarded.",
+            responses(
+                (status = 200, description = "Restored", body = DefinitionBody<'_>),
+                (status = 404, description = "Behaviour not found"),
+                (status = 422, description = "The behaviour has no previous version"),
+            ),
+        )
+    }
+
+    GET "/behaviours/{name}/logs" => logs {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "getBehaviourLog",
+            summary = "Reads a behaviour's latest log lines", description = "The lines are kept in the memory of each cell's leader, and are lost at a failover.",
+            responses((status = 200, description = "The log lines", body = LogBody), (status = 404, description = "Behaviour not found")),
+        )
+    }
+
+    GET "/twins/{id}/behaviour" => of_twin {
+        scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "getTwinBehaviour",
+            summary = "Reads the state and the last error of a twin's behaviour",
+            responses((status = 200, description = "The twin's behaviour", body = TwinBehaviourBody), (status = 404, description = "Twin not found")),
+        )
+    }
+
+    POST "/twins/{id}/behaviour/test" => dry_run {
+        scope: Operate, cell: Twin, site_tokens: Refused, idempotency: Refused("testing a behaviour"),
+        traits: [Query],
+        openapi(
+            tag = "automation", operation_id = "testBehaviour",
+            summary = "Tests behaviour code on a copy of a twin, and commits nothing",
+            request_body(content = super::description::BehaviourTestInput, content_type = "application/json"),
+            responses((status = 200, description = "The test's result, even if the code failed", body = DryRunBody), (status = 404, description = "Twin not found")),
+        )
+    }
+
+    POST "/twins/{id}/messages/{name}" => send {
+        scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(KEYS),
+        openapi(
+            tag = "automation", operation_id = "sendMessage",
+            summary = "Sends a message to a twin's behaviour", description = "An accepted message runs exactly once. Without an idempotency key, repeating the request sends a second message.",
+            request_body(content = super::description::MessageInput, content_type = "application/json"),
+            responses(
+                (status = 202, description = "The message is durably queued for the behaviour", body = MessageBody),
+                (status = 404, description = "Twin not found"),
+                (status = 409, description = "The twin has no behaviour (user script) that handles messages"),
+            ),
+        )
+    }
+}
+
+/// The effect of an idempotency key, for the OpenAPI description.
+const KEYS: &str = "A client-chosen key that makes this message safe to retry. A retry sends nothing, and gets the same `id` with \
+     `Idempotency-Replayed: true`. The twin keeps the key as one of its eight for writes, each for at least five minutes; while all \
+     are in use, a new key gets 429";
 
 /// The members of a PUT. A GET adds the last three, which are ignored.
 const PUT_MEMBERS: [&str; 10] =
@@ -133,22 +197,8 @@ fn parsed(text: Option<&[u8]>) -> Json {
     text.and_then(|text| serde_json::from_slice(text).ok()).unwrap_or_default()
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/behaviours/{name}/rollback", tag = "automation", operation_id = "rollBackBehaviour",
-    summary = "Restores the previous version of a behaviour", description = "Each twin keeps the state that the behaviour has stored. The newer version of the code is discarded.",
-    responses(
-        (status = 200, description = "Restored", body = DefinitionBody<'_>),
-        (status = 404, description = "Behaviour not found"),
-        (status = 422, description = "The behaviour has no previous version"),
-    ),
-)]
-pub(crate) async fn roll_back(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn roll_back(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "rolling back a behaviour")?;
     bodiless(payload, "rolling back a behaviour").await?;
     let (name, automation) = (definition_name(&request)?, rest.cluster.automation().of_all_sites()?);
     let restored = automation.roll_back_behaviour(&name).await?;
@@ -157,12 +207,7 @@ pub(crate) async fn roll_back(
     json(StatusCode::OK, &DefinitionBody::new(&restored, &automation.status().await.unwrap_or_default()))
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/behaviours/{name}/logs", tag = "automation", operation_id = "getBehaviourLog",
-    summary = "Reads a behaviour's latest log lines", description = "The lines are kept in the memory of each cell's leader, and are lost at a failover.",
-    responses((status = 200, description = "The log lines", body = LogBody), (status = 404, description = "Behaviour not found")),
-)]
-pub(crate) async fn logs(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn logs(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (name, automation) = (definition_name(&request)?, rest.cluster.automation().of_all_sites()?);
     let lines = automation.behaviour_logs(&name).await?.ok_or_else(|| not_found(DefinitionKind::Behaviour, &name))?;
@@ -175,12 +220,7 @@ pub(crate) async fn logs(request: HttpRequest, rest: Data<RestState>) -> Result<
     json(StatusCode::OK, &LogBody { items: items.collect() })
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins/{id}/behaviour", tag = "automation", operation_id = "getTwinBehaviour",
-    summary = "Reads the state and the last error of a twin's behaviour",
-    responses((status = 200, description = "The twin's behaviour", body = TwinBehaviourBody), (status = 404, description = "Twin not found")),
-)]
-pub(crate) async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let view = rest.cluster.automation().behaviour(&twin_id(&request)?).await?;
     let (view, error) = (view.as_ref(), view.as_ref().and_then(|view| view.last_error.as_ref()));
@@ -194,19 +234,8 @@ pub(crate) async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Resu
     json(StatusCode::OK, &body)
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/twins/{id}/behaviour/test", tag = "automation", operation_id = "testBehaviour",
-    summary = "Tests behaviour code on a copy of a twin, and commits nothing",
-    request_body(content = ref("#/components/schemas/BehaviourTestInput"), content_type = "application/json"),
-    responses((status = 200, description = "The test's result, even if the code failed", body = DryRunBody), (status = 404, description = "Twin not found")),
-)]
-pub(crate) async fn dry_run(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn dry_run(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "testing a behaviour")?;
     let (twin, body) = (twin_id(&request)?, read_json(&request, payload, AcceptedContentType::Json).await?.value);
     let mut trial = members(body, &TEST_MEMBERS, "a test")?;
     let (_, code) = take_code(&mut trial, "test")?
@@ -216,21 +245,7 @@ pub(crate) async fn dry_run(
     json(StatusCode::OK, &DryRunBody { input, output, error: run.error, logs: run.logs })
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/twins/{id}/messages/{name}", tag = "automation", operation_id = "sendMessage",
-    summary = "Sends a message to a twin's behaviour", description = "An accepted message runs exactly once. Without an idempotency key, repeating the request sends a second message.",
-    request_body(content = ref("#/components/schemas/MessageInput"), content_type = "application/json"),
-    responses(
-        (status = 202, description = "The message is durably queued for the behaviour", body = MessageBody),
-        (status = 404, description = "Twin not found"),
-        (status = 409, description = "The twin has no behaviour (user script) that handles messages"),
-    ),
-)]
-pub(crate) async fn send(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn send(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
     let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;

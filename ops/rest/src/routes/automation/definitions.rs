@@ -13,14 +13,68 @@ use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
+use super::description::{BehaviourInput, FilterInput, RuleInput, SeriesInput, SinkInput};
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{collection, definition_name};
+use crate::route::{Route, Scope, routes};
 use crate::routing::guard::audit_detail;
+
+routes! {
+    GET "/{kinds}" => list {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+        variants: each_kind,
+        openapi(
+            tag = "automation", operation_id = "list{Kinds}", summary = "Lists the {kinds}",
+            responses((status = 200, description = "The {kinds}", body = DefinitionsBody<'_>)),
+        )
+    }
+
+    GET "/{kinds}/{name}" => get {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+        variants: each_kind,
+        openapi(
+            tag = "automation", operation_id = "get{Kind}", summary = "Reads a {kind}",
+            responses((status = 200, description = "The {kind}", body = DefinitionBody<'_>), (status = 404, description = "{Kind} not found")),
+        )
+    }
+
+    PUT "/{kinds}/{name}" => put {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("storing a definition (the request is safe to retry)"),
+        variants: each_kind,
+        schemas: [RuleInput, FilterInput, SeriesInput, SinkInput, BehaviourInput],
+        openapi(
+            tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
+            description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing.",
+            request_body(content = ref("#/components/schemas/{Kind}Input"), content_type = "application/json"),
+            responses(
+                (status = 200, description = "Replaced", body = DefinitionBody<'_>),
+                (status = 201, description = "Created", body = DefinitionBody<'_>),
+                (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
+            ),
+        )
+    }
+
+    DELETE "/{kinds}/{name}" => delete {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Refused("deleting a definition"),
+        variants: each_kind,
+        openapi(
+            tag = "automation", operation_id = "delete{Kind}", summary = "Deletes a {kind}",
+            responses((status = 204, description = "Deleted"), (status = 404, description = "{Kind} not found")),
+        )
+    }
+}
+
+/// The route for each kind of definition. Reading a sink needs scope `operate`, because it shows the receiver's address.
+fn each_kind(template: Route) -> [Route; 5] {
+    let of = |kind, kinds| template.variant(&[("kind", kind), ("kinds", kinds)]);
+    let sinks = Route { scope: Scope::Operate, ..of("sink", "sinks") };
+    [of("rule", "rules"), of("filter", "filters"), of("series", "series"), of("behaviour", "behaviours"), sinks]
+}
 
 /// The path segment of each kind.
 const COLLECTIONS: [(&str, DefinitionKind); 5] = [
@@ -173,11 +227,7 @@ pub(super) async fn read_definition(request: &HttpRequest, payload: Payload) -> 
     Ok(body)
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/{kinds}", tag = "automation", operation_id = "list{Kinds}", summary = "Lists the {kinds}",
-    responses((status = 200, description = "The {kinds}", body = DefinitionsBody<'_>)),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, automation) = (kind(&request)?, rest.cluster.automation().of_all_sites()?);
     let mut definitions = automation.definitions().await?.all;
     definitions.retain(|definition| definition.kind == kind);
@@ -186,11 +236,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     json(StatusCode::OK, &DefinitionsBody { items })
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/{kinds}/{name}", tag = "automation", operation_id = "get{Kind}", summary = "Reads a {kind}",
-    responses((status = 200, description = "The {kind}", body = DefinitionBody<'_>), (status = 404, description = "{Kind} not found")),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = (kind(&request)?, definition_name(&request)?);
     let automation = rest.cluster.automation().of_all_sites()?;
     let definitions = automation.definitions().await?;
@@ -198,23 +244,8 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     json(StatusCode::OK, &DefinitionBody::new(definition, &automation.status().await?))
 }
 
-#[utoipa::path(
-    put, path = "/api/v1/{kinds}/{name}", tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
-    description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing.",
-    request_body(content = ref("#/components/schemas/{Kind}Input"), content_type = "application/json"),
-    responses(
-        (status = 200, description = "Replaced", body = DefinitionBody<'_>),
-        (status = 201, description = "Created", body = DefinitionBody<'_>),
-        (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
-    ),
-)]
-pub(crate) async fn put(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = (kind(&request)?, definition_name(&request)?);
-    keyless(&request, "storing a definition (the request is safe to retry)")?;
     let (body, automation) = (read_definition(&request, payload).await?, rest.cluster.automation().of_all_sites()?);
     let outcome = match kind {
         DefinitionKind::Behaviour => super::behaviours::put(&automation, &name, body).await?,
@@ -229,17 +260,8 @@ pub(crate) async fn put(
     json(if outcome.is_created { StatusCode::CREATED } else { StatusCode::OK }, &body)
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/{kinds}/{name}", tag = "automation", operation_id = "delete{Kind}", summary = "Deletes a {kind}",
-    responses((status = 204, description = "Deleted"), (status = 404, description = "{Kind} not found")),
-)]
-pub(crate) async fn delete(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = (kind(&request)?, definition_name(&request)?);
-    keyless(&request, "deleting a definition")?;
     bodiless(payload, "deleting a definition").await?;
     let existed = rest.cluster.automation().of_all_sites()?.remove(kind, &name).await?;
     if existed { Ok(HttpResponse::NoContent().finish()) } else { Err(not_found(kind, &name)) }

@@ -1,17 +1,18 @@
-//! Automation in the OpenAPI description: the request bodies, and the paths that share a handler.
+//! Automation in the OpenAPI description: the request bodies, and the names in paths.
 
 #![allow(dead_code, reason = "the types document bodies that `twin-automation` parses")]
 
-use utoipa::openapi::path::{ParameterIn, PathItem};
-use utoipa::openapi::{OpenApi, RefOr};
-use utoipa::{Modify, PartialSchema as _, ToSchema};
+use utoipa::ToSchema;
+use utoipa::openapi::RefOr;
+use utoipa::openapi::path::ParameterIn;
 
-use crate::openapi::description::{operations, text_parameter};
+use crate::openapi::description::text_parameter;
+use crate::route::Route;
 
 /// Sets `desired` and opens an alarm while a condition holds. It needs `when` or `silentFor`, and `desired` or `alarm`.
 #[derive(ToSchema)]
 #[serde(rename_all = "camelCase")]
-struct RuleInput {
+pub(super) struct RuleInput {
     /// Selects the twins by their id, site and tags; all by default.
     #[schema(nullable = false, example = "tags.kind = 'fridge'")]
     r#where: Option<String>,
@@ -54,7 +55,7 @@ struct RuleAlarm {
 
 /// Refuses invalid `tags` and `desired` from any writer. It needs `desired`, `tags` or `require`.
 #[derive(ToSchema)]
-struct FilterInput {
+pub(super) struct FilterInput {
     /// Selects the twins by their id, site and tags; all by default.
     #[schema(nullable = false)]
     r#where: Option<String>,
@@ -71,7 +72,7 @@ struct FilterInput {
 
 /// Records the minimum and maximum of a numeric reported property for each of the last 288 time steps.
 #[derive(ToSchema)]
-struct SeriesInput {
+pub(super) struct SeriesInput {
     /// Selects the twins by their id, site and tags; all by default.
     #[schema(nullable = false)]
     r#where: Option<String>,
@@ -86,7 +87,7 @@ struct SeriesInput {
 /// Delivers alarms, events, reminders and readings to another system.
 #[derive(ToSchema)]
 #[schema(rename_all = "camelCase")]
-struct SinkInput {
+pub(super) struct SinkInput {
     /// The protocol.
     #[schema(pattern = "^(webhook|chat|alertmanager|influx|mqtt)$")]
     format: String,
@@ -125,7 +126,7 @@ struct SinkInput {
 /// A site's edit policy: what may be edited on its boxes, even offline. Omitted members stay as they are.
 #[derive(ToSchema)]
 #[serde(rename_all = "camelCase")]
-struct EditPolicyInput {
+pub(super) struct EditPolicyInput {
     /// JSON pointers to the desired properties that the store may edit, such as `/price`; none in a new site.
     #[schema(nullable = false, max_items = 16)]
     editable: Option<Vec<String>>,
@@ -139,7 +140,7 @@ struct EditPolicyInput {
 
 /// A reminder. It needs `in`, `every` or both.
 #[derive(ToSchema)]
-struct ReminderInput {
+pub(super) struct ReminderInput {
     /// The delay until the reminder first fires; defaults to the `every` interval.
     #[schema(
         nullable = false,
@@ -163,7 +164,7 @@ struct ReminderInput {
 /// Runs code for each twin that it selects. A new behaviour needs `code` or `module`; an existing one keeps its code without them.
 #[derive(ToSchema)]
 #[serde(rename_all = "camelCase")]
-struct BehaviourInput {
+pub(super) struct BehaviourInput {
     /// Selects the twins by their id, site and tags; all by default.
     #[schema(nullable = false)]
     r#where: Option<String>,
@@ -190,7 +191,7 @@ struct BehaviourInput {
 
 /// A test run: `code` or `module`, and at most one cause (trigger), which is an empty report by default.
 #[derive(ToSchema)]
-struct BehaviourTestInput {
+pub(super) struct BehaviourTestInput {
     /// The code's file name, shown in error messages.
     #[schema(nullable = false)]
     script: Option<String>,
@@ -224,72 +225,19 @@ struct BehaviourTestInput {
 
 /// A message to a twin's behaviour.
 #[derive(ToSchema)]
-struct MessageInput {
+pub(super) struct MessageInput {
     /// Any JSON of up to 16 KiB.
     payload: Option<serde_json::Value>,
 }
 
-/// Adds the request bodies, and expands the paths that are described as templates.
-pub(crate) struct AddAutomationPaths;
-
-impl Modify for AddAutomationPaths {
-    fn modify(&self, openapi: &mut OpenApi) {
-        let inputs = [
-            (RuleInput::name(), RuleInput::schema()),
-            (EditPolicyInput::name(), EditPolicyInput::schema()),
-            (FilterInput::name(), FilterInput::schema()),
-            (SeriesInput::name(), SeriesInput::schema()),
-            (SinkInput::name(), SinkInput::schema()),
-            (ReminderInput::name(), ReminderInput::schema()),
-            (BehaviourInput::name(), BehaviourInput::schema()),
-            (BehaviourTestInput::name(), BehaviourTestInput::schema()),
-            (MessageInput::name(), MessageInput::schema()),
-        ];
-        let schemas = &mut openapi.components.get_or_insert_default().schemas;
-        schemas.extend(inputs.map(|(name, schema)| (name.into_owned(), schema)));
-
-        let kinds = [
-            ("rule", "rules"),
-            ("filter", "filters"),
-            ("series", "series"),
-            ("sink", "sinks"),
-            ("behaviour", "behaviours"),
-        ];
-        let kinds = kinds.map(|(one, many)| [("kind", one), ("kinds", many)]);
-        expand(openapi, "/api/v1/{kinds}", &kinds);
-        expand(openapi, "/api/v1/{kinds}/{name}", &kinds);
-        let actions =
-            ["twin", "site"].map(|owner| ["acknowledge", "clear"].map(|action| [("owner", owner), ("action", action)]));
-        expand(openapi, "/api/v1/{owner}s/{id}/alarms/{name}/{action}", actions.as_flattened());
-
-        let named =
-            openapi.paths.paths.iter_mut().filter(|(path, _)| path.contains("{name}") && !path.contains("/alarms/"));
-        for operation in named.flat_map(|(_, item)| operations(item)) {
-            if operation.tags.iter().flatten().any(|tag| tag == "automation") {
-                let name = text_parameter(
-                    "name",
-                    ParameterIn::Path,
-                    "The name of the definition, reminder or message",
-                    (1, 64, r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$"),
-                );
-                operation.parameters.get_or_insert_default().push(RefOr::T(name));
-            }
-        }
+/// Describes the parameter `name`, if a route's path has it.
+pub(super) fn with_name_parameter(mut route: Route) -> Route {
+    if route.path.contains("{name}") {
+        route.extensions.push(|operation| {
+            let what = "The name of the definition, reminder or message";
+            let name = text_parameter("name", ParameterIn::Path, what, (1, 64, r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$"));
+            operation.parameters.get_or_insert_default().push(RefOr::T(name));
+        });
     }
-}
-
-/// Replaces a path by one copy for each variant. `{word}` stands for a variant's value, and `{Word}` for the same capitalised.
-fn expand(openapi: &mut OpenApi, path: &str, variants: &[[(&str, &str); 2]]) {
-    let Some(template) = openapi.paths.paths.remove(path) else { return };
-    let capitalised = |word: &str| word[..1].to_uppercase() + &word[1..];
-    for variant in variants {
-        let fill = |text: &str| {
-            variant.iter().fold(text.to_owned(), |text, (word, value)| {
-                text.replace(&format!("{{{word}}}"), value)
-                    .replace(&format!("{{{}}}", capitalised(word)), &capitalised(value))
-            })
-        };
-        let filled = serde_json::to_string(&template).and_then(|text| serde_json::from_str::<PathItem>(&fill(&text)));
-        openapi.paths.paths.extend(filled.map(|item| (fill(path), item)));
-    }
+    route
 }

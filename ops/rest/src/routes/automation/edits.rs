@@ -14,11 +14,44 @@ use utoipa::ToSchema;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    GET "/sites/{id}/edit-policy" => policy {
+        scope: Read, cell: Site, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "getEditPolicy", summary = "Reads a site's edit policy: the desired properties that may be changed locally, on the site's gateways",
+            responses((status = 200, description = "The policy", body = EditPolicyBody), (status = 404, description = "Site not found")),
+        )
+    }
+
+    PATCH "/sites/{id}/edit-policy" => patch_policy {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("setting an edit policy (the request is safe to retry)"),
+        openapi(
+            tag = "automation", operation_id = "patchEditPolicy", summary = "Sets a site's edit policy: the desired properties that may be changed locally, on the site's gateways",
+            request_body(content = super::description::EditPolicyInput, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The policy", body = EditPolicyBody),
+                (status = 404, description = "Site not found"),
+                (status = 409, description = "The site is being deleted, or a node runs a release that does not support edits"),
+            ),
+        )
+    }
+
+    GET "/sites/{id}/edits" => list {
+        scope: Read, cell: Site, site_tokens: SiteInPath, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "listEdits", summary = "Lists the latest edits: changes of desired properties that were made locally, on the site's gateways",
+            params(("overruled" = Option<String>, Query, description = "`true`: only edits that the cluster refused (overruled)", pattern = "^(true|false)?$")),
+            responses((status = 200, description = "The edits", body = EditsBody<'_>), (status = 404, description = "Site not found")),
+        )
+    }
+}
 
 /// A site's edit policy: what may be edited on its boxes, even offline.
 #[derive(Serialize, ToSchema)]
@@ -111,32 +144,18 @@ impl<'a> From<&'a EditRecord> for EditBody<'a> {
     }
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/sites/{id}/edit-policy", tag = "automation", operation_id = "getEditPolicy", summary = "Reads a site's edit policy: the desired properties that may be changed locally, on the site's gateways",
-    responses((status = 200, description = "The policy", body = EditPolicyBody), (status = 404, description = "Site not found")),
-)]
-pub(crate) async fn policy(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn policy(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let stored = rest.cluster.automation().edit_policy(&site_id(&request)?).await?;
     json(StatusCode::OK, &EditPolicyBody::from(stored))
 }
 
-#[utoipa::path(
-    patch, path = "/api/v1/sites/{id}/edit-policy", tag = "automation", operation_id = "patchEditPolicy", summary = "Sets a site's edit policy: the desired properties that may be changed locally, on the site's gateways",
-    request_body(content = ref("#/components/schemas/EditPolicyInput"), content_type = "application/json"),
-    responses(
-        (status = 200, description = "The policy", body = EditPolicyBody),
-        (status = 404, description = "Site not found"),
-        (status = 409, description = "The site is being deleted, or a node runs a release that does not support edits"),
-    ),
-)]
-pub(crate) async fn patch_policy(
+async fn patch_policy(
     request: HttpRequest,
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "setting an edit policy (the request is safe to retry)")?;
     let site = site_id(&request)?;
     let change = PolicyChange::parse(&read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     let body = EditPolicyBody::from(rest.cluster.automation().change_edit_policy(&site, change).await?);
@@ -144,12 +163,7 @@ pub(crate) async fn patch_policy(
     json(StatusCode::OK, &body)
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/sites/{id}/edits", tag = "automation", operation_id = "listEdits", summary = "Lists the latest edits: changes of desired properties that were made locally, on the site's gateways",
-    params(("overruled" = Option<String>, Query, description = "`true`: only edits that the cluster refused (overruled)", pattern = "^(true|false)?$")),
-    responses((status = 200, description = "The edits", body = EditsBody<'_>), (status = 404, description = "Site not found")),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let only_overruled = QueryParameters::read(&request, &["overruled"])?.flag("overruled")?.unwrap_or(false);
     let edits = rest.cluster.automation().edits(&site_id(&request)?, only_overruled).await?;
     json(StatusCode::OK, &EditsBody { items: edits.iter().map(EditBody::from).collect() })

@@ -14,10 +14,51 @@ use utoipa::ToSchema;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{twin_id, twin_item_name};
+use crate::route::routes;
+
+routes! {
+    GET "/twins/{id}/reminders" => list {
+        scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "listReminders", summary = "Lists a twin's reminders (persistent timers)",
+            responses((status = 200, description = "The reminders", body = RemindersBody<'_>), (status = 404, description = "Twin not found")),
+        )
+    }
+
+    GET "/twins/{id}/reminders/{name}" => get {
+        scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "getReminder", summary = "Reads a reminder",
+            responses((status = 200, description = "The reminder", body = ReminderBody<'_>), (status = 404, description = "Twin or reminder not found")),
+        )
+    }
+
+    PUT "/twins/{id}/reminders/{name}" => put {
+        scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Refused("storing a reminder"),
+        openapi(
+            tag = "automation", operation_id = "putReminder",
+            summary = "Creates or replaces a reminder: a persistent timer on a twin", description = "Each firing publishes a `reminder` event, and is delivered to the sinks that send reminders.",
+            request_body(content = super::description::ReminderInput, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The reminder was replaced, and its timer restarts now", body = ReminderBody<'_>),
+                (status = 201, description = "Created", body = ReminderBody<'_>),
+                (status = 404, description = "Twin not found"),
+                (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
+            ),
+        )
+    }
+
+    DELETE "/twins/{id}/reminders/{name}" => delete {
+        scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Refused("deleting a reminder"),
+        openapi(
+            tag = "automation", operation_id = "deleteReminder", summary = "Deletes a reminder",
+            responses((status = 204, description = "Deleted"), (status = 404, description = "Twin or reminder not found")),
+        )
+    }
+}
 
 /// A scheduled reminder.
 #[derive(Serialize, ToSchema)]
@@ -53,21 +94,13 @@ fn not_found(name: &DefinitionName) -> HttpProblem {
     HttpProblem::new(StatusCode::NOT_FOUND, "reminder-not-found", format!("reminder {name} not found on this twin"))
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins/{id}/reminders", tag = "automation", operation_id = "listReminders", summary = "Lists a twin's reminders (persistent timers)",
-    responses((status = 200, description = "The reminders", body = RemindersBody<'_>), (status = 404, description = "Twin not found")),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let reminders = rest.cluster.automation().reminders(&twin_id(&request)?).await?;
     json(StatusCode::OK, &RemindersBody { items: reminders.iter().map(ReminderBody::from).collect() })
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins/{id}/reminders/{name}", tag = "automation", operation_id = "getReminder", summary = "Reads a reminder",
-    responses((status = 200, description = "The reminder", body = ReminderBody<'_>), (status = 404, description = "Twin or reminder not found")),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
     let reminders = rest.cluster.automation().reminders(&twin).await?;
@@ -75,41 +108,16 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     json(StatusCode::OK, &ReminderBody::from(reminder))
 }
 
-#[utoipa::path(
-    put, path = "/api/v1/twins/{id}/reminders/{name}", tag = "automation", operation_id = "putReminder",
-    summary = "Creates or replaces a reminder: a persistent timer on a twin", description = "Each firing publishes a `reminder` event, and is delivered to the sinks that send reminders.",
-    request_body(content = ref("#/components/schemas/ReminderInput"), content_type = "application/json"),
-    responses(
-        (status = 200, description = "The reminder was replaced, and its timer restarts now", body = ReminderBody<'_>),
-        (status = 201, description = "Created", body = ReminderBody<'_>),
-        (status = 404, description = "Twin not found"),
-        (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
-    ),
-)]
-pub(crate) async fn put(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "storing a reminder")?;
     let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
     let reminder = NewReminder::parse(name, &read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     let (reminder, is_created) = rest.cluster.automation().put_reminder(&twin, reminder).await?;
     json(if is_created { StatusCode::CREATED } else { StatusCode::OK }, &ReminderBody::from(&reminder))
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/twins/{id}/reminders/{name}", tag = "automation", operation_id = "deleteReminder", summary = "Deletes a reminder",
-    responses((status = 204, description = "Deleted"), (status = 404, description = "Twin or reminder not found")),
-)]
-pub(crate) async fn delete(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "deleting a reminder")?;
     bodiless(payload, "deleting a reminder").await?;
     let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
     let existed = rest.cluster.automation().delete_reminder(&twin, name.clone()).await?;

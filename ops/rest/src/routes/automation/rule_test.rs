@@ -13,6 +13,20 @@ use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::definition_name;
+use crate::route::routes;
+
+routes! {
+    POST "/rules/{name}/test" => post {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+        traits: [Query],
+        openapi(
+            tag = "automation", operation_id = "testRule",
+            summary = "Shows what a rule would do now, without storing it",
+            request_body(content = super::description::RuleInput, content_type = "application/json"),
+            responses((status = 200, description = "The counts", body = RuleTestBody<'_>)),
+        )
+    }
+}
 
 /// The result of a rule's dry run.
 #[derive(Serialize, ToSchema)]
@@ -40,17 +54,7 @@ pub(crate) struct RuleTestBody<'a> {
     warnings: Vec<&'a str>,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/rules/{name}/test", tag = "automation", operation_id = "testRule",
-    summary = "Shows what a rule would do now, without storing it",
-    request_body(content = ref("#/components/schemas/RuleInput"), content_type = "application/json"),
-    responses((status = 200, description = "The counts", body = RuleTestBody<'_>)),
-)]
-pub(crate) async fn post(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (name, rule) = (definition_name(&request)?, read_definition(&request, payload).await?);
     let preview = rest.cluster.automation().of_all_sites()?.preview_rule(&name, rule).await?;

@@ -15,6 +15,28 @@ use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{twin_id, twin_item_name};
+use crate::route::routes;
+
+routes! {
+    GET "/twins/{id}/series" => list {
+        scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "listTwinSeries", summary = "Reads all time series of a twin",
+            responses((status = 200, description = "The series", body = SeriesListBody<'_>), (status = 404, description = "Twin not found")),
+        )
+    }
+
+    GET "/twins/{id}/series/{name}" => get {
+        scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "getTwinSeries", summary = "Reads one time series of a twin",
+            responses(
+                (status = 200, description = "The series", body = SeriesBody<'_>),
+                (status = 404, description = "Twin not found, or no time series with this name is recorded for the twin"),
+            ),
+        )
+    }
+}
 
 /// The data points of one of a twin's time series.
 #[derive(Serialize, ToSchema)]
@@ -51,24 +73,13 @@ impl<'a> From<&'a SeriesView> for SeriesBody<'a> {
     }
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins/{id}/series", tag = "automation", operation_id = "listTwinSeries", summary = "Reads all time series of a twin",
-    responses((status = 200, description = "The series", body = SeriesListBody<'_>), (status = 404, description = "Twin not found")),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let series = rest.cluster.automation().series(&twin_id(&request)?).await?;
     json(StatusCode::OK, &SeriesListBody { items: series.iter().map(SeriesBody::from).collect() })
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins/{id}/series/{name}", tag = "automation", operation_id = "getTwinSeries", summary = "Reads one time series of a twin",
-    responses(
-        (status = 200, description = "The series", body = SeriesBody<'_>),
-        (status = 404, description = "Twin not found, or no time series with this name is recorded for the twin"),
-    ),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
     match rest.cluster.automation().series(&twin).await?.iter().find(|series| series.name == name) {

@@ -12,10 +12,39 @@ use super::definitions::not_found;
 use crate::RestState;
 use crate::request::body::bodiless;
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::definition_name;
+use crate::route::routes;
+
+routes! {
+    POST "/sinks/{name}/test" => test {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Refused("testing a sink"),
+        openapi(
+            tag = "automation", operation_id = "testSink", summary = "Sends a test message to a sink, such as a webhook",
+            description = "The active node immediately sends one item of type `test`, bypassing the queue, even if the sink is paused. If the receiver accepts it, failed deliveries are retried at once.",
+            responses((status = 200, description = "Whether the test message was delivered", body = SinkTestBody), (status = 404, description = "Sink not found")),
+        )
+    }
+
+    POST "/sinks/{name}/resume" => resume {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Refused("resuming a sink"),
+        openapi(
+            tag = "automation", operation_id = "resumeSink", summary = "Resumes delivery to a paused sink, such as a webhook",
+            description = "Failed deliveries are retried at once.",
+            responses((status = 204, description = "The sink is resumed, or was not paused"), (status = 404, description = "Sink not found")),
+        )
+    }
+
+    GET "/sink-hosts" => hosts {
+        scope: Operate, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "getSinkHosts",
+            summary = "Lists the hosts that sinks on this node may connect to",
+            responses((status = 200, description = "The allowed hosts", body = SinkHostsBody)),
+        )
+    }
+}
 
 /// The outcome of sending a test message.
 #[derive(Serialize, ToSchema)]
@@ -39,21 +68,11 @@ pub(crate) struct SinkHostsBody {
 
 async fn sink_of_action(request: &HttpRequest, payload: Payload) -> Result<DefinitionName, HttpProblem> {
     QueryParameters::read(request, &[])?;
-    keyless(request, "testing or resuming a sink")?;
     bodiless(payload, "testing or resuming a sink").await?;
     definition_name(request)
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/sinks/{name}/test", tag = "automation", operation_id = "testSink", summary = "Sends a test message to a sink, such as a webhook",
-    description = "The active node immediately sends one item of type `test`, bypassing the queue, even if the sink is paused. If the receiver accepts it, failed deliveries are retried at once.",
-    responses((status = 200, description = "Whether the test message was delivered", body = SinkTestBody), (status = 404, description = "Sink not found")),
-)]
-pub(crate) async fn test(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn test(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let name = sink_of_action(&request, payload).await?;
     let outcome = rest.cluster.automation().of_all_sites()?.test_sink(&name).await?;
     let body = match outcome.ok_or_else(|| not_found(DefinitionKind::Sink, &name))? {
@@ -63,27 +82,13 @@ pub(crate) async fn test(
     json(StatusCode::OK, &body)
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/sinks/{name}/resume", tag = "automation", operation_id = "resumeSink", summary = "Resumes delivery to a paused sink, such as a webhook",
-    description = "Failed deliveries are retried at once.",
-    responses((status = 204, description = "The sink is resumed, or was not paused"), (status = 404, description = "Sink not found")),
-)]
-pub(crate) async fn resume(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn resume(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let name = sink_of_action(&request, payload).await?;
     let exists = rest.cluster.automation().of_all_sites()?.resume_sink(&name).await?;
     if exists { Ok(HttpResponse::NoContent().finish()) } else { Err(not_found(DefinitionKind::Sink, &name)) }
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/sink-hosts", tag = "automation", operation_id = "getSinkHosts",
-    summary = "Lists the hosts that sinks on this node may connect to",
-    responses((status = 200, description = "The allowed hosts", body = SinkHostsBody)),
-)]
-pub(crate) async fn hosts(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn hosts(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let mut hosts: Vec<String> =
         rest.cluster.automation().settings()?.sink_hosts.iter().map(ToString::to_string).collect();

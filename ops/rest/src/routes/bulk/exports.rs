@@ -35,10 +35,40 @@ use crate::request::problem::{HttpProblem, ItemProblem};
 use crate::request::query::QueryParameters;
 use crate::request::segments::parse_site;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::route::routes;
 use crate::routes::monitoring::health::storage_failed;
 use crate::routes::twins::history::EntryBody;
 use crate::routes::twins::queries::not_understood;
 use crate::{ClusterAccess, RestState, all_cells};
+
+routes! {
+    GET "/exports" => get {
+        scope: Read, cell: List, site_tokens: SiteParameter, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        traits: [Export],
+        openapi(
+            tag = "bulk", operation_id = "export",
+            summary = "Exports all twins, or those of a site or with a prefix, one per line",
+            description = "The response is NDJSON with one twin per line, ordered by site and id, followed by the line `{\"end\": true, \
+                           \"twins\"}`. A response without that line is incomplete: it was truncated, or it ends with `{\"end\": false}` and the \
+                           error. To resume, repeat the request with `cursor` set to `<site>/<id>` of the last complete line. Each line is a \
+                           separate linearizable read, which reflects at least everything committed when the request arrived. Twins created or \
+                           deleted during the export may or may not be included. If the client reads nothing for 30 s, the connection is closed.",
+            params(
+                ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+                ("prefix" = Option<String>, Query, description = "Only twins whose id starts with this prefix", max_length = 127, pattern = r"^[A-Za-z0-9\-._%#*?!(),:;=@$'+]*$"),
+                ("where" = Option<String>, Query, description = "Only twins that match this condition, in the syntax of `WHERE` in `POST /api/v1/query`", max_length = 8192),
+                ("history" = Option<bool>, Query, description = "`true`: include each twin's history"),
+                ("cursor" = Option<String>, Query, description = "Resume after this twin: `<site>/<id>`", max_length = 512),
+                ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
+            ),
+            responses(
+                (status = 200, description = "NDJSON: one JSON object per line", body = ExportLine<'_>, content_type = "application/x-ndjson"),
+                (status = 404, description = "Site not found"),
+            ),
+        )
+    }
+}
 
 /// A twin in an export, in the form that `POST /api/v1/imports` accepts.
 #[derive(Serialize, ToSchema)]
@@ -105,28 +135,7 @@ pub(crate) enum ExportLine<'a> {
     Broken(ExportBroken<'a>),
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/exports", tag = "bulk", operation_id = "export",
-    summary = "Exports all twins, or those of a site or with a prefix, one per line",
-    description = "The response is NDJSON with one twin per line, ordered by site and id, followed by the line `{\"end\": true, \
-                   \"twins\"}`. A response without that line is incomplete: it was truncated, or it ends with `{\"end\": false}` and the \
-                   error. To resume, repeat the request with `cursor` set to `<site>/<id>` of the last complete line. Each line is a \
-                   separate linearizable read, which reflects at least everything committed when the request arrived. Twins created or \
-                   deleted during the export may or may not be included. If the client reads nothing for 30 s, the connection is closed.",
-    params(
-        ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("prefix" = Option<String>, Query, description = "Only twins whose id starts with this prefix", max_length = 127, pattern = r"^[A-Za-z0-9\-._%#*?!(),:;=@$'+]*$"),
-        ("where" = Option<String>, Query, description = "Only twins that match this condition, in the syntax of `WHERE` in `POST /api/v1/query`", max_length = 8192),
-        ("history" = Option<bool>, Query, description = "`true`: include each twin's history"),
-        ("cursor" = Option<String>, Query, description = "Resume after this twin: `<site>/<id>`", max_length = 512),
-        ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
-    ),
-    responses(
-        (status = 200, description = "NDJSON: one JSON object per line", body = ExportLine<'_>, content_type = "application/x-ndjson"),
-        (status = 404, description = "Site not found"),
-    ),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["site", "prefix", "where", "history", "cursor", CONSISTENCY])?;
     let with_history = query.flag("history")?.unwrap_or(false);
     let copy = StaleReadSource::asked(&query, &rest)?;

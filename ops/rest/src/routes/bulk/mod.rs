@@ -2,3 +2,10 @@
 
 pub(crate) mod batch;
 pub(crate) mod exports;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [batch::routes(), exports::routes()].concat()
+}

@@ -12,12 +12,128 @@ use crate::RestState;
 use crate::limits::CHANGE_WAVES_MAX;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::change_id;
+use crate::route::routes;
 use crate::routing::auth::admitted;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    GET "/changes" => list {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "changes", operation_id = "listChanges", summary = "Lists bulk changes (rollouts to many twins), newest first",
+            responses((status = 200, description = "All unfinished changes, and recently finished ones (the last 100, or those of the last \
+                week)", body = ChangesBody)),
+        )
+    }
+
+    POST "/changes" => post {
+        scope: Steer, cell: First, site_tokens: Refused,
+        idempotency: Refused("starting a change (the change's id makes retries safe)"),
+        openapi(
+            tag = "changes", operation_id = "beginChange", summary = "Starts a bulk change: a rollout to many twins",
+            description = "The response is immediate, and the change continues in the background, even across node failures. It takes effect \
+                           once for each twin. Retrying the request changes nothing, and returns the current progress.",
+            request_body(content = PlanBody, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The change had already been started", body = ChangeBody),
+                (status = 201, description = "Started", body = ChangeBody),
+                (status = 409, description = "A different change has this id, the limit of running changes is reached, or a node runs a release \
+                    that does not support changes or one of their options"),
+                (status = 404, description = "A wave names a site that does not exist"),
+            ),
+        )
+    }
+
+    GET "/changes/{id}" => get {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "changes", operation_id = "getChange", summary = "Reads a bulk change and its progress",
+            description = "Counts reflect the current state of the twins. For a very large change they may be a few seconds old.",
+            params(
+                ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+                ("by" = Option<String>, Query, description = "`site`: include the counts for each site", pattern = "^(site)?$"),
+            ),
+            responses((status = 200, description = "The change", body = ChangeBody), (status = 404, description = "Change not found")),
+        )
+    }
+
+    POST "/changes/{id}/pause" => pause {
+        scope: Steer, cell: First, site_tokens: Refused,
+        idempotency: Refused("this request, which is safe to repeat without a key"),
+        openapi(
+            tag = "changes", operation_id = "pauseChange", summary = "Pauses a change",
+            params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+            responses(
+                (status = 200, description = "Paused; a few hundred twins in flight may still be changed", body = ChangeBody),
+                (status = 404, description = "Change not found"), (status = 409, description = "The change has ended"),
+            ),
+        )
+    }
+
+    POST "/changes/{id}/resume" => resume {
+        scope: Steer, cell: First, site_tokens: Refused,
+        idempotency: Refused("this request, which is safe to repeat without a key"),
+        openapi(
+            tag = "changes", operation_id = "resumeChange", summary = "Resumes a change",
+            description = "If a rollout threshold (`next` or `halt`) paused the change, that threshold is ignored for the waves that have already started. \
+                           If the change waits for approval, this approves its next wave.",
+            params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+            responses(
+                (status = 200, description = "Resumed", body = ChangeBody), (status = 404, description = "Change not found"),
+                (status = 409, description = "The change has ended"),
+            ),
+        )
+    }
+
+    POST "/changes/{id}/approve" => approve {
+        scope: Steer, cell: First, site_tokens: Refused,
+        idempotency: Refused("an approval (the parameter `wave` makes retries safe)"),
+        openapi(
+            tag = "changes", operation_id = "approveChange", summary = "Approves a change's next wave",
+            description = "The thresholds judge the current wave once more before the next one starts. Unlike `resume`, this never overrides them.",
+            params(
+                ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+                ("wave" = Option<u32>, Query, description = "Approve only if this is the change's current `wave`, the one that has passed", minimum = 1, maximum = 16),
+            ),
+            responses(
+                (status = 200, description = "Approved", body = ChangeBody), (status = 404, description = "Change not found"),
+                (status = 409, description = "The change is not waiting for this approval, or has ended"),
+            ),
+        )
+    }
+
+    POST "/changes/{id}/cancel" => cancel {
+        scope: Steer, cell: First, site_tokens: Refused,
+        idempotency: Refused("this request, which is safe to repeat without a key"),
+        openapi(
+            tag = "changes", operation_id = "cancelChange", summary = "Cancels a change",
+            params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+            responses(
+                (status = 200, description = "Cancelled; twins that were already changed keep their values", body = ChangeBody), (status = 404, description = "Change not found"),
+                (status = 409, description = "The change has already completed"),
+            ),
+        )
+    }
+
+    POST "/changes/{id}/revert" => revert {
+        scope: Steer, cell: First, site_tokens: Refused,
+        idempotency: Refused("this request, which is safe to repeat without a key"),
+        openapi(
+            tag = "changes", operation_id = "revertChange", summary = "Reverts a change",
+            description = "Ends the change and starts a new one, whose id ends in `-revert`. The new change restores only the values that have \
+                           not been modified since.",
+            params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+            responses(
+                (status = 200, description = "The revert had already been started", body = ChangeBody), (status = 201, description = "Started", body = ChangeBody),
+                (status = 404, description = "Change not found"),
+                (status = 409, description = "The change cannot be reverted, because it calls a method or was archived; or the limit of running changes is reached"),
+            ),
+        )
+    }
+}
 
 impl From<ChangeError> for HttpProblem {
     fn from(error: ChangeError) -> Self {
@@ -36,12 +152,7 @@ impl From<ChangeError> for HttpProblem {
     }
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/changes", tag = "changes", operation_id = "listChanges", summary = "Lists bulk changes (rollouts to many twins), newest first",
-    responses((status = 200, description = "All unfinished changes, and recently finished ones (the last 100, or those of the last \
-        week)", body = ChangesBody)),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let changes = rest.cluster.changes()?.list().await?;
     let counts = rest.cluster.changes()?.recent_counts(&changes).await;
@@ -53,26 +164,8 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     json(StatusCode::OK, &ChangesBody { changes })
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/changes", tag = "changes", operation_id = "beginChange", summary = "Starts a bulk change: a rollout to many twins",
-    description = "The response is immediate, and the change continues in the background, even across node failures. It takes effect \
-                   once for each twin. Retrying the request changes nothing, and returns the current progress.",
-    request_body(content = PlanBody, content_type = "application/json"),
-    responses(
-        (status = 200, description = "The change had already been started", body = ChangeBody),
-        (status = 201, description = "Started", body = ChangeBody),
-        (status = 409, description = "A different change has this id, the limit of running changes is reached, or a node runs a release \
-            that does not support changes or one of their options"),
-        (status = 404, description = "A wave names a site that does not exist"),
-    ),
-)]
-pub(crate) async fn post(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "starting a change (the change's id makes retries safe)")?;
     let (id, plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     audit_detail(&request, format!("change {id}"));
     let by = started_by(&rest, &request)?;
@@ -80,16 +173,7 @@ pub(crate) async fn post(
     json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &ChangeBody::new(change))
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/changes/{id}", tag = "changes", operation_id = "getChange", summary = "Reads a bulk change and its progress",
-    description = "Counts reflect the current state of the twins. For a very large change they may be a few seconds old.",
-    params(
-        ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
-        ("by" = Option<String>, Query, description = "`site`: include the counts for each site", pattern = "^(site)?$"),
-    ),
-    responses((status = 200, description = "The change", body = ChangeBody), (status = 404, description = "Change not found")),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["by"])?;
     let by_site = match query.get("by") {
         None => false,
@@ -113,7 +197,6 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 /// Reads a request that has nothing but a change's id.
 async fn steered(request: &HttpRequest, payload: Payload) -> Result<ChangeId, HttpProblem> {
     QueryParameters::read(request, &[])?;
-    keyless(request, "this request, which is safe to repeat without a key")?;
     let id = change_id(request)?;
     bodiless(payload, "this request").await?;
     Ok(id)
@@ -123,99 +206,29 @@ fn shown(change: Result<ChangeView, ChangeError>) -> Result<HttpResponse, HttpPr
     json(StatusCode::OK, &ChangeBody::new(change?))
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/changes/{id}/pause", tag = "changes", operation_id = "pauseChange", summary = "Pauses a change",
-    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-    responses(
-        (status = 200, description = "Paused; a few hundred twins in flight may still be changed", body = ChangeBody),
-        (status = 404, description = "Change not found"), (status = 409, description = "The change has ended"),
-    ),
-)]
-pub(crate) async fn pause(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn pause(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
     shown(rest.cluster.changes()?.pause(&id).await)
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/changes/{id}/resume", tag = "changes", operation_id = "resumeChange", summary = "Resumes a change",
-    description = "If a rollout threshold (`next` or `halt`) paused the change, that threshold is ignored for the waves that have already started. \
-                   If the change waits for approval, this approves its next wave.",
-    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-    responses(
-        (status = 200, description = "Resumed", body = ChangeBody), (status = 404, description = "Change not found"),
-        (status = 409, description = "The change has ended"),
-    ),
-)]
-pub(crate) async fn resume(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn resume(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
     shown(rest.cluster.changes()?.resume(&id).await)
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/changes/{id}/approve", tag = "changes", operation_id = "approveChange", summary = "Approves a change's next wave",
-    description = "The thresholds judge the current wave once more before the next one starts. Unlike `resume`, this never overrides them.",
-    params(
-        ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
-        ("wave" = Option<u32>, Query, description = "Approve only if this is the change's current `wave`, the one that has passed", minimum = 1, maximum = 16),
-    ),
-    responses(
-        (status = 200, description = "Approved", body = ChangeBody), (status = 404, description = "Change not found"),
-        (status = 409, description = "The change is not waiting for this approval, or has ended"),
-    ),
-)]
-pub(crate) async fn approve(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn approve(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let wave = QueryParameters::read(&request, &["wave"])?.number("wave", 1..=CHANGE_WAVES_MAX as u64)?;
-    keyless(&request, "an approval (the parameter `wave` makes retries safe)")?;
     let id = change_id(&request)?;
     bodiless(payload, "this request").await?;
     shown(rest.cluster.changes()?.approve(&id, wave.map(|wave| wave as u32 - 1)).await)
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/changes/{id}/cancel", tag = "changes", operation_id = "cancelChange", summary = "Cancels a change",
-    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-    responses(
-        (status = 200, description = "Cancelled; twins that were already changed keep their values", body = ChangeBody), (status = 404, description = "Change not found"),
-        (status = 409, description = "The change has already completed"),
-    ),
-)]
-pub(crate) async fn cancel(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn cancel(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
     shown(rest.cluster.changes()?.cancel(&id).await)
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/changes/{id}/revert", tag = "changes", operation_id = "revertChange", summary = "Reverts a change",
-    description = "Ends the change and starts a new one, whose id ends in `-revert`. The new change restores only the values that have \
-                   not been modified since.",
-    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-    responses(
-        (status = 200, description = "The revert had already been started", body = ChangeBody), (status = 201, description = "Started", body = ChangeBody),
-        (status = 404, description = "Change not found"),
-        (status = 409, description = "The change cannot be reverted, because it calls a method or was archived; or the limit of running changes is reached"),
-    ),
-)]
-pub(crate) async fn revert(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn revert(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
     let by = started_by(&rest, &request)?;
     let without_previous = rest.cluster.changes()?.count_without_previous(&id).await;

@@ -16,14 +16,38 @@ use crate::limits::{BODY_TIMEOUT, CHANGE_FAULTS_SHOWN_MAX, CHANGE_LINE_BYTES_MAX
 use crate::openapi::section_schema::SectionInput;
 use crate::request::body::{AcceptedContentType, check_content_type, without_reserved};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::change_id;
+use crate::route::routes;
 use crate::routes::bulk::batch::{
     BadItem, BodyLine, LineSplitter, begins_a_text, is_blank, not_ndjson, of_twin, parse,
 };
 use crate::routing::guard::audit_detail;
+
+routes! {
+    PUT "/changes/{id}/twins" => put {
+        scope: Steer, cell: First, site_tokens: Refused,
+        idempotency: Refused("uploading a list (a retry replaces the list)"),
+        openapi(
+            tag = "changes", operation_id = "putChangeTwins",
+            summary = "Uploads a change's list of twins, each with its own values",
+            description = "For a change that was created with `list` instead of `where`. The body is NDJSON with one twin per line. The list \
+                           replaces any earlier list, and takes effect once it is fully received. Unknown twins, duplicate twins and strings in \
+                           place of numbers are reported as faults; the change then waits for another list, or for `resume`, which skips those \
+                           lines. If there are no faults, the change starts.",
+            params(
+                ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+                ("begin" = Option<String>, Query, description = "`false`: do not start the change until it is resumed, even if every line is valid", pattern = "^(true|false)?$"),
+            ),
+            request_body(content = LineBody, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 64 KiB each"),
+            responses(
+                (status = 200, description = "The change, and the list's invalid lines (`faults`)", body = ListedBody), (status = 404, description = "Change not found"),
+                (status = 409, description = "The change does not accept an uploaded list of twins, or has already started"),
+            ),
+        )
+    }
+}
 
 /// A line of a change's twin list: one twin and its patches.
 #[derive(ToSchema)]
@@ -82,30 +106,8 @@ impl ListFaults {
     }
 }
 
-#[utoipa::path(
-    put, path = "/api/v1/changes/{id}/twins", tag = "changes", operation_id = "putChangeTwins",
-    summary = "Uploads a change's list of twins, each with its own values",
-    description = "For a change that was created with `list` instead of `where`. The body is NDJSON with one twin per line. The list \
-                   replaces any earlier list, and takes effect once it is fully received. Unknown twins, duplicate twins and strings in \
-                   place of numbers are reported as faults; the change then waits for another list, or for `resume`, which skips those \
-                   lines. If there are no faults, the change starts.",
-    params(
-        ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
-        ("begin" = Option<String>, Query, description = "`false`: do not start the change until it is resumed, even if every line is valid", pattern = "^(true|false)?$"),
-    ),
-    request_body(content = LineBody, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 64 KiB each"),
-    responses(
-        (status = 200, description = "The change, and the list's invalid lines (`faults`)", body = ListedBody), (status = 404, description = "Change not found"),
-        (status = 409, description = "The change does not accept an uploaded list of twins, or has already started"),
-    ),
-)]
-pub(crate) async fn put(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let begins = QueryParameters::read(&request, &["begin"])?.flag("begin")?.unwrap_or(true);
-    keyless(&request, "uploading a list (a retry replaces the list)")?;
     check_content_type(&request, AcceptedContentType::Ndjson)?;
     let id = change_id(&request)?;
     let mut list = rest.cluster.changes()?.start_list(&id).await?;

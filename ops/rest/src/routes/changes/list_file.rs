@@ -22,11 +22,48 @@ use crate::limits::{BODY_TIMEOUT, LIST_FILE_TIMEOUT, LIST_FILES_MAX};
 use crate::request::body::malformed;
 use crate::request::departure::{client_left, has_gone};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::change_id;
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    PUT "/changes/{id}/list" => put {
+        scope: Steer, cell: First, site_tokens: Refused,
+        idempotency: Refused("uploading a list (a retry replaces the list)"),
+        traits: [ListFile],
+        openapi(
+            tag = "changes", operation_id = "putChangeList",
+            summary = "Uploads a change's price list as a CSV or xlsx file",
+            description = "For a change that was created with `list`. The file replaces any earlier list. If the file is valid, the change \
+                           starts. If single lines are invalid (`faults`), it waits for another list, or for `resume`, which skips those lines. \
+                           If the whole file is invalid or ambiguous (`problems`), it waits for another list.",
+            params(
+                ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+                ("begin" = Option<String>, Query, description = "`false`: do not start the change until it is resumed, even if every line is valid", pattern = "^(true|false)?$"),
+                ListParameters,
+            ),
+            request_body(content = String, content_type = "text/csv", description = "The file, at most 128 MiB. An xlsx file is recognised by its content"),
+            responses(
+                (status = 200, description = "The result of parsing the list", body = OutcomeBody<'_>), (status = 404, description = "Change not found"),
+                (status = 409, description = "The change does not accept an uploaded list of twins, or has already started"),
+            ),
+        )
+    }
+
+    POST "/lists:preview" => preview {
+        scope: Steer, cell: First, site_tokens: Refused, idempotency: Ignored,
+        traits: [Query, ListFile],
+        openapi(
+            tag = "changes", operation_id = "previewList",
+            summary = "Previews how a price list is parsed and what it would change (dry run)",
+            params(("waves" = Option<String>, Query, description = "The rollout waves, as the JSON array that `waves` takes when a change is started"), ListParameters),
+            request_body(content = String, content_type = "text/csv", description = "The file, at most 128 MiB. An xlsx file is recognised by its content"),
+            responses((status = 200, description = "The preview", body = ListPreviewBody<'_>), (status = 404, description = "A wave names a site that does not exist")),
+        )
+    }
+}
 
 const MEDIA_TYPES: [&str; 5] = [
     "text/csv",
@@ -161,31 +198,9 @@ impl<'a> From<&'a ListReport> for ReportBody<'a> {
     }
 }
 
-#[utoipa::path(
-    put, path = "/api/v1/changes/{id}/list", tag = "changes", operation_id = "putChangeList",
-    summary = "Uploads a change's price list as a CSV or xlsx file",
-    description = "For a change that was created with `list`. The file replaces any earlier list. If the file is valid, the change \
-                   starts. If single lines are invalid (`faults`), it waits for another list, or for `resume`, which skips those lines. \
-                   If the whole file is invalid or ambiguous (`problems`), it waits for another list.",
-    params(
-        ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
-        ("begin" = Option<String>, Query, description = "`false`: do not start the change until it is resumed, even if every line is valid", pattern = "^(true|false)?$"),
-        ListParameters,
-    ),
-    request_body(content = String, content_type = "text/csv", description = "The file, at most 128 MiB. An xlsx file is recognised by its content"),
-    responses(
-        (status = 200, description = "The result of parsing the list", body = OutcomeBody<'_>), (status = 404, description = "Change not found"),
-        (status = 409, description = "The change does not accept an uploaded list of twins, or has already started"),
-    ),
-)]
-pub(crate) async fn put(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read_repeatable(&request, &[&OPTIONS[..], &["begin"]].concat(), "column")?;
     let (begins, options) = (query.flag("begin")?.unwrap_or(true), options(&query)?);
-    keyless(&request, "uploading a list (a retry replaces the list)")?;
     let id = change_id(&request)?;
     let (file, _permit) = read_file(&request, payload, &rest, options).await?;
     let mut list = rest.cluster.changes()?.start_list(&id).await?;
@@ -199,18 +214,7 @@ pub(crate) async fn put(
     json(StatusCode::OK, &OutcomeBody { change: ChangeBody::new(change), waves, report: (&report).into() })
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/lists:preview", tag = "changes", operation_id = "previewList",
-    summary = "Previews how a price list is parsed and what it would change (dry run)",
-    params(("waves" = Option<String>, Query, description = "The rollout waves, as the JSON array that `waves` takes when a change is started"), ListParameters),
-    request_body(content = String, content_type = "text/csv", description = "The file, at most 128 MiB. An xlsx file is recognised by its content"),
-    responses((status = 200, description = "The preview", body = ListPreviewBody<'_>), (status = 404, description = "A wave names a site that does not exist")),
-)]
-pub(crate) async fn preview(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn preview(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read_repeatable(&request, &[&OPTIONS[..], &["waves"]].concat(), "column")?;
     let waves = query.get("waves").map(|waves| twin_core::json::parse(waves.as_bytes(), "waves"));
     let waves = plan::waves(waves.transpose().map_err(|error| malformed(&error))?)?;

@@ -10,3 +10,10 @@ mod method;
 mod plan;
 pub(crate) mod preview;
 mod view;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [control::routes(), list::routes(), list_file::routes(), preview::routes()].concat()
+}

@@ -16,7 +16,22 @@ use crate::request::body::{AcceptedContentType, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
 use crate::routes::twins::history::DiffBody;
+
+routes! {
+    POST "/changes:preview" => post {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+        traits: [Query],
+        openapi(
+            tag = "changes", operation_id = "previewChange",
+            summary = "Previews a bulk change that selects its twins by a condition (dry run)",
+            params(("values" = Option<String>, Query, description = "`false`: only count the selected twins of each rollout wave, which is faster", pattern = "^(true|false)?$")),
+            request_body(content = PlanBody, content_type = "application/json"),
+            responses((status = 200, description = "The preview", body = PreviewBody<'_>), (status = 404, description = "A wave names a site that does not exist")),
+        )
+    }
+}
 
 /// The result of a change's dry run.
 #[derive(Serialize, ToSchema)]
@@ -84,18 +99,7 @@ struct ExampleBody<'a> {
     desired: Option<DiffBody<'a>>,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/changes:preview", tag = "changes", operation_id = "previewChange",
-    summary = "Previews a bulk change that selects its twins by a condition (dry run)",
-    params(("values" = Option<String>, Query, description = "`false`: only count the selected twins of each rollout wave, which is faster", pattern = "^(true|false)?$")),
-    request_body(content = PlanBody, content_type = "application/json"),
-    responses((status = 200, description = "The preview", body = PreviewBody<'_>), (status = 404, description = "A wave names a site that does not exist")),
-)]
-pub(crate) async fn post(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let with_values = QueryParameters::read(&request, &["values"])?.flag("values")?.unwrap_or(true);
     let (_, mut plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     if !with_values {

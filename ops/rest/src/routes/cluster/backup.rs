@@ -24,12 +24,34 @@ use crate::all_cells::{OpenParts, PartRequest, back_up_all_cells};
 use crate::connections::unauthenticated::AnonymousConnection;
 use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_HOLD_WAIT, BACKUP_RETRY_AFTER};
 use crate::request::body::bodiless;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::restore::{SALT_BYTES, SEAL_PURPOSE};
+use crate::route::routes;
 use crate::routing::forward::wanted_part;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    POST "/backup" => post {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("a backup (each request takes a new backup)"),
+        traits: [Backup],
+        openapi(
+            tag = "nodes", operation_id = "backup", summary = "Streams an online backup",
+            description = "The backup contains everything acknowledged before the request, as one consistent snapshot of all cells. Writes \
+                           continue meanwhile. The stream ends with a checksum and an end marker; `twind restore` refuses a backup without them. \
+                           Unless `keys` is `false`, the backup contains the CA's private key (which allows impersonating the node), the keys of \
+                           MQTT devices and Azure policies, and the URLs and secrets of sinks. If the node has a state key, the CA's key is \
+                           encrypted with it; with `--encrypt-state`, the whole backup is.",
+            params(("keys" = Option<bool>, Query, description = "Whether to include the CA's certificate and key, and the keys of MQTT devices and policies (default: true). Without them, gateways do not trust a restored node, and devices and policies need new keys")),
+            responses(
+                (status = 200, description = "The backup", body = Vec<u8>, content_type = "application/vnd.twinmesh.backup"),
+                (status = 409, description = "The CA's files are missing, corrupt or do not match the CA in use, so the backup could not be restored"),
+                (status = 429, description = "Another backup is in progress"),
+            ),
+        )
+    }
+}
 
 /// The resources from which backups are made.
 pub(crate) struct BackupContext {
@@ -46,27 +68,8 @@ pub(crate) struct BackupContext {
     pub(crate) parts: OpenParts,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/backup", tag = "nodes", operation_id = "backup", summary = "Streams an online backup",
-    description = "The backup contains everything acknowledged before the request, as one consistent snapshot of all cells. Writes \
-                   continue meanwhile. The stream ends with a checksum and an end marker; `twind restore` refuses a backup without them. \
-                   Unless `keys` is `false`, the backup contains the CA's private key (which allows impersonating the node), the keys of \
-                   MQTT devices and Azure policies, and the URLs and secrets of sinks. If the node has a state key, the CA's key is \
-                   encrypted with it; with `--encrypt-state`, the whole backup is.",
-    params(("keys" = Option<bool>, Query, description = "Whether to include the CA's certificate and key, and the keys of MQTT devices and policies (default: true). Without them, gateways do not trust a restored node, and devices and policies need new keys")),
-    responses(
-        (status = 200, description = "The backup", body = Vec<u8>, content_type = "application/vnd.twinmesh.backup"),
-        (status = 409, description = "The CA's files are missing, corrupt or do not match the CA in use, so the backup could not be restored"),
-        (status = 429, description = "Another backup is in progress"),
-    ),
-)]
-pub(crate) async fn post(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["keys"])?;
-    keyless(&request, "a backup (each request takes a new backup)")?;
     let keys = match query.get("keys") {
         None | Some("true") => true,
         Some("false") => false,

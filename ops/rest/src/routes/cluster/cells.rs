@@ -12,11 +12,69 @@ use utoipa::ToSchema;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, members, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::cell_name;
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    GET "/cells" => list {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "nodes", operation_id = "listCells", summary = "Lists the cells (Raft groups that store sites) and their leaders",
+            responses((status = 200, description = "The cells", body = CellsBody)),
+        )
+    }
+
+    POST "/cells" => post {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("adding a cell (a retry is refused because the name is taken)"),
+        openapi(
+            tag = "nodes", operation_id = "addCell", summary = "Adds a cell (Raft group) on three nodes",
+            description = "After a cell is added, earlier releases can no longer open any node's data files, even if the cell is removed.",
+            request_body(content = AddBody, content_type = "application/json"),
+            responses(
+                (status = 201, description = "Added", body = CellBody),
+                (status = 404, description = "Node not found"),
+                (status = 409, description = "Fewer than three nodes are available (in the zone `within`, if given), the node `near` is outside that zone, or a node is unreachable or runs an earlier release"),
+            ),
+        )
+    }
+
+    DELETE "/cells/{name}" => remove {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("removing a cell (a retry gets 404 once the cell is removed)"),
+        openapi(
+            tag = "nodes", operation_id = "removeCell", summary = "Removes a cell (Raft group) that has no sites",
+            description = "Each node deletes its files for the cell; an offline node does so when it returns.",
+            params(("name" = String, Path, description = "The cell's name")),
+            responses(
+                (status = 204, description = "Removed"),
+                (status = 404, description = "Cell not found"),
+                (status = 409, description = "The cell has sites, or a site is moving to or from it (`cell-not-empty`)"),
+            ),
+        )
+    }
+
+    POST "/cells/{name}/recover" => recover {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("recovering a cell (the request is safe to retry)"),
+        openapi(
+            tag = "nodes", operation_id = "recoverCell",
+            summary = "Recovers a cell that has lost its majority, from one node's replica",
+            description = "This cannot be undone: the other nodes' replicas of the cell are deleted, and writes that only those replicas had are \
+                           lost. The recovery is complete once the cell is listed with a `leader` and without `recoveringFrom`.",
+            params(("name" = String, Path, description = "The cell's name")),
+            request_body(content = RecoverBody, content_type = "application/json"),
+            responses(
+                (status = 202, description = "The recovery has started", body = CellBody),
+                (status = 404, description = "Cell not found"),
+                (status = 409, description = "The cell still has a majority (`cell-not-lost`), or the node is unreachable or has no replica of the cell (`no-copy`)"),
+            ),
+        )
+    }
+}
 
 /// All cells.
 #[derive(Serialize, ToSchema)]
@@ -71,33 +129,14 @@ pub(crate) struct AddBody {
     within: Option<String>,
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/cells", tag = "nodes", operation_id = "listCells", summary = "Lists the cells (Raft groups that store sites) and their leaders",
-    responses((status = 200, description = "The cells", body = CellsBody)),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let cells = rest.cluster.registry()?.cells().await?.into_iter().map(Into::into).collect();
     json(StatusCode::OK, &CellsBody { cells })
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/cells", tag = "nodes", operation_id = "addCell", summary = "Adds a cell (Raft group) on three nodes",
-    description = "After a cell is added, earlier releases can no longer open any node's data files, even if the cell is removed.",
-    request_body(content = AddBody, content_type = "application/json"),
-    responses(
-        (status = 201, description = "Added", body = CellBody),
-        (status = 404, description = "Node not found"),
-        (status = 409, description = "Fewer than three nodes are available (in the zone `within`, if given), the node `near` is outside that zone, or a node is unreachable or runs an earlier release"),
-    ),
-)]
-pub(crate) async fn post(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "adding a cell (a retry is refused because the name is taken)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["name", "near", "within"], "a cell")?;
     let text = |member: &str| match given.get(member) {
@@ -128,23 +167,8 @@ impl From<CellChangeError> for HttpProblem {
     }
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/cells/{name}", tag = "nodes", operation_id = "removeCell", summary = "Removes a cell (Raft group) that has no sites",
-    description = "Each node deletes its files for the cell; an offline node does so when it returns.",
-    params(("name" = String, Path, description = "The cell's name")),
-    responses(
-        (status = 204, description = "Removed"),
-        (status = 404, description = "Cell not found"),
-        (status = 409, description = "The cell has sites, or a site is moving to or from it (`cell-not-empty`)"),
-    ),
-)]
-pub(crate) async fn remove(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn remove(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "removing a cell (a retry gets 404 once the cell is removed)")?;
     bodiless(payload, "removing a cell").await?;
     rest.cluster.registry()?.remove_cell(&cell_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
@@ -159,26 +183,8 @@ pub(crate) struct RecoverBody {
     from: String,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/cells/{name}/recover", tag = "nodes", operation_id = "recoverCell",
-    summary = "Recovers a cell that has lost its majority, from one node's replica",
-    description = "This cannot be undone: the other nodes' replicas of the cell are deleted, and writes that only those replicas had are \
-                   lost. The recovery is complete once the cell is listed with a `leader` and without `recoveringFrom`.",
-    params(("name" = String, Path, description = "The cell's name")),
-    request_body(content = RecoverBody, content_type = "application/json"),
-    responses(
-        (status = 202, description = "The recovery has started", body = CellBody),
-        (status = 404, description = "Cell not found"),
-        (status = 409, description = "The cell still has a majority (`cell-not-lost`), or the node is unreachable or has no replica of the cell (`no-copy`)"),
-    ),
-)]
-pub(crate) async fn recover(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn recover(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "recovering a cell (the request is safe to retry)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["from"], "a cell recovery")?;
     let from = given.get("from").and_then(Value::as_str);

@@ -9,10 +9,28 @@ use utoipa::ToSchema;
 use crate::RestState;
 use crate::request::body::bodiless;
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    POST "/certificates:reload" => reload {
+        scope: Operate, cell: ThisNode, site_tokens: Refused,
+        idempotency: Refused("reloading certificates (the request is safe to retry)"),
+        openapi(
+            tag = "nodes", operation_id = "reloadCertificates",
+            summary = "Reloads this node's certificate files",
+            description = "New connections get the new certificates; open connections are unaffected. The reload is atomic: if a file is missing \
+                           or a certificate does not match its key, the current certificates stay in use. They also stay in use if no file has \
+                           changed.",
+            responses(
+                (status = 200, description = "Reloaded", body = CertificatesBody),
+                (status = 409, description = "A file is missing or invalid; nothing was changed"),
+            ),
+        )
+    }
+}
 
 /// The certificates that the node presents to new connections.
 #[derive(Serialize, ToSchema)]
@@ -27,24 +45,8 @@ pub(crate) struct CertificatesBody {
     rest_sha256: String,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/certificates:reload", tag = "nodes", operation_id = "reloadCertificates",
-    summary = "Reloads this node's certificate files",
-    description = "New connections get the new certificates; open connections are unaffected. The reload is atomic: if a file is missing \
-                   or a certificate does not match its key, the current certificates stay in use. They also stay in use if no file has \
-                   changed.",
-    responses(
-        (status = 200, description = "Reloaded", body = CertificatesBody),
-        (status = 409, description = "A file is missing or invalid; nothing was changed"),
-    ),
-)]
-pub(crate) async fn reload(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn reload(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "reloading certificates (the request is safe to retry)")?;
     bodiless(payload, "reloading certificates").await?;
     let certificates = rest.certificates.clone();
     let reloaded = rest.runtime.spawn_blocking(move || certificates.reload()).await;

@@ -5,3 +5,10 @@ pub(crate) mod cells;
 pub(crate) mod certificates;
 pub(crate) mod nodes;
 pub(crate) mod round_trips;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [backup::routes(), cells::routes(), certificates::routes(), nodes::routes(), round_trips::routes()].concat()
+}

@@ -13,11 +13,77 @@ use utoipa::ToSchema;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, members, read_json};
 use crate::request::document::{json, render, time};
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::node_name;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::route::routes;
+
+routes! {
+    GET "/nodes" => list {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        openapi(
+            tag = "nodes", operation_id = "listNodes", summary = "Lists the nodes and their Raft groups",
+            description = "With `consistency=stale`, the node responds from its own replica, even while there is no active node. The states then \
+                           reflect which nodes it can reach, and fields that only the active node knows are null.",
+            params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age, and is absent if the age is unknown", pattern = "^(stale)?$")),
+            responses((status = 200, description = "The nodes", body = NodesBody)),
+        )
+    }
+
+    POST "/nodes:invite" => invite {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("inviting a node (each request creates a new join token)"),
+        openapi(
+            tag = "nodes", operation_id = "inviteNode", summary = "Creates a join token for one new node",
+            request_body(content = InviteBody, content_type = "application/json"),
+            responses((status = 201, description = "The join token, valid for an hour", body = InvitedBody), (status = 400, description = "The node to replace does not exist"), (status = 409, description = "The node to replace is still reachable")),
+        )
+    }
+
+    DELETE "/nodes/{name}" => remove {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("removing a node (a retry gets 404 once the node is removed)"),
+        openapi(
+            tag = "nodes", operation_id = "removeNode", summary = "Removes a node from the cluster",
+            params(("name" = String, Path, description = "The node's name")),
+            responses((status = 204, description = "Removed"), (status = 409, description = "The node cannot be removed: it is the active node (leader), or is needed for a majority"), (status = 404, description = "Node not found")),
+        )
+    }
+
+    POST "/nodes/{name}/drain" => drain {
+        scope: Operate, cell: NamedNode, site_tokens: Refused,
+        idempotency: Refused("draining a node (the request is safe to retry)"),
+        openapi(
+            tag = "nodes", operation_id = "drainNode",
+            summary = "Drains a node before a restart: it gives up leadership until it restarts, or for at most an hour",
+            params(("name" = String, Path, description = "The node's name")),
+            responses((status = 204, description = "The node is drained, and is not the active node"), (status = 404, description = "Node not found"), (status = 409, description = "The node is the only one in the cluster"), (status = 503, description = "No other node can take over, or the node is unreachable")),
+        )
+    }
+
+    POST "/nodes/{name}/resume" => resume {
+        scope: Operate, cell: NamedNode, site_tokens: Refused,
+        idempotency: Refused("resuming a node (the request is safe to retry)"),
+        openapi(
+            tag = "nodes", operation_id = "resumeNode",
+            summary = "Resumes a drained node, so that it may lead again",
+            params(("name" = String, Path, description = "The node's name")),
+            responses((status = 204, description = "The node is no longer drained"), (status = 404, description = "Node not found"), (status = 503, description = "The node is unreachable")),
+        )
+    }
+
+    POST "/nodes/{name}/prefer" => prefer {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("making a node active (the request is safe to retry)"),
+        openapi(
+            tag = "nodes", operation_id = "preferNode", summary = "Makes a node the active node (leader) immediately",
+            params(("name" = String, Path, description = "The node's name")),
+            responses((status = 204, description = "The node is now the active node (leader)"), (status = 404, description = "Node not found"), (status = 409, description = "The node is drained, or is about to replace another node"), (status = 503, description = "The node is not responding, or has not caught up")),
+        )
+    }
+}
 
 /// All nodes.
 #[derive(Serialize, ToSchema)]
@@ -175,14 +241,7 @@ impl From<ClusterView> for NodesBody {
     }
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/nodes", tag = "nodes", operation_id = "listNodes", summary = "Lists the nodes and their Raft groups",
-    description = "With `consistency=stale`, the node responds from its own replica, even while there is no active node. The states then \
-                   reflect which nodes it can reach, and fields that only the active node knows are null.",
-    params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age, and is absent if the age is unknown", pattern = "^(stale)?$")),
-    responses((status = 200, description = "The nodes", body = NodesBody)),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     // After a power cut that is all there is to see, until a majority is back.
     if let Some(copy) = StaleReadSource::asked_of_any_age(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
         return Ok(copy.tell(json(StatusCode::OK, &NodesBody::from(rest.cluster.cell()?.overview_of_copy().await?))?));
@@ -222,19 +281,9 @@ impl From<NodeChangeError> for HttpProblem {
     }
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/nodes:invite", tag = "nodes", operation_id = "inviteNode", summary = "Creates a join token for one new node",
-    request_body(content = InviteBody, content_type = "application/json"),
-    responses((status = 201, description = "The join token, valid for an hour", body = InvitedBody), (status = 400, description = "The node to replace does not exist"), (status = 409, description = "The node to replace is still reachable")),
-)]
-pub(crate) async fn invite(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     // A standby would send it again where its answer was lost.
-    keyless(&request, "inviting a node (each request creates a new join token)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["replace"], "an invitation")?;
     let replace = match given.get("replace") {
@@ -250,18 +299,8 @@ pub(crate) async fn invite(
         .body(render(&body)?))
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/nodes/{name}", tag = "nodes", operation_id = "removeNode", summary = "Removes a node from the cluster",
-    params(("name" = String, Path, description = "The node's name")),
-    responses((status = 204, description = "Removed"), (status = 409, description = "The node cannot be removed: it is the active node (leader), or is needed for a majority"), (status = 404, description = "Node not found")),
-)]
-pub(crate) async fn remove(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn remove(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "removing a node (a retry gets 404 once the node is removed)")?;
     bodiless(payload, "removing a node").await?;
     let name = node_name(&request)?;
     if let Some(id) = crate::routes::content::contents(&rest)?.needed_from(&name).await? {
@@ -280,56 +319,24 @@ fn is_this_node(request: &HttpRequest, rest: &RestState) -> Result<(), HttpProbl
     if name == rest.cluster.node()?.this_node().name { Ok(()) } else { Err(NodeChangeError::NotFound { name }.into()) }
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/nodes/{name}/drain", tag = "nodes", operation_id = "drainNode",
-    summary = "Drains a node before a restart: it gives up leadership until it restarts, or for at most an hour",
-    params(("name" = String, Path, description = "The node's name")),
-    responses((status = 204, description = "The node is drained, and is not the active node"), (status = 404, description = "Node not found"), (status = 409, description = "The node is the only one in the cluster"), (status = 503, description = "No other node can take over, or the node is unreachable")),
-)]
-pub(crate) async fn drain(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn drain(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "draining a node (the request is safe to retry)")?;
     bodiless(payload, "draining a node").await?;
     is_this_node(&request, &rest)?;
     rest.cluster.node()?.drain().await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/nodes/{name}/resume", tag = "nodes", operation_id = "resumeNode",
-    summary = "Resumes a drained node, so that it may lead again",
-    params(("name" = String, Path, description = "The node's name")),
-    responses((status = 204, description = "The node is no longer drained"), (status = 404, description = "Node not found"), (status = 503, description = "The node is unreachable")),
-)]
-pub(crate) async fn resume(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn resume(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "resuming a node (the request is safe to retry)")?;
     bodiless(payload, "resuming a node").await?;
     is_this_node(&request, &rest)?;
     rest.cluster.node()?.resume().await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/nodes/{name}/prefer", tag = "nodes", operation_id = "preferNode", summary = "Makes a node the active node (leader) immediately",
-    params(("name" = String, Path, description = "The node's name")),
-    responses((status = 204, description = "The node is now the active node (leader)"), (status = 404, description = "Node not found"), (status = 409, description = "The node is drained, or is about to replace another node"), (status = 503, description = "The node is not responding, or has not caught up")),
-)]
-pub(crate) async fn prefer(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn prefer(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "making a node active (the request is safe to retry)")?;
     bodiless(payload, "making a node active").await?;
     rest.cluster.registry()?.prefer_node(&node_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())

@@ -11,6 +11,19 @@ use crate::RestState;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
+
+routes! {
+    GET "/nodes:roundTrips" => list {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "nodes", operation_id = "listRoundTrips", summary = "Lists the round-trip times between nodes",
+            description = "Measured by QUIC on the Raft connections. A pair is omitted if its nodes cannot reach each other, or if the first \
+                           node does not respond to the active node.",
+            responses((status = 200, description = "One entry for each ordered pair of nodes", body = RoundTripsBody)),
+        )
+    }
+}
 
 /// The round-trip times between nodes.
 #[derive(Serialize, ToSchema)]
@@ -32,13 +45,7 @@ pub(crate) struct RoundTripBody {
     ms: f64,
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/nodes:roundTrips", tag = "nodes", operation_id = "listRoundTrips", summary = "Lists the round-trip times between nodes",
-    description = "Measured by QUIC on the Raft connections. A pair is omitted if its nodes cannot reach each other, or if the first \
-                   node does not respond to the active node.",
-    responses((status = 200, description = "One entry for each ordered pair of nodes", body = RoundTripsBody)),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let body = |RoundTrip { from, to, time }| RoundTripBody { from, to, ms: time.as_micros() as f64 / 1000.0 };
     let round_trips = rest.cluster.node()?.round_trips().await?.into_iter().map(body).collect();

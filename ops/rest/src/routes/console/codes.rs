@@ -25,12 +25,28 @@ use crate::audit::{Kind, Record, SecurityEventKind};
 use crate::limits::{CONSOLE_CODE_LIFE, CONSOLE_CODES_MAX};
 use crate::request::body::{AcceptedContentType, JSON, bodiless, members, read_json};
 use crate::request::document::render;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
 use crate::routes::access::tokens::NewTokenBody;
 use crate::routing::auth::admitted;
 use crate::routing::guard::unaudited;
+
+routes! {
+    POST "/console:invite" => invite {
+        scope: Read, cell: First, site_tokens: OwnToken,
+        idempotency: Refused("creating a console sign-in code (each request creates a new code)"),
+        openapi(
+            tag = "access", operation_id = "inviteToConsole",
+            summary = "Creates a one-time console sign-in code, valid for one minute, with the scope of the request's token",
+            responses((status = 201, description = "The sign-in code", body = ConsoleCodeBody), (status = 409, description = "The request used a console session's token; an admin token is required")),
+        )
+    }
+
+    POST "/console/token" => exchange {
+        scope: Public, cell: First, site_tokens: Refused, idempotency: Ignored,
+    }
+}
 
 /// Random bytes of a code.
 const CODE_BYTES: usize = 16;
@@ -91,18 +107,8 @@ pub(crate) struct ConsoleCodeBody {
     expires_in_seconds: u64,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/console:invite", tag = "access", operation_id = "inviteToConsole",
-    summary = "Creates a one-time console sign-in code, valid for one minute, with the scope of the request's token",
-    responses((status = 201, description = "The sign-in code", body = ConsoleCodeBody), (status = 409, description = "The request used a console session's token; an admin token is required")),
-)]
-pub(crate) async fn invite(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "creating a console sign-in code (each request creates a new code)")?;
     bodiless(payload, "creating a console sign-in code").await?;
     let admin = admitted(&rest, &request)?;
     if rest.cluster.is_of_console(&admin)? {
@@ -116,11 +122,7 @@ pub(crate) async fn invite(
 }
 
 /// `POST /console/token`, which needs no token: exchanges a code for one.
-pub(crate) async fn exchange(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn exchange(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["code"], "a sign-in request")?;

@@ -12,6 +12,17 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{Context, SHA256};
 
 use crate::request::problem::HttpProblem;
+use crate::route::routes;
+
+routes! {
+    GET "/" => page {
+        scope: Public, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+    }
+
+    GET "/console/{file:.*}" => asset {
+        scope: Public, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+    }
+}
 
 /// Content policy of the page. Texts become elements only through the DOM, never through a parser.
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; \
@@ -102,12 +113,12 @@ static ETAG: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The page itself.
-pub(crate) async fn page(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
+async fn page(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     file(&request, "index.html")
 }
 
 /// A file of the page.
-pub(crate) async fn asset(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
+async fn asset(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     file(&request, request.path().trim_start_matches("/console/"))
 }
 

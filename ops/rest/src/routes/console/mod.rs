@@ -3,3 +3,10 @@
 pub(crate) mod codes;
 pub(crate) mod files;
 pub(crate) mod sessions;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [codes::routes(), files::routes(), sessions::routes()].concat()
+}

@@ -11,47 +11,47 @@ use twin_cluster::tokens::AuthenticatedAdmin;
 use crate::RestState;
 use crate::audit::{Kind, Record};
 use crate::request::body::bodiless;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
 use crate::routing::auth::{admitted, shown};
 use crate::routing::console_session::{expired_cookie, session_cookie};
 
-#[utoipa::path(
-    post, path = "/api/v1/console:signIn", tag = "access", operation_id = "signInToConsole",
-    summary = "Stores the request's console token in a session cookie",
-    description = "The cookie is HttpOnly and SameSite=Strict. It authenticates only requests with the header `Twinmesh-Console: session`.",
-    params(("plainHttp" = Option<String>, Query, description = "`true`: the browser uses plain HTTP, so the cookie is not marked Secure", pattern = "^(true|false)?$")),
-    responses((status = 204, description = "The cookie is set"), (status = 409, description = "The request used an admin token instead of a console session's token")),
-)]
-pub(crate) async fn sign_in(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+routes! {
+    POST "/console:signIn" => sign_in {
+        scope: Read, cell: First, site_tokens: OwnToken, idempotency: Refused("signing in"),
+        openapi(
+            tag = "access", operation_id = "signInToConsole",
+            summary = "Stores the request's console token in a session cookie",
+            description = "The cookie is HttpOnly and SameSite=Strict. It authenticates only requests with the header `Twinmesh-Console: session`.",
+            params(("plainHttp" = Option<String>, Query, description = "`true`: the browser uses plain HTTP, so the cookie is not marked Secure", pattern = "^(true|false)?$")),
+            responses((status = 204, description = "The cookie is set"), (status = 409, description = "The request used an admin token instead of a console session's token")),
+        )
+    }
+
+    POST "/console:signOut" => sign_out {
+        scope: Read, cell: First, site_tokens: OwnToken, idempotency: Refused("signing out"),
+        openapi(
+            tag = "access", operation_id = "signOutOfConsole",
+            summary = "Revokes the request's console token, and deletes the session cookie",
+            responses(
+                (status = 204, description = "The token is revoked"),
+                (status = 404, description = "Another request has just revoked the token"),
+                (status = 409, description = "The request used an admin token instead of a console session's token"),
+            ),
+        )
+    }
+}
+
+async fn sign_in(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let is_plain_http = QueryParameters::read(&request, &["plainHttp"])?.flag("plainHttp")?.unwrap_or(false);
-    keyless(&request, "signing in")?;
     bodiless(payload, "signing in").await?;
     console_token(&rest, &request)?;
     Ok(with_cookie(session_cookie(shown(request.headers())?, !is_plain_http)))
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/console:signOut", tag = "access", operation_id = "signOutOfConsole",
-    summary = "Revokes the request's console token, and deletes the session cookie",
-    responses(
-        (status = 204, description = "The token is revoked"),
-        (status = 404, description = "Another request has just revoked the token"),
-        (status = 409, description = "The request used an admin token instead of a console session's token"),
-    ),
-)]
-pub(crate) async fn sign_out(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn sign_out(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "signing out")?;
     bodiless(payload, "signing out").await?;
     let admin = console_token(&rest, &request)?;
     rest.cluster.revoke_own_token(&admin).await?;

@@ -14,11 +14,35 @@ use utoipa::ToSchema;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    GET "/sites/{id}/content" => get {
+        scope: Read, cell: Site, site_tokens: SiteInPath, idempotency: Ignored,
+        openapi(
+            tag = "sites", operation_id = "getSiteContent", summary = "Lists the downloads of content files by a site's gateways",
+            responses((status = 200, description = "The transfers", body = SiteContentBody), (status = 404, description = "Site not found")),
+        )
+    }
+
+    PUT "/sites/{id}/content-rate" => put_rate {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("setting a content rate (the request is safe to retry)"),
+        openapi(
+            tag = "sites", operation_id = "putSiteContentRate", summary = "Limits the bandwidth that a site uses to download content files",
+            request_body(content = ContentRateBody, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The limit", body = ContentRateBody),
+                (status = 404, description = "Site not found"),
+                (status = 409, description = "The site is being deleted, or a node runs a release that does not support bandwidth limits for content"),
+            ),
+        )
+    }
+}
 
 /// The transfers of contents to a site's gateways.
 #[derive(Serialize, ToSchema)]
@@ -101,11 +125,7 @@ pub(crate) struct ContentRateBody {
     bytes_per_second: Option<u64>,
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/sites/{id}/content", tag = "sites", operation_id = "getSiteContent", summary = "Lists the downloads of content files by a site's gateways",
-    responses((status = 200, description = "The transfers", body = SiteContentBody), (status = 404, description = "Site not found")),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let site = rest.cluster.content_transfers(&site_id(&request)?).await?;
     let is_paused = site.is_paused;
@@ -120,22 +140,8 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     json(StatusCode::OK, &body)
 }
 
-#[utoipa::path(
-    put, path = "/api/v1/sites/{id}/content-rate", tag = "sites", operation_id = "putSiteContentRate", summary = "Limits the bandwidth that a site uses to download content files",
-    request_body(content = ContentRateBody, content_type = "application/json"),
-    responses(
-        (status = 200, description = "The limit", body = ContentRateBody),
-        (status = 404, description = "Site not found"),
-        (status = 409, description = "The site is being deleted, or a node runs a release that does not support bandwidth limits for content"),
-    ),
-)]
-pub(crate) async fn put_rate(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn put_rate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "setting a content rate (the request is safe to retry)")?;
     let site = site_id(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;
     let given = members(body, &["bytesPerSecond"], "a content rate")?;

@@ -19,59 +19,82 @@ use crate::RestState;
 use crate::request::conditional::{ConditionalRead, read_condition};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
 
-#[utoipa::path(
-    get, path = "/api/v1/content/{id}", tag = "content", operation_id = "getContent", summary = "Downloads a content file",
-    description = "Supports HEAD, If-Match, If-None-Match, If-Range, and Range with one range of bytes. The media type follows the name's extension.",
-    params(("id" = String, Path, description = "The content's SHA-256, in hex")),
-    responses(
-        (status = 200, description = "The content", content_type = "*/*", body = String),
-        (status = 206, description = "The range", content_type = "*/*", body = String),
-        (status = 304, description = "Not modified"),
-        (status = 404, description = "Content not found"),
-        (status = 412, description = "The `If-Match` precondition failed"),
-        (status = 416, description = "The range starts past the end"),
-    ),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+routes! {
+    GET "/content/{id}" => get {
+        scope: Read, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "content", operation_id = "getContent", summary = "Downloads a content file",
+            description = "Supports HEAD, If-Match, If-None-Match, If-Range, and Range with one range of bytes. The media type follows the name's extension.",
+            params(("id" = String, Path, description = "The content's SHA-256, in hex")),
+            responses(
+                (status = 200, description = "The content", content_type = "*/*", body = String),
+                (status = 206, description = "The range", content_type = "*/*", body = String),
+                (status = 304, description = "Not modified"),
+                (status = 404, description = "Content not found"),
+                (status = 412, description = "The `If-Match` precondition failed"),
+                (status = 416, description = "The range starts past the end"),
+            ),
+        )
+    }
+
+    GET "/content/{id}/{name}" => get_named {
+        scope: Read, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "content", operation_id = "getNamedContent",
+            summary = "Downloads a content file with the media type of the file name in the URL",
+            params(("id" = String, Path, description = "The content's SHA-256, in hex"), ("name" = String, Path, description = "A file name")),
+            responses(
+                (status = 200, description = "The content", content_type = "*/*", body = String),
+                (status = 206, description = "The range", content_type = "*/*", body = String),
+                (status = 304, description = "Not modified"),
+                (status = 404, description = "Content not found"),
+                (status = 412, description = "The `If-Match` precondition failed"),
+                (status = 416, description = "The range starts past the end"),
+            ),
+        )
+    }
+
+    GET "/content/{id}/stored" => stored {
+        scope: Operate, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "content", operation_id = "backUpContent",
+            summary = "Downloads a content file for a backup, in the node's file format (encrypted if the node's state is)",
+            params(("id" = String, Path, description = "The content's SHA-256, in hex")),
+            responses(
+                (status = 200, description = "The file", content_type = "application/octet-stream", body = String),
+                (status = 404, description = "Content not found"),
+            ),
+        )
+    }
+
+    GET "/content/{id}" => get_public {
+        scope: Public, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+    }
+
+    GET "/content/{id}/{name}" => get_public {
+        scope: Public, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+    }
+}
+
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     respond(&request, &contents(&rest)?, permit(&rest.content_downloads)?, "private").await
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/content/{id}/{name}", tag = "content", operation_id = "getNamedContent",
-    summary = "Downloads a content file with the media type of the file name in the URL",
-    params(("id" = String, Path, description = "The content's SHA-256, in hex"), ("name" = String, Path, description = "A file name")),
-    responses(
-        (status = 200, description = "The content", content_type = "*/*", body = String),
-        (status = 206, description = "The range", content_type = "*/*", body = String),
-        (status = 304, description = "Not modified"),
-        (status = 404, description = "Content not found"),
-        (status = 412, description = "The `If-Match` precondition failed"),
-        (status = 416, description = "The range starts past the end"),
-    ),
-)]
-pub(crate) async fn get_named(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get_named(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     get(request, rest).await
 }
 
 /// Serves a public content without a token. A private content looks like an unknown one, and causes no request to another node.
-pub(crate) async fn get_public(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get_public(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (id, contents) = (content_id(&request)?, contents(&rest)?);
     contents.info(id)?.filter(|info| info.is_public).ok_or(ContentError::NotFound(id))?;
     respond(&request, &contents, permit(&rest.public_downloads)?, "public").await
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/content/{id}/stored", tag = "content", operation_id = "backUpContent",
-    summary = "Downloads a content file for a backup, in the node's file format (encrypted if the node's state is)",
-    params(("id" = String, Path, description = "The content's SHA-256, in hex")),
-    responses(
-        (status = 200, description = "The file", content_type = "application/octet-stream", body = String),
-        (status = 404, description = "Content not found"),
-    ),
-)]
-pub(crate) async fn stored(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn stored(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let permit = permit(&rest.content_downloads)?;
     let (bytes, stream) = contents(&rest)?.export(content_id(&request)?).await?;

@@ -6,39 +6,21 @@ pub(crate) mod rows;
 pub(crate) mod upload;
 
 use actix_web::HttpRequest;
-use actix_web::http::{Method, StatusCode};
-use actix_web::web;
-use twin_cluster::tokens::TokenScope;
+use actix_web::http::StatusCode;
 use twin_content::{ContentError, Contents};
 use twin_core::content::ContentId;
 
 use crate::RestState;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::percent_decode;
+use crate::route::Route;
 use crate::routing::auth::admitted;
-use crate::routing::routes::ApiEndpoint;
 
 const OCTET_STREAM: &str = "application/octet-stream";
 
-/// The routes that need a token.
-pub(crate) fn endpoints() -> Vec<ApiEndpoint> {
-    vec![
-        ApiEndpoint::at("/content").on(Method::GET, web::to(rows::list)),
-        ApiEndpoint::at("/content/{id}")
-            .on(Method::GET, web::to(download::get))
-            .on(Method::PUT, web::to(upload::put))
-            .on(Method::DELETE, web::to(rows::delete))
-            .changed_by(TokenScope::Steer)
-            .deleted_by(TokenScope::Operate)
-            .of_this_node(),
-        ApiEndpoint::at("/content/{id}/status").on(Method::GET, web::to(rows::status)),
-        ApiEndpoint::at("/content/{id}/signature").on(Method::PUT, web::to(upload::sign)).changed_by(TokenScope::Steer),
-        ApiEndpoint::at("/content/{id}/stored")
-            .on(Method::GET, web::to(download::stored))
-            .read_by(TokenScope::Operate)
-            .of_this_node(),
-        ApiEndpoint::at("/content/{id}/{name}").on(Method::GET, web::to(download::get_named)).of_this_node(),
-    ]
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [download::routes(), upload::routes(), rows::routes(), delivery::routes()].concat()
 }
 
 /// The handle to contents. Refused for a site's token.

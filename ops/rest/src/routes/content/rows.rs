@@ -14,9 +14,48 @@ use crate::RestState;
 use crate::request::body::bodiless;
 use crate::request::conditional::unconditional;
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
+
+routes! {
+    GET "/content" => list {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "content", operation_id = "listContent", summary = "Lists the uploaded content files",
+            params(
+                ("cursor" = Option<String>, Query, description = "The `next` of the previous page"),
+                ("hidden" = Option<bool>, Query, description = "Include content files that are about to be garbage-collected"),
+            ),
+            responses((status = 200, description = "One page of results, which may be empty even if more pages follow", body = ContentList)),
+        )
+    }
+
+    GET "/content/{id}/status" => status {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "content", operation_id = "getContentStatus",
+            summary = "Returns a content file's settings and signature, and the nodes that have it",
+            params(("id" = String, Path, description = "The content's SHA-256, in hex")),
+            responses((status = 200, description = "The status", body = ContentStatus), (status = 404, description = "Content not found")),
+        )
+    }
+
+    DELETE "/content/{id}" => delete {
+        scope: Operate, cell: ThisNode, site_tokens: Refused,
+        idempotency: Refused("deleting a content (a retry gets 404 once it is deleted)"),
+        openapi(
+            tag = "content", operation_id = "deleteContent",
+            summary = "Deletes a content file, if a scan of all twins finds no reference to it",
+            params(("id" = String, Path, description = "The content's SHA-256, in hex")),
+            responses(
+                (status = 204, description = "Deleted"),
+                (status = 404, description = "Content not found"),
+                (status = 409, description = "A twin, a rule or a change references the content"),
+            ),
+        )
+    }
+}
 
 /// A content: an uploaded file, such as firmware or a video.
 #[derive(Serialize, ToSchema)]
@@ -94,15 +133,7 @@ pub(crate) struct ContentCopy {
     stored: Option<bool>,
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/content", tag = "content", operation_id = "listContent", summary = "Lists the uploaded content files",
-    params(
-        ("cursor" = Option<String>, Query, description = "The `next` of the previous page"),
-        ("hidden" = Option<bool>, Query, description = "Include content files that are about to be garbage-collected"),
-    ),
-    responses((status = 200, description = "One page of results, which may be empty even if more pages follow", body = ContentList)),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["cursor", "hidden"])?;
     let after = query.get("cursor").map(str::parse::<ContentId>).transpose();
     let after = after.map_err(|_| {
@@ -125,13 +156,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     json(StatusCode::OK, &list)
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/content/{id}/status", tag = "content", operation_id = "getContentStatus",
-    summary = "Returns a content file's settings and signature, and the nodes that have it",
-    params(("id" = String, Path, description = "The content's SHA-256, in hex")),
-    responses((status = 200, description = "The status", body = ContentStatus), (status = 404, description = "Content not found")),
-)]
-pub(crate) async fn status(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn status(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (id, contents) = (content_id(&request)?, contents(&rest)?);
     let content = ContentBody::from(contents.confirmed_info(id).await?.ok_or(ContentError::NotFound(id))?);
@@ -139,23 +164,8 @@ pub(crate) async fn status(request: HttpRequest, rest: Data<RestState>) -> Resul
     json(StatusCode::OK, &ContentStatus { content, nodes })
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/content/{id}", tag = "content", operation_id = "deleteContent",
-    summary = "Deletes a content file, if a scan of all twins finds no reference to it",
-    params(("id" = String, Path, description = "The content's SHA-256, in hex")),
-    responses(
-        (status = 204, description = "Deleted"),
-        (status = 404, description = "Content not found"),
-        (status = 409, description = "A twin, a rule or a change references the content"),
-    ),
-)]
-pub(crate) async fn delete(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "deleting a content (a retry gets 404 once it is deleted)")?;
     unconditional(&request, "the deletion of a content")?;
     bodiless(payload, "deleting a content").await?;
     let id = content_id(&request)?;

@@ -16,35 +16,54 @@ use crate::RestState;
 use crate::limits::CONTENT_IDLE_TIMEOUT;
 use crate::request::body::read_bytes;
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
 use crate::routing::auth::admitted;
 
-#[utoipa::path(
-    put, path = "/api/v1/content/{id}", tag = "content", operation_id = "putContent", summary = "Uploads a content file of up to 4 GiB",
-    description = "The request needs a Content-Length. It is answered once a majority of the voters has synced the file. Uploading an existing content changes the settings that are given, and postpones its garbage collection.",
-    params(
-        ("id" = String, Path, description = "The content's SHA-256, in hex"),
-        ("name" = Option<String>, Query, description = "The file name: ASCII letters, digits and `._-+`"),
-        ("keep" = Option<bool>, Query, description = "Never garbage-collect the content"),
-        ("public" = Option<bool>, Query, description = "Serve the content without a token at /content/{id}. Requires scope `operate`"),
-    ),
-    request_body(content = String, content_type = "application/octet-stream", description = "The file"),
-    responses(
-        (status = 200, description = "The content already existed", body = ContentBody),
-        (status = 201, description = "The content is new", body = ContentBody),
-        (status = 409, description = "A node runs a release that does not support content files"),
-        (status = 411, description = "Content-Length is missing"),
-        (status = 422, description = "The body does not match the SHA-256 in the path"),
-        (status = 507, description = "The content quota would be exceeded, or a disk is full"),
-    ),
-)]
-pub(crate) async fn put(
-    request: HttpRequest,
-    mut payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+routes! {
+    PUT "/content/{id}" => put {
+        scope: Steer, cell: ThisNode, site_tokens: Refused,
+        idempotency: Refused("an upload (the request is safe to retry)"),
+        openapi(
+            tag = "content", operation_id = "putContent", summary = "Uploads a content file of up to 4 GiB",
+            description = "The request needs a Content-Length. It is answered once a majority of the voters has synced the file. Uploading an existing content changes the settings that are given, and postpones its garbage collection.",
+            params(
+                ("id" = String, Path, description = "The content's SHA-256, in hex"),
+                ("name" = Option<String>, Query, description = "The file name: ASCII letters, digits and `._-+`"),
+                ("keep" = Option<bool>, Query, description = "Never garbage-collect the content"),
+                ("public" = Option<bool>, Query, description = "Serve the content without a token at /content/{id}. Requires scope `operate`"),
+            ),
+            request_body(content = String, content_type = "application/octet-stream", description = "The file"),
+            responses(
+                (status = 200, description = "The content already existed", body = ContentBody),
+                (status = 201, description = "The content is new", body = ContentBody),
+                (status = 409, description = "A node runs a release that does not support content files"),
+                (status = 411, description = "Content-Length is missing"),
+                (status = 422, description = "The body does not match the SHA-256 in the path"),
+                (status = 507, description = "The content quota would be exceeded, or a disk is full"),
+            ),
+        )
+    }
+
+    PUT "/content/{id}/signature" => sign {
+        scope: Steer, cell: First, site_tokens: Refused,
+        idempotency: Refused("a signature (the request is safe to retry)"),
+        openapi(
+            tag = "content", operation_id = "putContentSignature",
+            summary = "Stores a content file's signature, which gateways verify",
+            params(("id" = String, Path, description = "The content's SHA-256, in hex")),
+            request_body(content = String, content_type = "text/plain", description = "A minisign signature file of up to 1 KiB"),
+            responses(
+                (status = 204, description = "Stored"),
+                (status = 404, description = "Content not found"),
+                (status = 422, description = "The body is not a minisign signature file"),
+            ),
+        )
+    }
+}
+
+async fn put(request: HttpRequest, mut payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let size_bytes = request.get_header::<ContentLength>().map(|length| *length as u64).ok_or_else(|| {
         HttpProblem::new(StatusCode::LENGTH_REQUIRED, "length-required", "an upload needs a Content-Length header")
     })?;
@@ -70,7 +89,6 @@ async fn receive(
     size_bytes: u64,
 ) -> Result<ContentUpload, HttpProblem> {
     let query = QueryParameters::read(request, &["name", "keep", "public"])?;
-    keyless(request, "an upload (the request is safe to retry)")?;
     let (id, admin) = (content_id(request)?, admitted(rest, request)?);
     let options = UploadOptions {
         name: query.get("name").map(str::to_owned),
@@ -95,25 +113,9 @@ async fn next_bytes(payload: &mut Payload) -> Result<Option<Bytes>, HttpProblem>
     next.transpose().map_err(HttpProblem::broken_body)
 }
 
-#[utoipa::path(
-    put, path = "/api/v1/content/{id}/signature", tag = "content", operation_id = "putContentSignature",
-    summary = "Stores a content file's signature, which gateways verify",
-    params(("id" = String, Path, description = "The content's SHA-256, in hex")),
-    request_body(content = String, content_type = "text/plain", description = "A minisign signature file of up to 1 KiB"),
-    responses(
-        (status = 204, description = "Stored"),
-        (status = 404, description = "Content not found"),
-        (status = 422, description = "The body is not a minisign signature file"),
-    ),
-)]
-pub(crate) async fn sign(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn sign(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let signature = read_bytes(&request, payload.into_inner()).await?;
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "a signature (the request is safe to retry)")?;
     let id = content_id(&request)?;
     // Minisign's key files have the same first line, but no trusted comment. This keeps a secret key from being published by mistake.
     let has_trusted_comment = |text: &str| text.lines().nth(2).is_some_and(|line| line.starts_with("trusted comment:"));

@@ -17,12 +17,54 @@ use crate::RestState;
 use crate::limits::{BOX_INVITATION_COUNT_MAX, BOX_INVITATION_LIFE_DEFAULT, BOX_INVITATION_LIFE_MAX};
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{parse_gateway, parse_site};
+use crate::route::routes;
 use crate::routes::twins::methods::seconds;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    POST "/gateways:invite" => invite {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("inviting boxes (a retry creates another invitation)"),
+        openapi(
+            tag = "sites", operation_id = "inviteGateways",
+            summary = "Creates an invitation with which boxes (store computers) enrol as gateways",
+            request_body(content = InviteBody, content_type = "application/json"),
+            responses(
+                (status = 201, description = "The invitation, shown once", body = InvitationBody),
+                (status = 409, description = "A node runs a release that does not support enrolment"),
+            ),
+        )
+    }
+
+    GET "/gateways:waiting" => waiting {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "sites", operation_id = "listWaitingGateways",
+            summary = "Lists the boxes (store computers) that are waiting for an operator to accept them as gateways",
+            responses((status = 200, description = "The waiting boxes", body = WaitingBody)),
+        )
+    }
+
+    POST "/gateways:accept" => accept {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("accepting a box (the request is safe to retry)"),
+        openapi(
+            tag = "sites", operation_id = "acceptGateway",
+            summary = "Accepts a box (store computer) as a gateway by its serial number, before or after it first connects",
+            description = "Creates the gateway and the box's twin, `NAME@SITE`. Without `replace`, an existing gateway or twin, or a serial number \
+                           that is accepted as another gateway, is refused with 422.",
+            request_body(content = AcceptBody, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The box is accepted", body = AcceptedBody),
+                (status = 404, description = "Site not found"),
+                (status = 409, description = "The site is being deleted, another site has the twin's id, or a node runs a release that does not support enrolment"),
+            ),
+        )
+    }
+}
 
 /// The request body for inviting boxes.
 #[derive(ToSchema)]
@@ -57,22 +99,8 @@ pub(crate) struct InvitationBody {
     server_name: String,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/gateways:invite", tag = "sites", operation_id = "inviteGateways",
-    summary = "Creates an invitation with which boxes (store computers) enrol as gateways",
-    request_body(content = InviteBody, content_type = "application/json"),
-    responses(
-        (status = 201, description = "The invitation, shown once", body = InvitationBody),
-        (status = 409, description = "A node runs a release that does not support enrolment"),
-    ),
-)]
-pub(crate) async fn invite(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "inviting boxes (a retry creates another invitation)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let mut given = members(body.value, &["count", "expiresInSeconds", "revokeOthers"], "an invitation")?;
     let count = match given.get("count") {
@@ -151,12 +179,7 @@ pub(crate) struct WaitingBody {
     boxes: Vec<WaitingBoxBody>,
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/gateways:waiting", tag = "sites", operation_id = "listWaitingGateways",
-    summary = "Lists the boxes (store computers) that are waiting for an operator to accept them as gateways",
-    responses((status = 200, description = "The waiting boxes", body = WaitingBody)),
-)]
-pub(crate) async fn waiting(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn waiting(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let boxes = fleet(&rest)?.waiting().await?;
     json(StatusCode::OK, &WaitingBody { boxes: boxes.into_iter().map(Into::into).collect() })
@@ -192,25 +215,8 @@ pub(crate) struct AcceptedBody {
     changed: bool,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/gateways:accept", tag = "sites", operation_id = "acceptGateway",
-    summary = "Accepts a box (store computer) as a gateway by its serial number, before or after it first connects",
-    description = "Creates the gateway and the box's twin, `NAME@SITE`. Without `replace`, an existing gateway or twin, or a serial number \
-                   that is accepted as another gateway, is refused with 422.",
-    request_body(content = AcceptBody, content_type = "application/json"),
-    responses(
-        (status = 200, description = "The box is accepted", body = AcceptedBody),
-        (status = 404, description = "Site not found"),
-        (status = 409, description = "The site is being deleted, another site has the twin's id, or a node runs a release that does not support enrolment"),
-    ),
-)]
-pub(crate) async fn accept(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn accept(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "accepting a box (the request is safe to retry)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["serial", "site", "name", "key", "replace"], "a box")?;
     let site = parse_site(required_text(&given, "site")?).map_err(|problem| problem.at("/site"))?;

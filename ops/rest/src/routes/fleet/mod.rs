@@ -2,3 +2,10 @@
 
 pub(crate) mod enrolment;
 pub(crate) mod tunnels;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [enrolment::routes(), tunnels::routes()].concat()
+}

@@ -16,14 +16,49 @@ use super::enrolment::{fleet, required_text, text};
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{gateway_name, site_id};
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
 
-/// The route that carries the bytes. The audit log records the opening of a tunnel, but not these requests, which would push out all else.
-pub(crate) const USE_ROUTE: &str = "/sites/{id}/gateways/{name}/tunnels/io";
+routes! {
+    POST "/sites/{id}/gateways/{name}/tunnels" => open {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("tunnels (after an error, open a new tunnel)"),
+        openapi(
+            tag = "sites", operation_id = "openTunnel",
+            summary = "Opens a tunnel: a TCP connection from a box (store computer) to one of the targets in its `--tunnels` setting",
+            params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+            request_body(content = OpenBody, content_type = "application/json"),
+            responses(
+                (status = 201, description = "The tunnel is open", body = TunnelBody),
+                (status = 404, description = "Site, gateway or the box's twin not found"),
+                (status = 409, description = "The box is offline, does not have the target in its `--tunnels` setting, cannot reach the target, \
+                    or already has four tunnels open"),
+            ),
+        )
+    }
+
+    POST "/sites/{id}/gateways/{name}/tunnels/io" => use_tunnel {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("tunnels (after an error, open a new tunnel)"),
+        traits: [Unaudited],
+        openapi(
+            tag = "sites", operation_id = "useTunnel",
+            summary = "Reads from, writes to or closes a TCP tunnel through a store's gateway",
+            description = "Send at most one read and one write at a time. After any error but 429, bytes may be lost: close the tunnel. The box \
+                           closes it after a minute without requests, or ten minutes without bytes. These requests are not audited.",
+            params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+            request_body(content = UseBody, content_type = "application/json"),
+            responses(
+                (status = 200, description = "Done", body = DataBody),
+                (status = 404, description = "Site, gateway or the box's twin not found"),
+                (status = 409, description = "The box is offline, or the tunnel is closed"),
+            ),
+        )
+    }
+}
 
 /// The request body for opening a tunnel.
 #[derive(ToSchema)]
@@ -43,23 +78,7 @@ pub(crate) struct TunnelBody {
     tunnel: String,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/sites/{id}/gateways/{name}/tunnels", tag = "sites", operation_id = "openTunnel",
-    summary = "Opens a tunnel: a TCP connection from a box (store computer) to one of the targets in its `--tunnels` setting",
-    params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-    request_body(content = OpenBody, content_type = "application/json"),
-    responses(
-        (status = 201, description = "The tunnel is open", body = TunnelBody),
-        (status = 404, description = "Site, gateway or the box's twin not found"),
-        (status = 409, description = "The box is offline, does not have the target in its `--tunnels` setting, cannot reach the target, \
-            or already has four tunnels open"),
-    ),
-)]
-pub(crate) async fn open(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn open(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (gateway, given) = read(&request, payload, &["target"]).await?;
     audit_detail(&request, format!("target {:.64}", required_text(&given, "target")?));
     let opened: TunnelBody = call(&rest, &gateway, OPEN_TUNNEL, given).await?;
@@ -90,20 +109,7 @@ pub(crate) struct DataBody {
     ended: bool,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/sites/{id}/gateways/{name}/tunnels/io", tag = "sites", operation_id = "useTunnel",
-    summary = "Reads from, writes to or closes a TCP tunnel through a store's gateway",
-    description = "Send at most one read and one write at a time. After any error but 429, bytes may be lost: close the tunnel. The box \
-                   closes it after a minute without requests, or ten minutes without bytes. These requests are not audited.",
-    params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-    request_body(content = UseBody, content_type = "application/json"),
-    responses(
-        (status = 200, description = "Done", body = DataBody),
-        (status = 404, description = "Site, gateway or the box's twin not found"),
-        (status = 409, description = "The box is offline, or the tunnel is closed"),
-    ),
-)]
-pub(crate) async fn use_tunnel(
+async fn use_tunnel(
     request: HttpRequest,
     payload: Payload,
     rest: Data<RestState>,
@@ -118,7 +124,6 @@ pub(crate) async fn use_tunnel(
 
 async fn read(request: &HttpRequest, payload: Payload, known: &[&str]) -> Result<(GatewayId, Members), HttpProblem> {
     QueryParameters::read(request, &[])?;
-    keyless(request, "tunnels (after an error, open a new tunnel)")?;
     let gateway = GatewayId { site: site_id(request)?, name: gateway_name(request)? };
     let body = read_json(request, payload, AcceptedContentType::Json).await?;
     Ok((gateway, members(body.value, known, "a tunnel request")?))

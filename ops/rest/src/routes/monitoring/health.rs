@@ -17,6 +17,25 @@ use crate::limits::READY_TIMEOUT;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
+
+routes! {
+    GET "/healthz" => healthz {
+        scope: Public, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "health", operation_id = "health", summary = "Liveness check: whether the process responds",
+            responses((status = 200, description = "The process is alive", body = HealthBody)), security(()),
+        )
+    }
+
+    GET "/readyz" => readyz {
+        scope: Public, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "health", operation_id = "ready", summary = "Readiness check: whether this node can serve requests, itself or through the active node",
+            responses((status = 200, description = "The node is ready", body = HealthBody), (status = 503, description = "The node is not ready. `disk-full`: the disk is full, and only reads are served; `storage-failed`: the node is stopping after a storage failure; `address-conflict`: this node is empty, and another cluster lists it as a member")), security(()),
+        )
+    }
+}
 
 /// When to ask again whether the node is ready.
 const READY_RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -59,11 +78,7 @@ impl From<AddressConflict> for ConflictBody {
     }
 }
 
-#[utoipa::path(
-    get, path = "/healthz", tag = "health", operation_id = "health", summary = "Liveness check: whether the process responds",
-    responses((status = 200, description = "The process is alive", body = HealthBody)), security(()),
-)]
-pub(crate) async fn healthz(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
+async fn healthz(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     alive()
 }
@@ -72,11 +87,7 @@ pub(crate) fn alive() -> Result<HttpResponse, HttpProblem> {
     json(StatusCode::OK, &HealthBody { status: "alive", address_conflict: None, stalled_cells: None })
 }
 
-#[utoipa::path(
-    get, path = "/readyz", tag = "health", operation_id = "ready", summary = "Readiness check: whether this node can serve requests, itself or through the active node",
-    responses((status = 200, description = "The node is ready", body = HealthBody), (status = 503, description = "The node is not ready. `disk-full`: the disk is full, and only reads are served; `storage-failed`: the node is stopping after a storage failure; `address-conflict`: this node is empty, and another cluster lists it as a member")), security(()),
-)]
-pub(crate) async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     if let Some(failed) = storage_failed(&rest.failure, StatusCode::SERVICE_UNAVAILABLE) {
         return Err(failed);

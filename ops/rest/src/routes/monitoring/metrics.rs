@@ -8,18 +8,25 @@ use crate::RestState;
 use crate::metrics::MetricsFormat;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
+
+routes! {
+    GET "/metrics" => metrics {
+        scope: Public, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "health", operation_id = "metrics", summary = "Returns this node's Prometheus metrics, which docs/metrics.md describes",
+            description = "The format is OpenMetrics if `Accept` prefers it, and Prometheus text format 0.0.4 otherwise",
+            responses((status = 200, description = "The metrics", content((String = "text/plain"), (String = "application/openmetrics-text")))),
+            security(()),
+        )
+    }
+}
 
 /// Media types, without their parameters.
 const OPEN_METRICS: &str = "application/openmetrics-text";
 const PLAIN: &str = "text/plain";
 
-#[utoipa::path(
-    get, path = "/metrics", tag = "health", operation_id = "metrics", summary = "Returns this node's Prometheus metrics, which docs/metrics.md describes",
-    description = "The format is OpenMetrics if `Accept` prefers it, and Prometheus text format 0.0.4 otherwise",
-    responses((status = 200, description = "The metrics", content((String = "text/plain"), (String = "application/openmetrics-text")))),
-    security(()),
-)]
-pub(crate) async fn metrics(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn metrics(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let accepts = request.headers().get_all(ACCEPT).filter_map(|value| value.to_str().ok());
     let format = preferred(&accepts.collect::<Vec<_>>().join(","));

@@ -2,3 +2,10 @@
 
 pub(crate) mod health;
 pub(crate) mod metrics;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [health::routes(), metrics::routes()].concat()
+}

@@ -17,11 +17,47 @@ use super::mqtt_devices::device_id;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{certificate_sha256, site_id};
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    POST "/sites/{id}/aws-things" => post {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("registering a thing (the request is safe to retry)"),
+        openapi(
+            tag = "sites", operation_id = "addAwsThing",
+            summary = "Registers a thing and authorizes a certificate to read and update its shadow over AWS IoT's MQTT protocol; safe to retry",
+            description = "A certificate belongs to one site, and can be authorized for at most 256 individually named things. An already \
+                           registered thing is left unchanged. An expired certificate is refused with 422 (rule `certificate-expired`).",
+            request_body(content = PostBody, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The certificate is authorized for the thing", body = ThingBody),
+                (status = 404, description = "Site not found"),
+                (status = 409, description = "The thing belongs to another site, or the site is being deleted"),
+            ),
+        )
+    }
+
+    DELETE "/sites/{id}/aws-certificates/{sha256}" => revoke {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("revoking a certificate (a retry gets 404)"),
+        openapi(
+            tag = "sites", operation_id = "revokeAwsCertificate",
+            summary = "Revokes a certificate's access to all shadows",
+            params(
+                ("sha256" = String, Path, description = "SHA-256 of the certificate's public key, in hexadecimal", min_length = 64, max_length = 64,
+                 pattern = "^[0-9a-f]{64}$"),
+            ),
+            responses(
+                (status = 204, description = "The certificate's access is revoked, including for open connections"),
+                (status = 404, description = "The certificate is not registered for any thing of this site"),
+            ),
+        )
+    }
+}
 
 /// The request body for registering an AWS thing.
 #[derive(ToSchema)]
@@ -52,25 +88,8 @@ pub(crate) struct ThingBody {
     certificate_sha256: String,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/sites/{id}/aws-things", tag = "sites", operation_id = "addAwsThing",
-    summary = "Registers a thing and authorizes a certificate to read and update its shadow over AWS IoT's MQTT protocol; safe to retry",
-    description = "A certificate belongs to one site, and can be authorized for at most 256 individually named things. An already \
-                   registered thing is left unchanged. An expired certificate is refused with 422 (rule `certificate-expired`).",
-    request_body(content = PostBody, content_type = "application/json"),
-    responses(
-        (status = 200, description = "The certificate is authorized for the thing", body = ThingBody),
-        (status = 404, description = "Site not found"),
-        (status = 409, description = "The thing belongs to another site, or the site is being deleted"),
-    ),
-)]
-pub(crate) async fn post(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "registering a thing (the request is safe to retry)")?;
     let site = site_id(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["id", "certificate", "allThings"], "a new thing")?;
@@ -106,21 +125,8 @@ async fn register(rest: &RestState, site: &twin_core::ids::SiteId, thing: &TwinI
     Ok(())
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/sites/{id}/aws-certificates/{sha256}", tag = "sites", operation_id = "revokeAwsCertificate",
-    summary = "Revokes a certificate's access to all shadows",
-    params(
-        ("sha256" = String, Path, description = "SHA-256 of the certificate's public key, in hexadecimal", min_length = 64, max_length = 64,
-         pattern = "^[0-9a-f]{64}$"),
-    ),
-    responses(
-        (status = 204, description = "The certificate's access is revoked, including for open connections"),
-        (status = 404, description = "The certificate is not registered for any thing of this site"),
-    ),
-)]
-pub(crate) async fn revoke(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn revoke(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "revoking a certificate (a retry gets 404)")?;
     let (site, sha256) = (site_id(&request)?, certificate_sha256(&request)?);
     if rest.cluster.mqtt_devices()?.revoke_aws_certificate(&site, &sha256).await? {
         return Ok(HttpResponse::NoContent().finish());

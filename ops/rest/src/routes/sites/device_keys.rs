@@ -11,10 +11,27 @@ use super::gateways::overlap;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    POST "/device-keys:rotate" => rotate {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("rotating device keys (a retry rotates them again)"),
+        openapi(
+            tag = "sites", operation_id = "rotateDeviceKeys",
+            summary = "Rotates the keys of all MQTT devices that use a key derived from the cluster's master key; the old keys \
+                remain valid for an overlap period",
+            description = "Devices with their own keys or a certificate are unaffected. To get a device's new key, register the device again or \
+                           read it from the Azure registry API. At most two generations of keys are valid: old keys left from an earlier \
+                           rotation expire immediately.",
+            request_body(content = RotateBody, content_type = "application/json"),
+            responses((status = 200, description = "The keys were rotated", body = RotatedBody)),
+        )
+    }
+}
 
 /// The request body for rotating device keys.
 #[derive(ToSchema)]
@@ -36,23 +53,8 @@ pub(crate) struct RotatedBody {
     old_keys_end_at: String,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/device-keys:rotate", tag = "sites", operation_id = "rotateDeviceKeys",
-    summary = "Rotates the keys of all MQTT devices that use a key derived from the cluster's master key; the old keys \
-        remain valid for an overlap period",
-    description = "Devices with their own keys or a certificate are unaffected. To get a device's new key, register the device again or \
-                   read it from the Azure registry API. At most two generations of keys are valid: old keys left from an earlier \
-                   rotation expire immediately.",
-    request_body(content = RotateBody, content_type = "application/json"),
-    responses((status = 200, description = "The keys were rotated", body = RotatedBody)),
-)]
-pub(crate) async fn rotate(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn rotate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "rotating device keys (a retry rotates them again)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["overlapSeconds"], "a device key rotation")?;
     let overlap = overlap(given.get("overlapSeconds"))?;

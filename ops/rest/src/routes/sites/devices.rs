@@ -13,12 +13,43 @@ use crate::RestState;
 use crate::limits::{BATCH_RETRY_AFTER, DEVICES_PAGE_DEFAULT, DEVICES_PAGE_MAX};
 use crate::request::body::{AcceptedContentType, check_content_type, members, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    GET "/sites/{id}/devices" => list {
+        scope: Read, cell: Site, site_tokens: SiteInPath, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        openapi(
+            tag = "sites", operation_id = "listSiteDevices",
+            summary = "Lists a site's allowlist: the device ids that may connect when its enrolment is `list`",
+            params(
+                ("limit" = Option<u64>, Query, description = "Maximum number of ids per page (default: 1,000)", minimum = 1, maximum = 4096),
+                ("after" = Option<String>, Query, description = "`next` from the previous page", max_length = 128),
+                ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
+            ),
+            responses((status = 200, description = "One page of results", body = PageBody), (status = 404, description = "Site not found")),
+        )
+    }
+
+    POST "/sites/{id}/devices" => post {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("updating a site's device list (the request is safe to retry)"),
+        openapi(
+            tag = "sites", operation_id = "changeSiteDevices",
+            summary = "Adds and removes device ids on a site's allowlist; safe to retry",
+            description = "A list holds up to a million ids. Send an update larger than 1 MiB as NDJSON, with a part of the update on each line; \
+                           error pointers then start with the line's index. Either way the whole update is validated first, and a refused update \
+                           changes nothing. After a 504 the update may be partly applied: retry it.",
+            request_body(content((PostBody = "application/json"), (PostBody = "application/x-ndjson"))),
+            responses((status = 200, description = "Changed", body = ChangedBody), (status = 404, description = "Site not found")),
+        )
+    }
+}
 
 /// An update of a site's device list.
 #[derive(ToSchema)]
@@ -56,17 +87,7 @@ pub(crate) struct PageBody {
     next: Option<String>,
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/sites/{id}/devices", tag = "sites", operation_id = "listSiteDevices",
-    summary = "Lists a site's allowlist: the device ids that may connect when its enrolment is `list`",
-    params(
-        ("limit" = Option<u64>, Query, description = "Maximum number of ids per page (default: 1,000)", minimum = 1, maximum = 4096),
-        ("after" = Option<String>, Query, description = "`next` from the previous page", max_length = 128),
-        ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
-    ),
-    responses((status = 200, description = "One page of results", body = PageBody), (status = 404, description = "Site not found")),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["limit", "after", CONSISTENCY])?;
     let copy = StaleReadSource::asked(&query, &rest)?;
     let limit = query.number("limit", 1..=DEVICES_PAGE_MAX)?.unwrap_or(DEVICES_PAGE_DEFAULT) as usize;
@@ -81,22 +102,8 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/sites/{id}/devices", tag = "sites", operation_id = "changeSiteDevices",
-    summary = "Adds and removes device ids on a site's allowlist; safe to retry",
-    description = "A list holds up to a million ids. Send an update larger than 1 MiB as NDJSON, with a part of the update on each line; \
-                   error pointers then start with the line's index. Either way the whole update is validated first, and a refused update \
-                   changes nothing. After a 504 the update may be partly applied: retry it.",
-    request_body(content((PostBody = "application/json"), (PostBody = "application/x-ndjson"))),
-    responses((status = 200, description = "Changed", body = ChangedBody), (status = 404, description = "Site not found")),
-)]
-pub(crate) async fn post(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "updating a site's device list (the request is safe to retry)")?;
     let site = site_id(&request)?;
     let permit =
         check_content_type(&request, AcceptedContentType::Ndjson).is_ok().then(|| rest.long_lists.try_acquire());

@@ -19,13 +19,102 @@ use super::bodies::GatewayBody;
 use super::settings::{RemovalBody, removed, title};
 use crate::RestState;
 use crate::limits::{KEY_OVERLAP_DEFAULT, KEY_OVERLAP_MAX};
+use crate::openapi::idempotency::CREDENTIAL_KEYS;
 use crate::request::body::{AcceptedContentType, JSON, members, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::{keyed, keyless};
+use crate::request::idempotency::keyed;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{gateway_name, parse_gateway, site_id};
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    POST "/sites/{id}/gateways" => post {
+        scope: Operate, cell: Site, site_tokens: Refused, idempotency: Keyed(CREDENTIAL_KEYS),
+        openapi(
+            tag = "sites", operation_id = "addGateway",
+            summary = "Adds a gateway: creates its credentials, or registers its certificate",
+            description = "A certificate is accepted until it expires by the node's clock, and the gateway's session is closed at that time. An \
+                           expired certificate is refused with 422 (rule `certificate-expired`). The start of the validity period is never \
+                           checked, because store clocks are often wrong, so a certificate issued for next week can be registered today.",
+            request_body(content = PostBody, content_type = "application/json"),
+            responses(
+                (status = 201, description = "The credentials, shown once", body = CredentialsBody),
+                (status = 404, description = "Site not found"),
+                (status = 409, description = "The site already has a gateway with that name, or is being deleted"),
+            ),
+        )
+    }
+
+    PATCH "/sites/{id}/gateways/{name}" => patch {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("setting a gateway's title (the request is safe to retry)"),
+        openapi(
+            tag = "sites", operation_id = "patchGateway",
+            summary = "Sets a gateway's display name (title)",
+            params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+            request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
+            responses(
+                (status = 200, description = "The gateway", body = GatewayBody),
+                (status = 404, description = "Site or gateway not found"),
+            ),
+        )
+    }
+
+    DELETE "/sites/{id}/gateways/{name}" => delete {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("revoking credentials (a retry gets 404 once they are revoked)"),
+        openapi(
+            tag = "sites", operation_id = "removeGateway",
+            summary = "Revokes a gateway's credentials and closes its session. With `cascade`, also deletes its twins",
+            description = "With `cascade=true`, the twins that this gateway was the last to serve are deleted too; a device that another gateway \
+                           has served since keeps its twin. The deletion continues in the background, even across restarts and failovers. If it \
+                           takes longer than 20 s, the response is 202; repeat the request to keep waiting.",
+            params(
+                ("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+                ("cascade" = Option<bool>, Query, description = "Also delete the twins that this gateway was the last to serve"),
+            ),
+            responses(
+                (status = 202, description = "The gateway is revoked, and its twins are being deleted; repeat the request to wait for completion", body = RemovalBody<'_>),
+                (status = 204, description = "Revoked; with `cascade`, the gateway's twins are deleted"),
+                (status = 404, description = "Site or gateway not found"),
+            ),
+        )
+    }
+
+    POST "/sites/{id}/gateways/{name}/keys" => rotate {
+        scope: Operate, cell: Site, site_tokens: Refused, idempotency: Keyed(CREDENTIAL_KEYS),
+        openapi(
+            tag = "sites", operation_id = "rotateGateway",
+            summary = "Rotates a gateway's credentials or certificate; the old credentials remain valid for an overlap period",
+            description = "A gateway has at most two keys: old credentials left from an earlier rotation expire immediately. A session is closed \
+                           when its credentials expire. A certificate for the already registered key changes nothing; an expired certificate is \
+                           refused with 422 (rule `certificate-expired`).",
+            params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+            request_body(content = RotateBody, content_type = "application/json"),
+            responses(
+                (status = 201, description = "The new credentials, shown once", body = CredentialsBody),
+                (status = 404, description = "Site or gateway not found"),
+                (status = 409, description = "The idempotency key was already used to create credentials"),
+            ),
+        )
+    }
+
+    DELETE "/sites/{id}/gateways/{name}/keys/old" => end_old_key {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("revoking old credentials (the request is safe to retry)"),
+        openapi(
+            tag = "sites", operation_id = "endOldGatewayKey",
+            summary = "Revokes a gateway's old credentials before the overlap period ends, and closes any session that uses them",
+            params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+            responses(
+                (status = 204, description = "The old credentials are revoked, or there were none"),
+                (status = 404, description = "Site or gateway not found"),
+            ),
+        )
+    }
+}
 
 /// The request body for adding a gateway.
 #[derive(ToSchema)]
@@ -71,24 +160,7 @@ pub(crate) struct CredentialsBody {
     server_name: String,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/sites/{id}/gateways", tag = "sites", operation_id = "addGateway",
-    summary = "Adds a gateway: creates its credentials, or registers its certificate",
-    description = "A certificate is accepted until it expires by the node's clock, and the gateway's session is closed at that time. An \
-                   expired certificate is refused with 422 (rule `certificate-expired`). The start of the validity period is never \
-                   checked, because store clocks are often wrong, so a certificate issued for next week can be registered today.",
-    request_body(content = PostBody, content_type = "application/json"),
-    responses(
-        (status = 201, description = "The credentials, shown once", body = CredentialsBody),
-        (status = 404, description = "Site not found"),
-        (status = 409, description = "The site already has a gateway with that name, or is being deleted"),
-    ),
-)]
-pub(crate) async fn post(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
@@ -122,23 +194,8 @@ pub(crate) struct PatchBody {
     title: Option<String>,
 }
 
-#[utoipa::path(
-    patch, path = "/api/v1/sites/{id}/gateways/{name}", tag = "sites", operation_id = "patchGateway",
-    summary = "Sets a gateway's display name (title)",
-    params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-    request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
-    responses(
-        (status = 200, description = "The gateway", body = GatewayBody),
-        (status = 404, description = "Site or gateway not found"),
-    ),
-)]
-pub(crate) async fn patch(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn patch(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "setting a gateway's title (the request is safe to retry)")?;
     let (site, name) = (site_id(&request)?, gateway_name(&request)?);
     let given =
         members(read_json(&request, payload, AcceptedContentType::MergePatch).await?.value, &["title"], "a gateway")?;
@@ -203,25 +260,8 @@ fn shown_once(rest: &RestState, made: NewGateway) -> Result<HttpResponse, HttpPr
         .body(file))
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/sites/{id}/gateways/{name}", tag = "sites", operation_id = "removeGateway",
-    summary = "Revokes a gateway's credentials and closes its session. With `cascade`, also deletes its twins",
-    description = "With `cascade=true`, the twins that this gateway was the last to serve are deleted too; a device that another gateway \
-                   has served since keeps its twin. The deletion continues in the background, even across restarts and failovers. If it \
-                   takes longer than 20 s, the response is 202; repeat the request to keep waiting.",
-    params(
-        ("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
-        ("cascade" = Option<bool>, Query, description = "Also delete the twins that this gateway was the last to serve"),
-    ),
-    responses(
-        (status = 202, description = "The gateway is revoked, and its twins are being deleted; repeat the request to wait for completion", body = RemovalBody<'_>),
-        (status = 204, description = "Revoked; with `cascade`, the gateway's twins are deleted"),
-        (status = 404, description = "Site or gateway not found"),
-    ),
-)]
-pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["cascade"])?;
-    keyless(&request, "revoking credentials (a retry gets 404 once they are revoked)")?;
     let (site, name) = (site_id(&request)?, gateway_name(&request)?);
     if !query.flag("cascade")?.unwrap_or(false) {
         rest.cluster.sites()?.remove_gateway(&site, &name).await?;
@@ -246,25 +286,7 @@ pub(crate) struct RotateBody {
     certificate: Option<String>,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/sites/{id}/gateways/{name}/keys", tag = "sites", operation_id = "rotateGateway",
-    summary = "Rotates a gateway's credentials or certificate; the old credentials remain valid for an overlap period",
-    description = "A gateway has at most two keys: old credentials left from an earlier rotation expire immediately. A session is closed \
-                   when its credentials expire. A certificate for the already registered key changes nothing; an expired certificate is \
-                   refused with 422 (rule `certificate-expired`).",
-    params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-    request_body(content = RotateBody, content_type = "application/json"),
-    responses(
-        (status = 201, description = "The new credentials, shown once", body = CredentialsBody),
-        (status = 404, description = "Site or gateway not found"),
-        (status = 409, description = "The idempotency key was already used to create credentials"),
-    ),
-)]
-pub(crate) async fn rotate(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn rotate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (site, name) = (site_id(&request)?, gateway_name(&request)?);
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
@@ -278,18 +300,8 @@ pub(crate) async fn rotate(
     shown_once(&rest, made)
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/sites/{id}/gateways/{name}/keys/old", tag = "sites", operation_id = "endOldGatewayKey",
-    summary = "Revokes a gateway's old credentials before the overlap period ends, and closes any session that uses them",
-    params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
-    responses(
-        (status = 204, description = "The old credentials are revoked, or there were none"),
-        (status = 404, description = "Site or gateway not found"),
-    ),
-)]
-pub(crate) async fn end_old_key(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn end_old_key(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "revoking old credentials (the request is safe to retry)")?;
     rest.cluster.sites()?.end_old_key(&site_id(&request)?, &gateway_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }

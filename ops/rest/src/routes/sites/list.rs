@@ -20,20 +20,28 @@ use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::route::routes;
 
-#[utoipa::path(
-    get, path = "/api/v1/sites", tag = "sites", operation_id = "listSites", summary = "Lists sites with their gateways, ordered by id",
-    description = "Returns all sites, or one page if `limit` or `cursor` is given. A page may have fewer than `limit` sites if they have \
-                   many gateways, so use `next` to detect the last page.",
-    params(
-        ("limit" = Option<u64>, Query, description = "Maximum number of sites per page (default: 100 if only `cursor` is given)", minimum = 1, maximum = 1000),
-        ("cursor" = Option<String>, Query, description = "`next` from the previous page", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`. The response is then paginated"),
-        ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
-    ),
-    responses((status = 200, description = "The sites", body = SitesBody)),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+routes! {
+    GET "/sites" => list {
+        scope: Read, cell: List, site_tokens: Refused, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        openapi(
+            tag = "sites", operation_id = "listSites", summary = "Lists sites with their gateways, ordered by id",
+            description = "Returns all sites, or one page if `limit` or `cursor` is given. A page may have fewer than `limit` sites if they have \
+                           many gateways, so use `next` to detect the last page.",
+            params(
+                ("limit" = Option<u64>, Query, description = "Maximum number of sites per page (default: 100 if only `cursor` is given)", minimum = 1, maximum = 1000),
+                ("cursor" = Option<String>, Query, description = "`next` from the previous page", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+                ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`. The response is then paginated"),
+                ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
+            ),
+            responses((status = 200, description = "The sites", body = SitesBody)),
+        )
+    }
+}
+
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["limit", "cursor", CONSISTENCY, PARTIAL])?;
     let copy = StaleReadSource::asked(&query, &rest)?;
     let after = query.get("cursor").map(cursor).transpose()?;

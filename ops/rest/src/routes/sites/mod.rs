@@ -11,3 +11,21 @@ pub(crate) mod mqtt_devices;
 pub(crate) mod place;
 pub(crate) mod settings;
 pub(crate) mod summary;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [
+        aws_things::routes(),
+        device_keys::routes(),
+        devices::routes(),
+        gateways::routes(),
+        list::routes(),
+        mqtt_devices::routes(),
+        place::routes(),
+        settings::routes(),
+        summary::routes(),
+    ]
+    .concat()
+}

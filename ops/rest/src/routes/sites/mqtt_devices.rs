@@ -16,12 +16,32 @@ use super::gateways::{new_key, said};
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
+use crate::route::routes;
 use crate::routing::authentication;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    POST "/sites/{id}/mqtt-devices" => post {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("registering an MQTT device (the request is safe to retry)"),
+        openapi(
+            tag = "sites", operation_id = "addMqttDevice",
+            summary = "Registers an MQTT device and returns its key; safe to retry",
+            description = "For an already registered device, only the settings in the request change: a certificate replaces all keys and any \
+                           earlier certificate. The derived key is always the same, even if the device is deleted and registered again. An \
+                           expired certificate is refused with 422 (rule `certificate-expired`).",
+            request_body(content = PostBody, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The device's key, or the SHA-256 of its registered certificate", body = DeviceBody),
+                (status = 404, description = "Site not found"),
+                (status = 409, description = "The device belongs to another site, or the site is being deleted"),
+            ),
+        )
+    }
+}
 
 /// The request body for registering an MQTT device.
 #[derive(ToSchema)]
@@ -64,26 +84,8 @@ pub(crate) struct DeviceBody {
     status: &'static str,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/sites/{id}/mqtt-devices", tag = "sites", operation_id = "addMqttDevice",
-    summary = "Registers an MQTT device and returns its key; safe to retry",
-    description = "For an already registered device, only the settings in the request change: a certificate replaces all keys and any \
-                   earlier certificate. The derived key is always the same, even if the device is deleted and registered again. An \
-                   expired certificate is refused with 422 (rule `certificate-expired`).",
-    request_body(content = PostBody, content_type = "application/json"),
-    responses(
-        (status = 200, description = "The device's key, or the SHA-256 of its registered certificate", body = DeviceBody),
-        (status = 404, description = "Site not found"),
-        (status = 409, description = "The device belongs to another site, or the site is being deleted"),
-    ),
-)]
-pub(crate) async fn post(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    keyless(&request, "registering an MQTT device (the request is safe to retry)")?;
     let site = site_id(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["id", "certificate", "derivedKey", "status"], "a new device")?;

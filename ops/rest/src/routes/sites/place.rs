@@ -20,6 +20,18 @@ use crate::request::document::{json, time};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
+use crate::route::routes;
+
+routes! {
+    GET "/sites/{id}/place" => explain {
+        scope: Read, cell: Site, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "sites", operation_id = "getSitePlace",
+            summary = "Explains which cell stores a site and why, with the round-trip time to each cell",
+            responses((status = 200, description = "The site's cell, and why it was chosen", body = ExplanationBody), (status = 404, description = "Site not found")),
+        )
+    }
+}
 
 /// The place that an operator asks for.
 pub(crate) struct PlacementRequest {
@@ -126,12 +138,7 @@ impl From<CellDistance> for DistanceBody {
     }
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/sites/{id}/place", tag = "sites", operation_id = "getSitePlace",
-    summary = "Explains which cell stores a site and why, with the round-trip time to each cell",
-    responses((status = 200, description = "The site's cell, and why it was chosen", body = ExplanationBody), (status = 404, description = "Site not found")),
-)]
-pub(crate) async fn explain(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn explain(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let PlacementExplanation { place, rule, detail, measured, distances } =
         rest.cluster.cell()?.auto_placement().explain_site(&site_id(&request)?).await?;

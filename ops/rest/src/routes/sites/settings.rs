@@ -19,21 +19,69 @@ use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE, FORWARD_RETRY_AFTER, REMO
 use crate::request::body::{AcceptedContentType, members, members_at, read_json};
 use crate::request::conditional::unconditional;
 use crate::request::document::json;
-use crate::request::idempotency::{keyed, keyless, tell_outcome};
+use crate::request::idempotency::{keyed, tell_outcome};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
 use crate::routing::of_cell::cell_named;
 
-#[utoipa::path(
-    get, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "getSite",
-    summary = "Reads a site with its gateways and their status, backlog and last-seen time",
-    params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
-    responses((status = 200, description = "The site", body = SiteBody), (status = 404, description = "Site not found")),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+routes! {
+    GET "/sites/{id}" => get {
+        scope: Read, cell: Site, site_tokens: SiteInPath, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        openapi(
+            tag = "sites", operation_id = "getSite",
+            summary = "Reads a site with its gateways and their status, backlog and last-seen time",
+            params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
+            responses((status = 200, description = "The site", body = SiteBody), (status = 404, description = "Site not found")),
+        )
+    }
+
+    PUT "/sites/{id}" => put {
+        scope: Operate, cell: NewSite, site_tokens: Refused, idempotency: Keyed(KEYS),
+        openapi(
+            tag = "sites", operation_id = "putSite",
+            summary = "Creates or updates a site",
+            request_body(content = PutBody, content_type = "application/json"),
+            responses(
+                (status = 200, description = "Changed", body = SiteBody),
+                (status = 201, description = "Created", body = SiteBody),
+                (status = 404, description = "The gateway named in `uplink.proxy` does not exist in the site"),
+                (status = 409, description = "The site is being deleted"),
+                (status = 429, description = "The site is moving to another cell (Raft group)"),
+            ),
+        )
+    }
+
+    DELETE "/sites/{id}" => delete {
+        scope: Operate, cell: Site, site_tokens: Refused,
+        idempotency: Refused("deleting a site (a retry gets 404 once the site is deleted)"),
+        openapi(
+            tag = "sites", operation_id = "deleteSite",
+            summary = "Deletes a site; with `cascade`, also its twins and gateways",
+            description = "With `cascade=true`, the site is first marked for deletion, which cannot be undone, and accepts no new twins or \
+                           gateways. Then its gateways are revoked, its twins are deleted, and finally the site is removed. The deletion \
+                           continues in the background, even across restarts and failovers. If it takes longer than 20 s, the response is 202; \
+                           repeat the request to keep waiting. Twins remain readable until they are deleted.",
+            params(("cascade" = Option<bool>, Query, description = "Also delete the site's twins and gateways; otherwise the request is refused if the site has any")),
+            responses(
+                (status = 202, description = "The site is being deleted; repeat the request to wait for completion", body = RemovalBody<'_>),
+                (status = 204, description = "The site is deleted, with its twins and gateways"),
+                (status = 404, description = "Site not found"),
+                (status = 409, description = "The site has twins or gateways (`site-not-empty`), or is the default site (`site-needed`)"),
+            ),
+        )
+    }
+}
+
+/// The effect of an idempotency key, for the OpenAPI description.
+const KEYS: &str = "A client-chosen key that makes this write safe to retry. A retry has no further effect and returns the site's current state, \
+     with `Idempotency-Replayed: true`. A site keeps eight keys, each for at least five minutes or until the site is deleted";
+
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = site_id(&request)?;
     if let Some(copy) = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
         return Ok(copy.tell(json(StatusCode::OK, &SiteBody::of_copy(&rest, rest.cluster.site_of_copy(&id)?))?));
@@ -41,23 +89,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     json(StatusCode::OK, &SiteBody::from(rest.cluster.site(&id).await?))
 }
 
-#[utoipa::path(
-    put, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "putSite",
-    summary = "Creates or updates a site",
-    request_body(content = PutBody, content_type = "application/json"),
-    responses(
-        (status = 200, description = "Changed", body = SiteBody),
-        (status = 201, description = "Created", body = SiteBody),
-        (status = 404, description = "The gateway named in `uplink.proxy` does not exist in the site"),
-        (status = 409, description = "The site is being deleted"),
-        (status = 429, description = "The site is moving to another cell (Raft group)"),
-    ),
-)]
-pub(crate) async fn put(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let id = site_id(&request)?;
     unconditional(&request, "a site")?;
@@ -206,27 +238,11 @@ pub(crate) struct RemovalBody<'a> {
     deleting: bool,
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "deleteSite",
-    summary = "Deletes a site; with `cascade`, also its twins and gateways",
-    description = "With `cascade=true`, the site is first marked for deletion, which cannot be undone, and accepts no new twins or \
-                   gateways. Then its gateways are revoked, its twins are deleted, and finally the site is removed. The deletion \
-                   continues in the background, even across restarts and failovers. If it takes longer than 20 s, the response is 202; \
-                   repeat the request to keep waiting. Twins remain readable until they are deleted.",
-    params(("cascade" = Option<bool>, Query, description = "Also delete the site's twins and gateways; otherwise the request is refused if the site has any")),
-    responses(
-        (status = 202, description = "The site is being deleted; repeat the request to wait for completion", body = RemovalBody<'_>),
-        (status = 204, description = "The site is deleted, with its twins and gateways"),
-        (status = 404, description = "Site not found"),
-        (status = 409, description = "The site has twins or gateways (`site-not-empty`), or is the default site (`site-needed`)"),
-    ),
-)]
-pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["cascade"])?;
     let id = site_id(&request)?;
     unconditional(&request, "a site")?;
     // It would have to be remembered by what it deletes, and its repeat could delete a later site of that name.
-    keyless(&request, "deleting a site (a retry gets 404 once the site is deleted)")?;
     let cascade = query.flag("cascade")?.unwrap_or(false);
     let removal = rest.cluster.sites()?.remove_site(&id, cascade).await?;
     removed(&rest, removal, id.as_str()).await

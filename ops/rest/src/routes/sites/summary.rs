@@ -17,7 +17,28 @@ use crate::request::document::time;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::parse_site;
+use crate::route::routes;
 use crate::routing::access::summarize;
+
+routes! {
+    GET "/sites:summary" => get {
+        scope: Read, cell: List, site_tokens: SiteParameter, idempotency: Ignored,
+        openapi(
+            tag = "sites", operation_id = "summarizeSites", summary = "Returns summary statistics for each site",
+            description = "Intended for dashboards that show all sites. The summary is computed on demand, at most every 10 seconds, and shared \
+                           by all clients.",
+            params(
+                ("site" = Option<String>, Query, description = "Only this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+                ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`"),
+                ("gatewayTitle" = Option<String>, Query, description = "Only sites with a gateway whose title contains this text (case-insensitive); at most 20 per cell", max_length = 100),
+            ),
+            responses(
+                (status = 200, description = "The summary, which may be a few seconds old", body = SummaryBody<'_>),
+                (status = 404, description = "Site not found"),
+            ),
+        )
+    }
+}
 
 /// Summary statistics for all sites.
 #[derive(Serialize, ToSchema)]
@@ -230,21 +251,7 @@ impl SiteSummaryBody {
     }
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/sites:summary", tag = "sites", operation_id = "summarizeSites", summary = "Returns summary statistics for each site",
-    description = "Intended for dashboards that show all sites. The summary is computed on demand, at most every 10 seconds, and shared \
-                   by all clients.",
-    params(
-        ("site" = Option<String>, Query, description = "Only this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`"),
-        ("gatewayTitle" = Option<String>, Query, description = "Only sites with a gateway whose title contains this text (case-insensitive); at most 20 per cell", max_length = 100),
-    ),
-    responses(
-        (status = 200, description = "The summary, which may be a few seconds old", body = SummaryBody<'_>),
-        (status = 404, description = "Site not found"),
-    ),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["site", "gatewayTitle", PARTIAL])?;
     query.flag(PARTIAL)?;
     let only = query.get("site").map(parse_site).transpose()?;

@@ -17,6 +17,20 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::twin_id;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::route::routes;
+
+routes! {
+    GET "/twins/{id}/alarms" => get {
+        scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        openapi(
+            tag = "twins", operation_id = "getAlarms",
+            summary = "Lists a twin's latest alarms, oldest first",
+            params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
+            responses((status = 200, description = "The alarms", body = AlarmsBody<'_>), (status = 404, description = "Twin not found")),
+        )
+    }
+}
 
 /// The latest alarms of a twin.
 #[derive(Serialize, ToSchema)]
@@ -64,13 +78,7 @@ impl<'a> From<&'a RecordedAlarm> for AlarmBody<'a> {
     }
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins/{id}/alarms", tag = "twins", operation_id = "getAlarms",
-    summary = "Lists a twin's latest alarms, oldest first",
-    params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
-    responses((status = 200, description = "The alarms", body = AlarmsBody<'_>), (status = 404, description = "Twin not found")),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
     let twin = twin_id(&request)?;
     let answer = match &copy {

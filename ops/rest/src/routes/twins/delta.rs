@@ -16,6 +16,23 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::twin_id;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::route::routes;
+
+routes! {
+    GET "/twins/{id}/delta" => get {
+        scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        openapi(
+            tag = "twins", operation_id = "getDelta",
+            summary = "Reads the merged changes to `desired` since a version, or a full snapshot",
+            params(
+                ("since" = u64, Query, description = "The `$version` of `desired` that the caller has, or 0 for none", minimum = 0),
+                ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
+            ),
+            responses((status = 200, description = "The changes to `desired` since that version", body = DeltaBody<'_>), (status = 404, description = "Twin not found")),
+        )
+    }
+}
 
 /// The changes to `desired` since version `from`.
 #[derive(Serialize, ToSchema)]
@@ -30,16 +47,7 @@ pub(crate) struct DeltaBody<'a> {
     ops: Vec<OpBody<'a>>,
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins/{id}/delta", tag = "twins", operation_id = "getDelta",
-    summary = "Reads the merged changes to `desired` since a version, or a full snapshot",
-    params(
-        ("since" = u64, Query, description = "The `$version` of `desired` that the caller has, or 0 for none", minimum = 0),
-        ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
-    ),
-    responses((status = 200, description = "The changes to `desired` since that version", body = DeltaBody<'_>), (status = 404, description = "Twin not found")),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["since", CONSISTENCY])?;
     let copy = StaleReadSource::asked(&query, &rest)?;
     let twin = twin_id(&request)?;

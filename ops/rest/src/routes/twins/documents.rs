@@ -20,21 +20,105 @@ use utoipa::ToSchema;
 use super::queries::{ask_fleet, not_understood, write_page};
 use super::steer::{WriteOptions, steer};
 use super::twin_formats::{TwinRequestBody, as_patch, in_our_form, of_twin, tell_ignored};
+use super::wait::describe_wait;
 use crate::RestState;
 use crate::all_cells::{CellQueryRequest, ask_all_cells, list_twins};
 use crate::all_cells::{MissingCell, PARTIAL};
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, REQUEST_BYTES};
+use crate::openapi::idempotency::TWIN_KEYS;
 use crate::openapi::section_schema::SectionInput;
 use crate::request::body::{AcceptedContentType, JsonBody, members, read_json, without_reserved};
 use crate::request::conditional::precondition;
 use crate::request::document::{TwinBody, answer_bytes, answer_read, render, render_view};
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{parse_site, twin_id};
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::response_memory::{answer_slot, counted_response};
+use crate::route::routes;
 use crate::routing::site_tokens::{site_of_put, without_other_site};
+
+routes! {
+    GET "/twins" => list {
+        scope: Read, cell: List, site_tokens: SiteParameter, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        openapi(
+            tag = "twins", operation_id = "listTwins",
+            summary = "Lists twins, ordered by site and id",
+            params(
+                ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+                ("where" = Option<String>, Query, description = "Only twins that match this condition, ordered by id. The syntax is that of `WHERE` in `POST /api/v1/query`", max_length = 8192, example = "tags.kind = 'label' AND properties.reported.battery < 20"),
+                ("limit" = Option<u64>, Query, description = "Maximum number of twins per page (default: 100)", minimum = 1, maximum = 1000),
+                ("cursor" = Option<String>, Query, description = "`next` from the previous page", max_length = 512),
+                ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`"),
+                ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
+            ),
+            responses((status = 200, description = "One page of results", body = PageBody<'_>), (status = 404, description = "Site not found")),
+        )
+    }
+
+    GET "/twins/{id}" => get {
+        scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        openapi(
+            tag = "twins", operation_id = "getTwin",
+            summary = "Reads a twin",
+            params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
+            responses(
+                (status = 200, description = "The twin", body = TwinBody<'_>),
+                (status = 304, description = "Not modified (`If-None-Match`)"),
+                (status = 404, description = "Twin not found"),
+                (status = 412, description = "The `If-Match` precondition failed"),
+            ),
+        )
+    }
+
+    PUT "/twins/{id}" => put {
+        scope: Steer, cell: NewTwin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
+        extend: describe_wait,
+        openapi(
+            tag = "twins", operation_id = "putTwin",
+            summary = "Registers a twin, or replaces its tags and desired; absent sections become empty",
+            request_body(content = PutBody, content_type = "application/json"),
+            responses(
+                (status = 200, description = "Replaced", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Fields of the request body that were ignored, if it was an Azure twin or an AWS shadow"))),
+                (status = 201, description = "Registered", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Fields of the request body that were ignored, if it was an Azure twin or an AWS shadow"))),
+                (status = 404, description = "Site not found"),
+                (status = 409, description = "The twin belongs to another site, or the site is being deleted"),
+                (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
+            ),
+        )
+    }
+
+    PATCH "/twins/{id}" => patch {
+        scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
+        extend: describe_wait,
+        openapi(
+            tag = "twins", operation_id = "patchTwin",
+            summary = "Updates tags and desired with an RFC 7396 merge patch",
+            request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
+            responses(
+                (status = 200, description = "The updated twin", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Fields of the request body that were ignored, if it was an Azure twin or an AWS shadow"))),
+                (status = 404, description = "Twin not found"),
+                (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
+            ),
+        )
+    }
+
+    DELETE "/twins/{id}" => delete {
+        scope: Steer, cell: Twin, site_tokens: ClusterAccess,
+        idempotency: Refused("deleting a twin (send the etag in If-Match to avoid deleting a recreated twin)"),
+        openapi(
+            tag = "twins", operation_id = "deleteTwin",
+            summary = "Deletes a twin; a twin that is later registered with the same id inherits no state",
+            responses(
+                (status = 204, description = "Deleted"),
+                (status = 404, description = "Twin not found"),
+                (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
+            ),
+        )
+    }
+}
 
 /// The request body for creating or replacing a twin.
 #[derive(ToSchema)]
@@ -95,20 +179,7 @@ pub(crate) async fn document_of(
     }
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins", tag = "twins", operation_id = "listTwins",
-    summary = "Lists twins, ordered by site and id",
-    params(
-        ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("where" = Option<String>, Query, description = "Only twins that match this condition, ordered by id. The syntax is that of `WHERE` in `POST /api/v1/query`", max_length = 8192, example = "tags.kind = 'label' AND properties.reported.battery < 20"),
-        ("limit" = Option<u64>, Query, description = "Maximum number of twins per page (default: 100)", minimum = 1, maximum = 1000),
-        ("cursor" = Option<String>, Query, description = "`next` from the previous page", max_length = 512),
-        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`"),
-        ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
-    ),
-    responses((status = 200, description = "One page of results", body = PageBody<'_>), (status = 404, description = "Site not found")),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["site", "where", "limit", "cursor", CONSISTENCY, PARTIAL])?;
     query.flag(PARTIAL)?;
     let copy = StaleReadSource::asked(&query, &rest)?;
@@ -164,18 +235,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
         .map(|answer| copy.tell(answer))
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins/{id}", tag = "twins", operation_id = "getTwin",
-    summary = "Reads a twin",
-    params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
-    responses(
-        (status = 200, description = "The twin", body = TwinBody<'_>),
-        (status = 304, description = "Not modified (`If-None-Match`)"),
-        (status = 404, description = "Twin not found"),
-        (status = 412, description = "The `If-Match` precondition failed"),
-    ),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
     let twin = twin_id(&request)?;
     if let Some(copy) = copy {
@@ -208,23 +268,7 @@ pub(crate) fn at_site(problem: HttpProblem) -> HttpProblem {
     }
 }
 
-#[utoipa::path(
-    put, path = "/api/v1/twins/{id}", tag = "twins", operation_id = "putTwin",
-    summary = "Registers a twin, or replaces its tags and desired; absent sections become empty",
-    request_body(content = PutBody, content_type = "application/json"),
-    responses(
-        (status = 200, description = "Replaced", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Fields of the request body that were ignored, if it was an Azure twin or an AWS shadow"))),
-        (status = 201, description = "Registered", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Fields of the request body that were ignored, if it was an Azure twin or an AWS shadow"))),
-        (status = 404, description = "Site not found"),
-        (status = 409, description = "The twin belongs to another site, or the site is being deleted"),
-        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
-    ),
-)]
-pub(crate) async fn put(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     put_with(request, body, &rest).await
 }
@@ -257,21 +301,7 @@ pub(crate) async fn put_with(
     Ok(tell_ignored(answer, &ignored))
 }
 
-#[utoipa::path(
-    patch, path = "/api/v1/twins/{id}", tag = "twins", operation_id = "patchTwin",
-    summary = "Updates tags and desired with an RFC 7396 merge patch",
-    request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
-    responses(
-        (status = 200, description = "The updated twin", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Fields of the request body that were ignored, if it was an Azure twin or an AWS shadow"))),
-        (status = 404, description = "Twin not found"),
-        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
-    ),
-)]
-pub(crate) async fn patch(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn patch(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let body = read_json(&request, payload, AcceptedContentType::MergePatch).await?;
     patch_with(request, body, &rest).await
 }
@@ -300,19 +330,9 @@ pub(crate) async fn patch_with(
     Ok(tell_ignored(steer(rest, &twin, command, body.bytes, how).await?, &ignored))
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/twins/{id}", tag = "twins", operation_id = "deleteTwin",
-    summary = "Deletes a twin; a twin that is later registered with the same id inherits no state",
-    responses(
-        (status = 204, description = "Deleted"),
-        (status = 404, description = "Twin not found"),
-        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
-    ),
-)]
-pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     // It would have to be remembered by what it deletes, and its repeat could delete a later life.
-    keyless(&request, "deleting a twin (send the etag in If-Match to avoid deleting a recreated twin)")?;
     let twin = twin_id(&request)?;
     let precondition = precondition(&request)?;
     rest.cluster.call(&twin, TwinCommand::Delete { precondition }, REQUEST_BYTES).await?;

@@ -29,8 +29,60 @@ use crate::request::ops_json::{OpBody, bodies};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::twin_id;
+use crate::route::routes;
 use crate::routes::sites::bodies::link;
 use crate::routing::forward::wanted_part;
+
+routes! {
+    GET "/events" => all {
+        scope: Read, cell: Stream, site_tokens: SiteParameter, idempotency: Ignored,
+        traits: [EventStream],
+        openapi(
+            tag = "events", operation_id = "observe",
+            summary = "Streams committed events of all twins as server-sent events",
+            description = "Twin events are `created`, `deleted`, `reported`, `desired`, `tags`, `delivered`, `applied`, `rejected`, `attached`, \
+                           `detached`, `availability`, `event` and `alarm`. `gateway` is sent when a gateway connects, disconnects or changes \
+                           its route (not with `prefix`, `path` or `where`). `lagged`, with `missed`, \
+                           means that the client was too slow and should reread the \
+                           twins it follows. `reset`, with `reason` (`restarted`, `too-old`, `unknown`), means that the stream cannot resume \
+                           from Last-Event-ID and the client must reread them. Each event has an id. A client that reconnects with its last id \
+                           in Last-Event-ID misses nothing, if it does so within 30 s and the same node is active. Otherwise it gets a `reset`, \
+                           followed by each `event` and `alarm` that it missed: all of them if `eventsFollow` is true, or those still retained \
+                           if it is false. These may be delivered twice. With `path`, only `created`, `deleted` and events that affect that path \
+                           are sent, each in full. With several cells, the stream merges the events of all cells, in order within each cell and \
+                           each site, and an id encodes a position in each cell.",
+            params(
+                ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+                ("prefix" = Option<String>, Query, description = "Only twins whose id starts with this prefix", max_length = 128),
+                ("where" = Option<String>, Query, description = "Only twins that match this condition when the event is sent. The syntax is that of `WHERE` in `POST /api/v1/query`, limited to `deviceId`, `site`, `gateway` and `tags`", max_length = 8192),
+                ("path" = Option<String>, Query, description = "Only events that affect this path of the twin, as a JSON pointer such as `/desired/price` or `/reported`", max_length = 4096, pattern = r"^(/(tags|desired|reported)(/[^~]*)?)?$"),
+                ("reports" = Option<bool>, Query, description = "`false`: omit `reported` events"),
+                ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the client received"),
+            ),
+            responses(
+                (status = 200, description = "An endless stream of events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
+                (status = 404, description = "Site not found"),
+            ),
+        )
+    }
+
+    GET "/twins/{id}/events" => of_twin {
+        scope: Read, cell: Stream, site_tokens: ClusterAccess, idempotency: Ignored,
+        traits: [EventStream],
+        openapi(
+            tag = "events", operation_id = "observeTwin",
+            summary = "Streams committed events of one twin as server-sent events",
+            params(
+                ("path" = Option<String>, Query, description = "Only events that affect this path of the twin, as a JSON pointer", max_length = 4096, pattern = r"^(/(tags|desired|reported)(/[^~]*)?)?$"),
+                ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the client received"),
+            ),
+            responses(
+                (status = 200, description = "An endless stream of events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
+                (status = 404, description = "Twin not found"),
+            ),
+        )
+    }
+}
 
 /// Beginning of the mark of a site's arrival in a cell's part. The old cell's number and the id of its last event follow.
 pub(crate) const ARRIVAL: &str = "event: arrival\ndata: ";
@@ -141,34 +193,7 @@ struct What<'a> {
     raised_at: Option<String>,
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/events", tag = "events", operation_id = "observe",
-    summary = "Streams committed events of all twins as server-sent events",
-    description = "Twin events are `created`, `deleted`, `reported`, `desired`, `tags`, `delivered`, `applied`, `rejected`, `attached`, \
-                   `detached`, `availability`, `event` and `alarm`. `gateway` is sent when a gateway connects, disconnects or changes \
-                   its route (not with `prefix`, `path` or `where`). `lagged`, with `missed`, \
-                   means that the client was too slow and should reread the \
-                   twins it follows. `reset`, with `reason` (`restarted`, `too-old`, `unknown`), means that the stream cannot resume \
-                   from Last-Event-ID and the client must reread them. Each event has an id. A client that reconnects with its last id \
-                   in Last-Event-ID misses nothing, if it does so within 30 s and the same node is active. Otherwise it gets a `reset`, \
-                   followed by each `event` and `alarm` that it missed: all of them if `eventsFollow` is true, or those still retained \
-                   if it is false. These may be delivered twice. With `path`, only `created`, `deleted` and events that affect that path \
-                   are sent, each in full. With several cells, the stream merges the events of all cells, in order within each cell and \
-                   each site, and an id encodes a position in each cell.",
-    params(
-        ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
-        ("prefix" = Option<String>, Query, description = "Only twins whose id starts with this prefix", max_length = 128),
-        ("where" = Option<String>, Query, description = "Only twins that match this condition when the event is sent. The syntax is that of `WHERE` in `POST /api/v1/query`, limited to `deviceId`, `site`, `gateway` and `tags`", max_length = 8192),
-        ("path" = Option<String>, Query, description = "Only events that affect this path of the twin, as a JSON pointer such as `/desired/price` or `/reported`", max_length = 4096, pattern = r"^(/(tags|desired|reported)(/[^~]*)?)?$"),
-        ("reports" = Option<bool>, Query, description = "`false`: omit `reported` events"),
-        ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the client received"),
-    ),
-    responses(
-        (status = 200, description = "An endless stream of events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
-        (status = 404, description = "Site not found"),
-    ),
-)]
-pub(crate) async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let filter = EventFilter::of_those(
         &QueryParameters::read(&request, &["site", "prefix", "path", "where", "reports"])?,
         &rest.cluster,
@@ -186,19 +211,7 @@ pub(crate) async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<H
     Ok(subscription.stream(&rest, &request, place))
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins/{id}/events", tag = "events", operation_id = "observeTwin",
-    summary = "Streams committed events of one twin as server-sent events",
-    params(
-        ("path" = Option<String>, Query, description = "Only events that affect this path of the twin, as a JSON pointer", max_length = 4096, pattern = r"^(/(tags|desired|reported)(/[^~]*)?)?$"),
-        ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the client received"),
-    ),
-    responses(
-        (status = 200, description = "An endless stream of events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
-        (status = 404, description = "Twin not found"),
-    ),
-)]
-pub(crate) async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["path"])?;
     let twin = twin_id(&request)?;
     let filter = EventFilter::of_twin(Some(twin.clone()), &query)?;

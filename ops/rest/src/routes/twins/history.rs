@@ -19,6 +19,20 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::twin_id;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::route::routes;
+
+routes! {
+    GET "/twins/{id}/history" => get {
+        scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        openapi(
+            tag = "twins", operation_id = "getHistory",
+            summary = "Lists the latest changes to a twin's tags and desired properties with their authors, oldest first",
+            params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
+            responses((status = 200, description = "The history", body = HistoryBody<'_>), (status = 404, description = "Twin not found")),
+        )
+    }
+}
 
 /// The latest changes of a twin's `tags` and `desired`.
 #[derive(Serialize, ToSchema)]
@@ -142,13 +156,7 @@ pub(crate) fn author(request: &HttpRequest, rest: &RestState) -> Arc<Author> {
     Arc::new(author.unwrap_or_default())
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins/{id}/history", tag = "twins", operation_id = "getHistory",
-    summary = "Lists the latest changes to a twin's tags and desired properties with their authors, oldest first",
-    params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
-    responses((status = 200, description = "The history", body = HistoryBody<'_>), (status = 404, description = "Twin not found")),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
     let twin = twin_id(&request)?;
     let entries = match &copy {

@@ -25,6 +25,31 @@ use crate::request::idempotency::{keyed, tell_outcome};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{method_name, twin_id};
+use crate::route::routes;
+
+routes! {
+    POST "/twins/{id}/methods/{name}" => call {
+        scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(KEYS),
+        openapi(
+            tag = "twins", operation_id = "callMethod",
+            summary = "Calls a method on the device and waits for the response",
+            params(("name" = String, Path, description = "The method's name", min_length = 1, max_length = 128, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")),
+            request_body(content = CallBody, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The device responded", body = AnswerBody<'_>),
+                (status = 404, description = "Twin not found, or the device's gateway has no such method"),
+                (status = 409, description = "The device is not connected; nothing was sent"),
+                (status = 504, description = "The call timed out or the connection was lost; whether the device executed the method is unknown"),
+            ),
+        )
+    }
+}
+
+/// The effect of an idempotency key, for the OpenAPI description.
+const KEYS: &str = "A client-chosen key that makes this call safe to retry: the device is called at most once. A retry waits for the call in \
+     progress, or gets its outcome: the device's response (with a payload of up to 1,024 bytes), or 504 `outcome-unknown`. A call \
+     that never reached the device is not recorded. `timeoutSeconds` may differ between attempts. A twin keeps eight keys for calls \
+     in addition to those for writes, each for at least five minutes";
 
 /// A method call.
 #[derive(ToSchema)]
@@ -56,18 +81,6 @@ pub(crate) struct AnswerBody<'a> {
     payload_cut: bool,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/twins/{id}/methods/{name}", tag = "twins", operation_id = "callMethod",
-    summary = "Calls a method on the device and waits for the response",
-    params(("name" = String, Path, description = "The method's name", min_length = 1, max_length = 128, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")),
-    request_body(content = CallBody, content_type = "application/json"),
-    responses(
-        (status = 200, description = "The device responded", body = AnswerBody<'_>),
-        (status = 404, description = "Twin not found, or the device's gateway has no such method"),
-        (status = 409, description = "The device is not connected; nothing was sent"),
-        (status = 504, description = "The call timed out or the connection was lost; whether the device executed the method is unknown"),
-    ),
-)]
 pub(crate) async fn call(
     request: HttpRequest,
     payload: Payload,

@@ -14,3 +14,22 @@ pub(crate) mod swaps;
 pub(crate) mod transactions;
 pub(crate) mod twin_formats;
 pub(crate) mod wait;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [
+        documents::routes(),
+        alarms::routes(),
+        delta::routes(),
+        events::routes(),
+        history::routes(),
+        methods::routes(),
+        queries::routes(),
+        sections::routes(),
+        swaps::routes(),
+        transactions::routes(),
+    ]
+    .concat()
+}

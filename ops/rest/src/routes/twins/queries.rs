@@ -30,7 +30,29 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::response_memory::{answer_slot, counted_response};
+use crate::route::routes;
 use crate::routing::forward::{wanted_part, wanted_site};
+
+routes! {
+    POST "/query" => query {
+        scope: Read, cell: List, site_tokens: ClusterAccess, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        traits: [Query],
+        openapi(
+            tag = "twins", operation_id = "query",
+            summary = "Runs a query over all twins",
+            description = "The language is a subset of Azure IoT Hub's. The result reflects at least everything committed when the request \
+                           arrived, and each twin is read atomically. Results are never truncated: exceeding 10,000 groups or 16 MiB is an \
+                           error.",
+            params(
+                ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`"),
+                ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
+            ),
+            request_body(content = QueryBody, content_type = "application/json"),
+            responses((status = 200, description = "The result, or one page of it", body = AnswerBody)),
+        )
+    }
+}
 
 /// A query request.
 #[derive(ToSchema)]
@@ -73,24 +95,7 @@ pub(crate) struct AnswerBody {
     missing: Vec<MissingCell>,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/query", tag = "twins", operation_id = "query",
-    summary = "Runs a query over all twins",
-    description = "The language is a subset of Azure IoT Hub's. The result reflects at least everything committed when the request \
-                   arrived, and each twin is read atomically. Results are never truncated: exceeding 10,000 groups or 16 MiB is an \
-                   error.",
-    params(
-        ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`"),
-        ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
-    ),
-    request_body(content = QueryBody, content_type = "application/json"),
-    responses((status = 200, description = "The result, or one page of it", body = AnswerBody)),
-)]
-pub(crate) async fn query(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn query(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let parameters = QueryParameters::read(&request, &[CONSISTENCY, PARTIAL])?;
     parameters.flag(PARTIAL)?;
     let copy = StaleReadSource::asked(&parameters, &rest)?;

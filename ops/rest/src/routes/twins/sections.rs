@@ -6,10 +6,15 @@ use twin_core::command::{ChangeKind, SectionChange, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::path::Path;
 use twin_core::value::Value;
+use utoipa::openapi::path::Operation;
+use utoipa::openapi::{Ref, RefOr};
 
 use super::documents::document_of;
 use super::steer::{WriteOptions, steer};
+use super::wait::describe_wait;
 use crate::RestState;
+use crate::openapi::idempotency::TWIN_KEYS;
+use crate::openapi::section_schema::SECTION_INPUT;
 use crate::openapi::section_schema::ValueInput;
 use crate::request::body::{AcceptedContentType, read_json, without_reserved};
 use crate::request::conditional::precondition;
@@ -18,6 +23,100 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{section_name, section_path, twin_id};
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::route::{Route, routes};
+
+routes! {
+    GET "/twins/{id}/{section}" => get {
+        scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
+        local_with: CONSISTENCY,
+        variants: readable_sections,
+        openapi(
+            tag = "sections", operation_id = "get{Section}{Property}",
+            summary = "Reads this section of a twin, or a property in it",
+            params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
+            responses(
+                (status = 200, description = "The value; a whole `desired` or `reported` section includes `$version` and `$metadata`", body = serde_json::Value),
+                (status = 304, description = "Not modified (`If-None-Match`)"),
+                (status = 404, description = "Twin or property not found"),
+                (status = 412, description = "The `If-Match` precondition failed"),
+            ),
+        )
+    }
+
+    PUT "/twins/{id}/{section}" => put {
+        scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
+        extend: describe_wait,
+        variants: writable_sections,
+        openapi(
+            tag = "sections", operation_id = "put{Section}{Property}",
+            summary = "Replaces this section of a twin, or a property in it",
+            request_body(content = ValueInput, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The updated twin", body = TwinBody<'_>),
+                (status = 404, description = "Twin not found"),
+                (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
+            ),
+        )
+    }
+
+    PATCH "/twins/{id}/{section}" => patch {
+        scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
+        extend: describe_wait,
+        variants: writable_sections,
+        openapi(
+            tag = "sections", operation_id = "patch{Section}{Property}",
+            summary = "Updates this section of a twin, or a property in it, with an RFC 7396 merge patch",
+            request_body(content((ValueInput = "application/json"), (ValueInput = "application/merge-patch+json"))),
+            responses(
+                (status = 200, description = "The updated twin", body = TwinBody<'_>),
+                (status = 404, description = "Twin not found"),
+                (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
+            ),
+        )
+    }
+
+    DELETE "/twins/{id}/{section}" => delete {
+        scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(TWIN_KEYS),
+        extend: describe_wait,
+        variants: writable_sections,
+        openapi(
+            tag = "sections", operation_id = "delete{Section}{Property}",
+            summary = "Clears this section of a twin, or removes a property from it",
+            responses(
+                (status = 200, description = "The updated twin", body = TwinBody<'_>),
+                (status = 404, description = "Twin or property not found"),
+                (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
+            ),
+        )
+    }
+}
+
+fn readable_sections(template: Route) -> Vec<Route> {
+    ["tags", "desired", "reported"].map(|section| of_section(&template, section)).concat()
+}
+
+fn writable_sections(template: Route) -> Vec<Route> {
+    ["tags", "desired"].map(|section| of_section(&template, section)).concat()
+}
+
+/// The routes of a whole section, and of a property in it.
+fn of_section(template: &Route, section: &'static str) -> [Route; 2] {
+    let mut whole = template.variant(&[("section", section), ("property", "")]);
+    whole.extensions.push(takes_section);
+    let mut property = template.variant(&[("section", section), ("property", "property")]);
+    property.path.push_str("/{pointer:.*}");
+    [whole, property]
+}
+
+/// A whole section is an object; a property in it may be any value.
+fn takes_section(operation: &mut Operation) {
+    let Some(RefOr::T(body)) = &mut operation.request_body else { return };
+    for content in body.content.values_mut() {
+        if let RefOr::T(content) = content {
+            content.schema = Some(Ref::from_schema_name(SECTION_INPUT).into());
+        }
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SectionName {
@@ -70,18 +169,7 @@ fn find<'a>(section: &'a Value, path: &Path) -> Option<&'a Value> {
     })
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "get",
-    summary = "Reads this section of a twin, or a property in it",
-    params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
-    responses(
-        (status = 200, description = "The value; a whole `desired` or `reported` section includes `$version` and `$metadata`", body = serde_json::Value),
-        (status = 304, description = "Not modified (`If-None-Match`)"),
-        (status = 404, description = "Twin or property not found"),
-        (status = 412, description = "The `If-Match` precondition failed"),
-    ),
-)]
-pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
     let (twin, section, path) = (twin_id(&request)?, SectionName::of(&request)?, section_path(&request)?);
     let document = match &copy {
@@ -96,52 +184,15 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
 }
 
-#[utoipa::path(
-    put, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "put",
-    summary = "Replaces this section of a twin, or a property in it",
-    request_body(content = ValueInput, content_type = "application/json"),
-    responses(
-        (status = 200, description = "The updated twin", body = TwinBody<'_>),
-        (status = 404, description = "Twin not found"),
-        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
-    ),
-)]
-pub(crate) async fn put(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     change(request, Some((payload, AcceptedContentType::Json)), rest, ChangeKind::Replace).await
 }
 
-#[utoipa::path(
-    patch, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "patch",
-    summary = "Updates this section of a twin, or a property in it, with an RFC 7396 merge patch",
-    request_body(content((ValueInput = "application/json"), (ValueInput = "application/merge-patch+json"))),
-    responses(
-        (status = 200, description = "The updated twin", body = TwinBody<'_>),
-        (status = 404, description = "Twin not found"),
-        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
-    ),
-)]
-pub(crate) async fn patch(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn patch(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     change(request, Some((payload, AcceptedContentType::MergePatch)), rest, ChangeKind::Merge).await
 }
 
-#[utoipa::path(
-    delete, path = "/api/v1/twins/{id}/{section}", tag = "sections", operation_id = "delete",
-    summary = "Clears this section of a twin, or removes a property from it",
-    responses(
-        (status = 200, description = "The updated twin", body = TwinBody<'_>),
-        (status = 404, description = "Twin or property not found"),
-        (status = 412, description = "The `If-Match` or `If-None-Match` precondition failed"),
-    ),
-)]
-pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     change(request, None, rest, |_| ChangeKind::Remove).await
 }
 

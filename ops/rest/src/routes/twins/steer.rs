@@ -100,15 +100,3 @@ pub(crate) async fn steer(
     }
     Ok(response)
 }
-
-/// The operations that are carried out here, in the description.
-pub(crate) fn steered(openapi: &mut OpenApi) -> impl Iterator<Item = &mut Operation> {
-    openapi.paths.paths.iter_mut().flat_map(|(path, item)| {
-        let place = path.strip_prefix("/api/v1/twins/{id}");
-        let is_section = place.is_some_and(|place| place.starts_with("/tags") || place.starts_with("/desired"));
-        let is_twin = place == Some("");
-        let put = item.put.as_mut().filter(|_| is_twin || is_section);
-        let patch = item.patch.as_mut().filter(|_| is_twin || is_section);
-        [put, patch, item.delete.as_mut().filter(|_| is_section)].into_iter().flatten()
-    })
-}

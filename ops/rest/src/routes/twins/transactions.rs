@@ -28,7 +28,29 @@ use crate::request::document::json;
 use crate::request::idempotency::{keyed, tell_outcome};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
+use crate::route::routes;
 use crate::routing::guard::audit_detail;
+
+routes! {
+    POST "/twins:transact" => post {
+        scope: Steer, cell: TwinsInBody, site_tokens: ClusterAccess, idempotency: Keyed(KEYS),
+        openapi(
+            tag = "twins", operation_id = "transact",
+            summary = "Patches up to 32 twins of one site atomically",
+            description = "All patches are committed in one log entry, or none is. The `pointer` of an error names the twin that caused it.",
+            request_body(content = Transaction, content_type = "application/json"),
+            responses(
+                (status = 200, description = "Committed", body = TransactionBody),
+                (status = 404, description = "A twin does not exist, or is not in the site of the twin with the lowest id"),
+                (status = 412, description = "An `ifMatch` precondition failed"),
+            ),
+        )
+    }
+}
+
+/// The effect of an idempotency key, for the OpenAPI description.
+const KEYS: &str = "A client-chosen key that makes this transaction safe to retry. A retry has no further effect, and gets a response with \
+     `Idempotency-Replayed: true` and an empty `twins`. The twin with the lowest id keeps the key, as one of its eight for writes";
 
 /// The request body of a transaction.
 #[derive(ToSchema)]
@@ -74,22 +96,7 @@ pub(crate) struct TransactedTwin {
     etag: String,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/twins:transact", tag = "twins", operation_id = "transact",
-    summary = "Patches up to 32 twins of one site atomically",
-    description = "All patches are committed in one log entry, or none is. The `pointer` of an error names the twin that caused it.",
-    request_body(content = Transaction, content_type = "application/json"),
-    responses(
-        (status = 200, description = "Committed", body = TransactionBody),
-        (status = 404, description = "A twin does not exist, or is not in the site of the twin with the lowest id"),
-        (status = 412, description = "An `ifMatch` precondition failed"),
-    ),
-)]
-pub(crate) async fn post(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     unconditional(&request, "a transaction")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;

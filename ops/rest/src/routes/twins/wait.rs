@@ -345,15 +345,7 @@ fn states_at(convergence: &Value, version: Version) -> Vec<&str> {
 }
 
 /// Adds waiting to the OpenAPI description.
-pub(crate) struct AddWaitParameters;
-
-impl Modify for AddWaitParameters {
-    fn modify(&self, openapi: &mut utoipa::openapi::OpenApi) {
-        steered(openapi).for_each(describe);
-    }
-}
-
-fn describe(operation: &mut utoipa::openapi::path::Operation) {
+pub(super) fn describe_wait(operation: &mut utoipa::openapi::path::Operation) {
     let text = "Delays the response until the new version of `desired` is delivered to the device's gateway or applied by the device, or \
                 until it is rejected or superseded. The `Wait-Outcome` header gives the result: `delivered`, `applied`, `rejected` or \
                 `superseded`; or `pending`, with status 202, after a timeout or a failover";

@@ -23,9 +23,7 @@ use crate::request::departure::{client_left, has_gone};
 use crate::request::idempotency::KEY;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::node_name;
-use crate::routing::routes::API;
-
-const LIST_PREVIEW: &str = "/api/v1/lists:preview";
+use crate::route::{API, Route, RouteTrait};
 
 /// Why there is no answer of the active node.
 enum ForwardFailure {
@@ -45,28 +43,16 @@ enum ResendableBody {
     Kept(Bytes),
 }
 
-/// Does the request change nothing, but give the node work that its body decides: a query, a preview, or a test of a rule or behaviour?
-fn is_query(request: &ServiceRequest) -> bool {
-    let path = request.match_info().as_str();
-    let is_test = path.ends_with("/behaviour/test") || path.starts_with("/api/v1/rules/") && path.ends_with("/test");
-    *request.method() == Method::POST
-        && (is_test || matches!(path, "/api/v1/query" | "/devices/query" | "/api/v1/changes:preview" | LIST_PREVIEW))
-}
-
-/// Does the request carry a price list?
-fn is_list_file(request: &ServiceRequest) -> bool {
-    let path = request.match_info().as_str();
-    path == LIST_PREVIEW
-        || *request.method() == Method::PUT && path.starts_with("/api/v1/changes/") && path.ends_with("/list")
-}
-
 impl ResendableBody {
     /// `None`: it may be sent on once, and its body stays with it.
-    async fn of(request: &mut ServiceRequest) -> Result<Option<Self>, HttpProblem> {
+    async fn of(traits: &[RouteTrait], request: &mut ServiceRequest) -> Result<Option<Self>, HttpProblem> {
         if matches!(*request.method(), Method::GET | Method::HEAD) {
             return Ok(Some(Self::Nothing));
         }
-        if is_query(request) || is_list_file(request) || !request.headers().contains_key(KEY) {
+        if traits.contains(&RouteTrait::Query)
+            || traits.contains(&RouteTrait::ListFile)
+            || !request.headers().contains_key(KEY)
+        {
             return Ok(None);
         }
         let length = request.get_header::<ContentLength>().map(|length| *length);
@@ -88,7 +74,12 @@ impl ResendableBody {
 }
 
 /// The active node's answer to a request. `None`: this node is the active one, and the request is as it was.
-pub(crate) async fn forward(rest: &RestState, request: &mut ServiceRequest) -> Option<HttpResponse> {
+pub(crate) async fn forward(
+    rest: &RestState,
+    route: Option<&Route>,
+    request: &mut ServiceRequest,
+) -> Option<HttpResponse> {
+    let traits = route.map_or(&[][..], |route| route.traits);
     let node = match rest.nodes.active() {
         ActiveNode::Here => return None,
         ActiveNode::There(node) => node,
@@ -102,15 +93,15 @@ pub(crate) async fn forward(rest: &RestState, request: &mut ServiceRequest) -> O
         let detail = "the request was forwarded to a node that is no longer active; nothing was changed";
         return Some(refuse(rest, request, no_active_node(detail).retry_after(FORWARD_RETRY_AFTER)));
     }
-    let content = match ResendableBody::of(request).await {
+    let content = match ResendableBody::of(traits, request).await {
         Ok(content) => content,
         Err(problem) => return Some(HttpResponse::from_error(problem)),
     };
     let payload = content.as_ref().map_or_else(|| request.take_payload(), ResendableBody::payload);
     let sent = tokio::select! {
-        sent = send(rest, &node, request, payload) => sent,
+        sent = send(rest, &node, traits, request, payload) => sent,
         // Closing the stream ends the active node's work on the file.
-        () = has_gone(request.request()), if is_list_file(request) => return Some(client_left().response()),
+        () = has_gone(request.request()), if traits.contains(&RouteTrait::ListFile) => return Some(client_left().response()),
     };
     let problem = match sent {
         Ok(answer) => return Some(answer),
@@ -125,8 +116,10 @@ pub(crate) async fn forward(rest: &RestState, request: &mut ServiceRequest) -> O
         Err(ForwardFailure::Lost(error)) => {
             tracing::debug!(node = node.name, %error, "lost the connection to the active node before it responded");
             match content {
-                Some(content) => return repeat(rest, request, &content).await,
-                None if is_query(request) => query_interrupted("the active node was lost before it responded"),
+                Some(content) => return repeat(rest, traits, request, &content).await,
+                None if traits.contains(&RouteTrait::Query) => {
+                    query_interrupted("the active node was lost before it responded")
+                }
                 None => lost(false),
             }
         }
@@ -143,7 +136,12 @@ fn refuse(rest: &RestState, request: &ServiceRequest, problem: HttpProblem) -> H
 }
 
 /// Sends a request again whose answer was lost, once, as soon as there is an active node that takes it. `None`: that is this one.
-async fn repeat(rest: &RestState, request: &mut ServiceRequest, content: &ResendableBody) -> Option<HttpResponse> {
+async fn repeat(
+    rest: &RestState,
+    traits: &[RouteTrait],
+    request: &mut ServiceRequest,
+    content: &ResendableBody,
+) -> Option<HttpResponse> {
     let reads = !matches!(content, ResendableBody::Kept(_));
     let deadline = Instant::now() + FORWARD_REPEAT_PATIENCE;
     while Instant::now() < deadline {
@@ -155,7 +153,7 @@ async fn repeat(rest: &RestState, request: &mut ServiceRequest, content: &Resend
                 return None;
             }
             ActiveNode::Nowhere { .. } => {}
-            ActiveNode::There(node) => match send(rest, &node, request, content.payload()).await {
+            ActiveNode::There(node) => match send(rest, &node, traits, request, content.payload()).await {
                 // It says that nothing was changed, which is true of this time only.
                 Ok(answer) if !reads && is_for_now(answer.status()) => {}
                 Ok(answer) => return Some(answer),
@@ -182,7 +180,7 @@ pub(crate) async fn forward_to_named(rest: &RestState, request: &mut ServiceRequ
     // Names are unique but for a node that is being replaced, which is the older one.
     let node = rest.nodes.all().into_iter().rfind(|node| node.name == name)?;
     let payload = request.take_payload();
-    let problem = match send(rest, &node, request, payload).await {
+    let problem = match send(rest, &node, &[], request, payload).await {
         Ok(answer) => return Some(answer),
         Err(ForwardFailure::Broken(error)) => {
             HttpProblem::bad_request("broken-body", format!("failed to read the request body: {error}"))
@@ -225,20 +223,17 @@ fn lost(reads: bool) -> HttpProblem {
     HttpProblem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
-/// Does the request ask for a backup or an export, by the path that clients write?
-fn is_download(request: &ServiceRequest) -> bool {
-    matches!(request.path().strip_prefix(API), Some("/backup" | "/exports"))
-}
-
 /// Sends the request over a stream of its own.
 async fn send(
     rest: &RestState,
     node: &ClusterMember,
+    traits: &[RouteTrait],
     request: &ServiceRequest,
     payload: Payload,
 ) -> Result<HttpResponse, ForwardFailure> {
     rest.metrics.forwarding.sent.inc();
-    let connected = connect(rest, node, request.peer_addr(), is_download(request)).await;
+    let is_download = traits.contains(&RouteTrait::Backup) || traits.contains(&RouteTrait::Export);
+    let connected = connect(rest, node, request.peer_addr(), is_download).await;
     let (mut to, connection) = connected.map_err(ForwardFailure::Unreached)?;
     let body = ForwardedRequestBody::new(request.headers(), payload);
     let mut sent = request_of(request, body).map_err(|error| ForwardFailure::Broken(error.to_string()))?;

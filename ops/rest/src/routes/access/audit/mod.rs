@@ -20,8 +20,31 @@ use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::percent_encode;
+use crate::route::routes;
 use crate::routing::forward::ask;
 use merge::{AuditCursors, NodeAuditPage, merge};
+
+routes! {
+    GET "/audit" => list {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        local_with: NODE,
+        openapi(
+            tag = "access", operation_id = "listAudit",
+            summary = "Lists audit log entries, newest first: administrative changes, twin changes and security events. Each node has its own log",
+            params(
+                ("limit" = Option<u64>, Query, description = "Maximum number of entries per page (default: 100)", minimum = 1, maximum = 1000),
+                ("before" = Option<u64>, Query, description = "Only entries before this number; use `next` from the previous page", minimum = 1, maximum = 9_007_199_254_740_991_u64),
+                ("kind" = Option<Kind>, Query, description = "Only entries of this kind"),
+                ("node" = Option<String>, Query, description = "The node whose log to read, or `all` to merge the logs of all nodes by time (default: the active node)"),
+                ("cursor" = Option<String>, Query, description = "With `node=all`: `cursor` from the previous page", max_length = 512),
+            ),
+            responses(
+                (status = 200, description = "One page of results", body = PageBody), (status = 404, description = "Node not found"),
+                (status = 503, description = "The node is unreachable"),
+            ),
+        )
+    }
+}
 
 /// The query parameter that says whose log; the node that is asked sees to it.
 pub(crate) const NODE: &str = "node";
@@ -51,22 +74,7 @@ struct AuditQuery {
     limit: u64,
 }
 
-#[utoipa::path(
-    get, path = "/api/v1/audit", tag = "access", operation_id = "listAudit",
-    summary = "Lists audit log entries, newest first: administrative changes, twin changes and security events. Each node has its own log",
-    params(
-        ("limit" = Option<u64>, Query, description = "Maximum number of entries per page (default: 100)", minimum = 1, maximum = 1000),
-        ("before" = Option<u64>, Query, description = "Only entries before this number; use `next` from the previous page", minimum = 1, maximum = 9_007_199_254_740_991_u64),
-        ("kind" = Option<Kind>, Query, description = "Only entries of this kind"),
-        ("node" = Option<String>, Query, description = "The node whose log to read, or `all` to merge the logs of all nodes by time (default: the active node)"),
-        ("cursor" = Option<String>, Query, description = "With `node=all`: `cursor` from the previous page", max_length = 512),
-    ),
-    responses(
-        (status = 200, description = "One page of results", body = PageBody), (status = 404, description = "Node not found"),
-        (status = 503, description = "The node is unreachable"),
-    ),
-)]
-pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["limit", "before", "kind", NODE, "cursor"])?;
     let limit = query.number("limit", 1..=AUDIT_PAGE_MAX)?.unwrap_or(AUDIT_PAGE_DEFAULT);
     let before = query.number("before", 1..=(1 << 53) - 1)?;

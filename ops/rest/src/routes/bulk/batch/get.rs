@@ -20,6 +20,26 @@ use crate::RestState;
 use crate::limits::{GET_LINE_BYTES_MAX, GET_VIEW_BYTES_MAX};
 use crate::request::document::{TwinBody, render_view};
 use crate::request::problem::HttpProblem;
+use crate::route::routes;
+
+routes! {
+    POST "/twins:batchGet" => get {
+        scope: Read, cell: Stream, site_tokens: Refused,
+        idempotency: Refused("a batch (set idempotencyKey on each write item instead)"),
+        openapi(
+            tag = "twins", operation_id = "batchGetTwins",
+            summary = "Reads any number of twins, streaming one result per requested id",
+            description = "The request body is NDJSON with one `{\"id\"}` object per line, and any number of lines; blank lines are skipped. The \
+                           response is NDJSON with exactly one result per item, in request order, streamed while the request is still being \
+                           read. The batch is complete when every item has a result. Each result is a separate linearizable read, which reflects \
+                           everything committed before its line was sent. An invalid id or an unknown twin produces an error result. Read the \
+                           response while sending: if results are not read, the node stops accepting items, and closes the connection after 30 \
+                           s.",
+            request_body(content = GetItem, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 4 KiB each"),
+            responses((status = 200, description = "NDJSON: one JSON object per line", body = GetResult<'_>, content_type = "application/x-ndjson")),
+        )
+    }
+}
 
 /// A request line, which names the twin to read.
 #[derive(ToSchema)]
@@ -52,23 +72,7 @@ pub(crate) enum GetResult<'a> {
     Refused(BatchRefused<'a>),
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/twins:batchGet", tag = "twins", operation_id = "batchGetTwins",
-    summary = "Reads any number of twins, streaming one result per requested id",
-    description = "The request body is NDJSON with one `{\"id\"}` object per line, and any number of lines; blank lines are skipped. The \
-                   response is NDJSON with exactly one result per item, in request order, streamed while the request is still being \
-                   read. The batch is complete when every item has a result. Each result is a separate linearizable read, which reflects \
-                   everything committed before its line was sent. An invalid id or an unknown twin produces an error result. Read the \
-                   response while sending: if results are not read, the node stops accepting items, and closes the connection after 30 \
-                   s.",
-    request_body(content = GetItem, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 4 KiB each"),
-    responses((status = 200, description = "NDJSON: one JSON object per line", body = GetResult<'_>, content_type = "application/x-ndjson")),
-)]
-pub(crate) async fn get(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn get(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let counts = rest.metrics.batches.gets.clone();
     open(&request, payload, &rest, BatchGet { cluster: rest.cluster.cell()?.clone() }, counts)
 }

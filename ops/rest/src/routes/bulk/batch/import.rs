@@ -29,10 +29,37 @@ use crate::request::body::without_reserved;
 use crate::request::idempotency::once;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::parse_site;
+use crate::route::routes;
 use crate::routes::twins::documents::at_site;
 use crate::routes::twins::history::author;
 use crate::routes::twins::twin_formats::{IdentityMembers, NormalizedTwin, in_our_form};
 use crate::routing::authentication::DeviceAuthentication;
+
+routes! {
+    POST "/imports" => import {
+        scope: Steer, cell: Stream, site_tokens: Refused,
+        idempotency: Refused("a batch (set idempotencyKey on each write item instead)"),
+        openapi(
+            tag = "bulk", operation_id = "import",
+            summary = "Creates or replaces any number of twins from an export, streaming one result per line",
+            description = "The request body is NDJSON: an unmodified export, or lines that you generate. Each line creates its twin, or replaces \
+                           `tags` and `desired` of the existing twin. A section that the line omits is unchanged. `reported` is never imported, \
+                           since only devices write it. A line from an Azure IoT Hub bulk export also carries the device's keys or thumbprints \
+                           and whether it is disabled: if the token has scope `operate`, these are imported, and the device can authenticate \
+                           with its existing credentials. A certificate already registered in this cluster is kept. The results list members \
+                           that were not imported (`ignored`) and devices that cannot authenticate (`lockedOut`). The response is NDJSON with \
+                           exactly one result per item, in request order, streamed while the request is still being read; an export's end marker \
+                           is not an item. After a broken connection, resend from the first item without a result: reimporting an item changes \
+                           nothing, not even a version. (A concurrent write to the same twin may be overwritten again, unless the item has an \
+                           `idempotencyKey`.) Sites are not created: an item whose site does not exist is refused. Read the response while \
+                           sending: if results are not read, the node stops accepting items, and closes the connection after 30 s. Up to 4,096 \
+                           items totalling 2 MiB can be sent before reading any result. A JSON array is refused with a single result \
+                           (`not-ndjson`), and none of its items is applied.",
+            request_body(content = ImportItem, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 512 KiB each"),
+            responses((status = 200, description = "NDJSON: one result per line; status 201 means that the twin was created", body = BatchResult<'_>, content_type = "application/x-ndjson")),
+        )
+    }
+}
 
 /// A line of an import: the target state of one twin. Other fields that an export contains are accepted and ignored.
 #[derive(ToSchema)]
@@ -70,30 +97,7 @@ pub(crate) struct ImportItem {
 const MEMBERS: [&str; 9] =
     ["id", "site", "tags", "desired", "reported", "version", "etag", "history", "idempotencyKey"];
 
-#[utoipa::path(
-    post, path = "/api/v1/imports", tag = "bulk", operation_id = "import",
-    summary = "Creates or replaces any number of twins from an export, streaming one result per line",
-    description = "The request body is NDJSON: an unmodified export, or lines that you generate. Each line creates its twin, or replaces \
-                   `tags` and `desired` of the existing twin. A section that the line omits is unchanged. `reported` is never imported, \
-                   since only devices write it. A line from an Azure IoT Hub bulk export also carries the device's keys or thumbprints \
-                   and whether it is disabled: if the token has scope `operate`, these are imported, and the device can authenticate \
-                   with its existing credentials. A certificate already registered in this cluster is kept. The results list members \
-                   that were not imported (`ignored`) and devices that cannot authenticate (`lockedOut`). The response is NDJSON with \
-                   exactly one result per item, in request order, streamed while the request is still being read; an export's end marker \
-                   is not an item. After a broken connection, resend from the first item without a result: reimporting an item changes \
-                   nothing, not even a version. (A concurrent write to the same twin may be overwritten again, unless the item has an \
-                   `idempotencyKey`.) Sites are not created: an item whose site does not exist is refused. Read the response while \
-                   sending: if results are not read, the node stops accepting items, and closes the connection after 30 s. Up to 4,096 \
-                   items totalling 2 MiB can be sent before reading any result. A JSON array is refused with a single result \
-                   (`not-ndjson`), and none of its items is applied.",
-    request_body(content = ImportItem, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 512 KiB each"),
-    responses((status = 200, description = "NDJSON: one result per line; status 201 means that the twin was created", body = BatchResult<'_>, content_type = "application/x-ndjson")),
-)]
-pub(crate) async fn import(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn import(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let counts = rest.metrics.batches.imports.clone();
     let admin = request.extensions().get::<AuthenticatedAdmin>().cloned();
     let admin = admin.filter(|admin| admin.scope >= TokenScope::Operate);

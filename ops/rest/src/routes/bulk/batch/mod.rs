@@ -32,11 +32,15 @@ mod tally;
 mod update;
 mod window;
 
-pub(crate) use get::*;
-pub(crate) use import::*;
 pub(crate) use item::{begins_a_text, is_blank, not_ndjson, of_twin, parse};
 pub(crate) use job::BadItem;
 pub(crate) use lines::{BodyLine, LineSplitter};
 pub(crate) use open::streamed;
 pub(crate) use pace::BatchPacer;
-pub(crate) use update::*;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [get::routes(), import::routes(), update::routes()].concat()
+}

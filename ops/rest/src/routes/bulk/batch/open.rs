@@ -18,7 +18,6 @@ use crate::RestState;
 use crate::limits::{BATCH_CHUNKS_MAX, BATCH_RETRY_AFTER, BATCH_WINDOW_ITEMS_MAX, BATCHES_MAX};
 use crate::metrics::ItemCounts;
 use crate::request::body::{AcceptedContentType, NDJSON, check_content_type};
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::routing::guard::audit_end;
@@ -32,7 +31,6 @@ pub(super) fn open(
     counts: ItemCounts,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(request, &[])?;
-    keyless(request, "a batch (set idempotencyKey on each write item instead)")?;
     check_content_type(request, AcceptedContentType::Ndjson)?;
     let places = if rest.is_for_all_cells { &rest.split_batches } else { &rest.batches };
     let Ok(permit) = Arc::clone(places).try_acquire_owned() else {

@@ -23,8 +23,28 @@ use crate::request::body::without_reserved;
 use crate::request::conditional::precondition_of_text;
 use crate::request::idempotency::once;
 use crate::request::problem::HttpProblem;
+use crate::route::routes;
 use crate::routes::twins::history::author;
 use crate::routes::twins::twin_formats::{IdentityMembers, NormalizedTwin, as_patch};
+
+routes! {
+    POST "/twins:batchUpdate" => update {
+        scope: Steer, cell: Stream, site_tokens: Refused,
+        idempotency: Refused("a batch (set idempotencyKey on each write item instead)"),
+        openapi(
+            tag = "twins", operation_id = "batchUpdateTwins",
+            summary = "Updates any number of twins, streaming one result per line",
+            description = "The request body is NDJSON with one item per line, and any number of lines; blank lines are skipped. The response is \
+                           NDJSON with exactly one result per item, in request order, streamed while the request is still being read. The batch \
+                           is complete when every item has a result. A refused item changes nothing and does not end the stream. Items for the \
+                           same twin are applied in order. Read the response while sending: if results are not read, the node stops accepting \
+                           items, and closes the connection after 30 s. Up to 4,096 items totalling 2 MiB can be sent before reading any result. \
+                           A JSON array is refused with a single result (`not-ndjson`), and none of its items is applied.",
+            request_body(content = BatchItem, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 256 KiB each"),
+            responses((status = 200, description = "NDJSON: one JSON object per line", body = BatchResult<'_>, content_type = "application/x-ndjson")),
+        )
+    }
+}
 
 /// A line of a batch: an RFC 7396 merge patch of one twin's `tags` and `desired`.
 #[derive(ToSchema)]
@@ -57,23 +77,7 @@ pub(crate) enum BatchResult<'a> {
     Refused(BatchRefused<'a>),
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/twins:batchUpdate", tag = "twins", operation_id = "batchUpdateTwins",
-    summary = "Updates any number of twins, streaming one result per line",
-    description = "The request body is NDJSON with one item per line, and any number of lines; blank lines are skipped. The response is \
-                   NDJSON with exactly one result per item, in request order, streamed while the request is still being read. The batch \
-                   is complete when every item has a result. A refused item changes nothing and does not end the stream. Items for the \
-                   same twin are applied in order. Read the response while sending: if results are not read, the node stops accepting \
-                   items, and closes the connection after 30 s. Up to 4,096 items totalling 2 MiB can be sent before reading any result. \
-                   A JSON array is refused with a single result (`not-ndjson`), and none of its items is applied.",
-    request_body(content = BatchItem, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 256 KiB each"),
-    responses((status = 200, description = "NDJSON: one JSON object per line", body = BatchResult<'_>, content_type = "application/x-ndjson")),
-)]
-pub(crate) async fn update(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn update(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let counts = rest.metrics.batches.updates.clone();
     open(&request, payload, &rest, BatchUpdate(author(&request, &rest)), counts)
 }

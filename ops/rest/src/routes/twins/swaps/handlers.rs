@@ -17,14 +17,49 @@ use crate::openapi::section_schema::SectionInput;
 use crate::request::body::{AcceptedContentType, members, read_json, without_reserved};
 use crate::request::conditional::unconditional;
 use crate::request::document::json;
-use crate::request::idempotency::keyless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{parse_site, twin_id};
+use crate::route::routes;
 use crate::routes::twins::documents::at_site;
 use crate::routing::forward::wanted_part;
 use crate::routing::guard::audit_detail;
 use crate::routing::site_tokens::without_other_site;
+
+routes! {
+    POST "/twins/{id}/replace" => replace {
+        scope: Steer, cell: Twin, site_tokens: ClusterAccess,
+        idempotency: Refused("replacing a device (the request is safe to retry)"),
+        openapi(
+            tag = "twins", operation_id = "replaceDevice",
+            summary = "Replaces a device: copies its site, tags and desired properties to a new device, and deletes the old twin",
+            description = "Safe to retry. After a 429, 503 or 504, repeat the request to finish the replacement.",
+            request_body(content = DeviceReplacement, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The device was replaced, by this or an earlier request", body = DeviceReplaced),
+                (status = 404, description = "Twin not found"),
+                (status = 409, description = "The new device is in another site, in use or of another model, or a change is pending"),
+            ),
+        )
+    }
+
+    POST "/twins/{id}/move" => relocate {
+        scope: Steer, cell: SiteInBody, site_tokens: Refused,
+        idempotency: Refused("moving a device (the request is safe to retry)"),
+        openapi(
+            tag = "twins", operation_id = "moveDevice",
+            summary = "Moves a device to another site, with its tags",
+            description = "The twin is deleted and created again, so its history, reported properties, alarms and reminders are lost. Safe to \
+                           retry. After a 429, 503 or 504, repeat the request to finish the move.",
+            request_body(content = DeviceMove, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The device is in the site", body = DeviceMoved),
+                (status = 404, description = "Twin or site not found"),
+                (status = 409, description = "The device's credentials cannot move, another move is unfinished, or the site is being deleted"),
+            ),
+        )
+    }
+}
 
 /// The request body for replacing a device.
 #[derive(ToSchema)]
@@ -69,22 +104,7 @@ pub(crate) struct DeviceMoved {
     moved: bool,
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/twins/{id}/replace", tag = "twins", operation_id = "replaceDevice",
-    summary = "Replaces a device: copies its site, tags and desired properties to a new device, and deletes the old twin",
-    description = "Safe to retry. After a 429, 503 or 504, repeat the request to finish the replacement.",
-    request_body(content = DeviceReplacement, content_type = "application/json"),
-    responses(
-        (status = 200, description = "The device was replaced, by this or an earlier request", body = DeviceReplaced),
-        (status = 404, description = "Twin not found"),
-        (status = 409, description = "The new device is in another site, in use or of another model, or a change is pending"),
-    ),
-)]
-pub(crate) async fn replace(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn replace(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     check_head(&request, "replacing a device")?;
     let old = twin_id(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
@@ -103,23 +123,7 @@ pub(crate) async fn replace(
     json(StatusCode::OK, &DeviceReplaced { omitted })
 }
 
-#[utoipa::path(
-    post, path = "/api/v1/twins/{id}/move", tag = "twins", operation_id = "moveDevice",
-    summary = "Moves a device to another site, with its tags",
-    description = "The twin is deleted and created again, so its history, reported properties, alarms and reminders are lost. Safe to \
-                   retry. After a 429, 503 or 504, repeat the request to finish the move.",
-    request_body(content = DeviceMove, content_type = "application/json"),
-    responses(
-        (status = 200, description = "The device is in the site", body = DeviceMoved),
-        (status = 404, description = "Twin or site not found"),
-        (status = 409, description = "The device's credentials cannot move, another move is unfinished, or the site is being deleted"),
-    ),
-)]
-pub(crate) async fn relocate(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
+async fn relocate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let twin = twin_id(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let store = ClusterStore { rest: &rest, request: &request };
@@ -171,7 +175,6 @@ async fn swap<T>(rest: &RestState, run: impl AsyncFn() -> Result<T, HttpProblem>
 
 fn check_head(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
     QueryParameters::read(request, &[])?;
-    keyless(request, &format!("{what} (the request is safe to retry)"))?;
     unconditional(request, what)
 }
 

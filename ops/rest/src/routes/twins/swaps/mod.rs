@@ -12,3 +12,10 @@ mod replacement;
 mod store;
 #[cfg(test)]
 mod tests;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    handlers::routes()
+}

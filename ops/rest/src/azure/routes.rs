@@ -1,0 +1,63 @@
+//! The routes of Azure IoT Hub's service API. Policies sign their requests, so site tokens do not apply.
+
+use super::{bulk, device_list, devices, jobs, methods, query, twins};
+use crate::openapi::idempotency::TWIN_KEYS;
+use crate::route::{Route, routes};
+
+routes! {
+    GET "/twins/{id}" => twins::get {
+        scope: Read, cell: Twin, site_tokens: Refused, idempotency: Ignored,
+    }
+    PATCH "/twins/{id}" => twins::patch {
+        scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
+    }
+    PUT "/twins/{id}" => twins::put {
+        scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
+    }
+    POST "/twins/{id}/methods" => methods::call {
+        scope: Steer, cell: Twin, site_tokens: Refused, idempotency: Keyed(TWIN_KEYS),
+    }
+    POST "/devices/query" => query::query {
+        scope: Read, cell: List, site_tokens: Refused, idempotency: Ignored,
+        traits: [Query],
+    }
+    GET "/jobs" => jobs::list_transfers {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+    }
+    GET "/jobs/v2/query" => jobs::list {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+    }
+    GET "/jobs/v2/{id}" => jobs::get {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+    }
+    PUT "/jobs/v2/{id}" => jobs::put {
+        scope: Steer, cell: First, site_tokens: Refused, idempotency: Ignored,
+    }
+    POST "/jobs/v2/{id}/cancel" => jobs::cancel {
+        scope: Steer, cell: First, site_tokens: Refused, idempotency: Ignored,
+    }
+    GET "/devices/{id}" => devices::get {
+        scope: Read, cell: Twin, site_tokens: Refused, idempotency: Ignored,
+    }
+    PUT "/devices/{id}" => devices::put {
+        scope: Operate, cell: NewTwin, site_tokens: Refused,
+        idempotency: Refused("registering a device (a retry gets 409 once the device is registered)"),
+    }
+    DELETE "/devices/{id}" => devices::delete {
+        scope: Operate, cell: Twin, site_tokens: Refused, idempotency: Refused("deleting a device"),
+    }
+    GET "/devices" => device_list::list {
+        scope: Read, cell: List, site_tokens: Refused, idempotency: Ignored,
+        variants: with_trailing_slash,
+    }
+    POST "/devices" => bulk::post {
+        scope: Operate, cell: List, site_tokens: Refused, idempotency: Refused("a bulk operation on the registry"),
+        variants: with_trailing_slash,
+    }
+}
+
+/// The SDKs for C# and Node end the registry's path with a slash.
+fn with_trailing_slash(route: Route) -> [Route; 2] {
+    let with_slash = Route { path: format!("{}/", route.path), ..route.clone() };
+    [route, with_slash]
+}

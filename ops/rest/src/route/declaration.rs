@@ -1,0 +1,133 @@
+//! [`Route`], and the macro that declares the routes of a file.
+
+use actix_web::http::Method;
+use utoipa::openapi::RefOr;
+use utoipa::openapi::path::Operation;
+use utoipa::openapi::schema::Schema;
+
+use super::handler::ErasedHandler;
+use super::{CellOf, Idempotency, RouteTrait, Scope, SiteTokens};
+
+/// The path prefix of the routes that need a token.
+pub(crate) const API: &str = "/api/v1";
+
+/// The named schemas of the OpenAPI description.
+pub(crate) type Schemas = Vec<(String, RefOr<Schema>)>;
+
+/// Builds a route's OpenAPI operation, and adds the schemas that it refers to.
+pub(crate) type Describe = fn(&mut Schemas) -> Operation;
+
+/// One method of one path.
+#[derive(Clone)]
+pub(crate) struct Route {
+    pub(crate) method: Method,
+    /// `{name}` matches one segment, and `{name:.*}` all remaining ones.
+    pub(crate) path: String,
+    pub(crate) scope: Scope,
+    pub(crate) cell: CellOf,
+    pub(crate) site_tokens: SiteTokens,
+    pub(crate) idempotency: Idempotency,
+    pub(crate) handler: ErasedHandler,
+    /// With this query parameter, any node that has a replica of the cell answers.
+    pub(crate) local_with: Option<&'static str>,
+    pub(crate) traits: &'static [RouteTrait],
+    /// `None` if the route is not in the OpenAPI description.
+    pub(crate) describe: Option<Describe>,
+    /// Additions to the OpenAPI operation that several routes share.
+    pub(crate) extensions: Vec<fn(&mut Operation)>,
+    /// The values of a template's placeholders; see [`Self::variant`].
+    pub(crate) words: Vec<(&'static str, &'static str)>,
+}
+
+impl Route {
+    /// Copies a route that was declared as a template, with values for the placeholders in its path and description.
+    pub(crate) fn variant(&self, words: &[(&'static str, &'static str)]) -> Self {
+        let mut variant = Self { words: words.to_vec(), ..self.clone() };
+        variant.path = variant.fill(&self.path);
+        variant
+    }
+
+    /// Replaces each `{word}` by its value, and each `{Word}` by the capitalised value.
+    pub(crate) fn fill(&self, text: &str) -> String {
+        let capitalised = |word: &str| {
+            let (first, others) = word.split_at(word.len().min(1));
+            first.to_uppercase() + others
+        };
+        self.words.iter().fold(text.to_owned(), |text, (word, value)| {
+            text.replace(&format!("{{{word}}}"), value)
+                .replace(&format!("{{{}}}", capitalised(word)), &capitalised(value))
+        })
+    }
+
+    /// The path as the OpenAPI description and the metrics name it.
+    pub(crate) fn template(&self, prefix: &str) -> String {
+        format!("{prefix}{}", self.path).replace(":.*}", "}")
+    }
+
+    pub(crate) fn has(&self, route_trait: RouteTrait) -> bool {
+        self.traits.contains(&route_trait)
+    }
+}
+
+/// Declares the routes of a file, as its function `routes`. A route without one of the first four fields does not compile.
+///
+/// | field | value |
+/// |---|---|
+/// | `scope`, `cell`, `site_tokens`, `idempotency` | a [`Scope`], [`CellOf`], [`SiteTokens`] and [`Idempotency`] |
+/// | `local_with`, `traits` | see [`Route`] |
+/// | `extend` | one of [`Route::extensions`] |
+/// | `variants` | a function that turns a template into its routes, with [`Route::variant`] |
+/// | `schemas` | types that the operation refers to only by name |
+/// | `openapi(…)` | the arguments of `utoipa::path`, without method and path |
+macro_rules! routes {
+    ($(
+        $method:ident $path:literal => $handler:path {
+            scope: $scope:ident,
+            cell: $cell:ident,
+            site_tokens: $site_tokens:ident,
+            idempotency: $idempotency:ident $(($text:expr))?,
+            $(local_with: $parameter:expr,)?
+            $(traits: [$($route_trait:ident),+],)?
+            $(extend: $extend:path,)?
+            $(variants: $variants:path,)?
+            $(schemas: [$($schema:ty),+],)?
+            $(openapi($($operation:tt)+))?
+        }
+    )+) => {
+        /// The routes of this file.
+        pub(crate) fn routes() -> Vec<$crate::route::Route> {
+            let mut routes = Vec::new();
+            $(
+                let route = $crate::route::Route {
+                    method: actix_web::http::Method::$method,
+                    path: $path.to_owned(),
+                    scope: $crate::route::Scope::$scope,
+                    cell: $crate::route::CellOf::$cell,
+                    site_tokens: $crate::route::SiteTokens::$site_tokens,
+                    idempotency: $crate::route::Idempotency::$idempotency $(($text))?,
+                    handler: |request, body, rest| $crate::route::Handler::call($handler, request, body, rest),
+                    local_with: None $(.or(Some($parameter)))?,
+                    traits: &[$($($crate::route::RouteTrait::$route_trait),+)?],
+                    describe: $crate::route::routes!(@describe [$($($schema),+)?] $($($operation)+)?),
+                    extensions: vec![$($extend)?],
+                    words: Vec::new(),
+                };
+                routes.extend([route].into_iter() $(.flat_map($variants))?);
+            )+
+            routes
+        }
+    };
+    (@describe []) => { None };
+    (@describe [$($schema:ty),*] $($operation:tt)+) => {{
+        #[utoipa::path(get, path = "/", $($operation)+)]
+        #[allow(dead_code, reason = "utoipa describes only functions")]
+        fn operation() {}
+
+        let describe: $crate::route::Describe = |schemas| {
+            $(schemas.push((<$schema as utoipa::ToSchema>::name().into(), <$schema as utoipa::PartialSchema>::schema()));)*
+            $crate::openapi::description::operation_of::<__path_operation>(schemas)
+        };
+        Some(describe)
+    }};
+}
+pub(crate) use routes;

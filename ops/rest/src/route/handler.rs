@@ -1,0 +1,68 @@
+//! Calls handlers with the arguments that they take.
+
+use actix_web::dev::{self, ServiceRequest, ServiceResponse};
+use actix_web::web::{Data, Payload};
+use actix_web::{FromRequest as _, HttpRequest, HttpResponse};
+use futures_util::future::LocalBoxFuture;
+
+use super::{Idempotency, Route};
+use crate::RestState;
+use crate::request::idempotency::refuse_key;
+use crate::request::problem::HttpProblem;
+
+type Response = Result<HttpResponse, HttpProblem>;
+type ResponseFuture = LocalBoxFuture<'static, Response>;
+
+/// A [`Handler`] with its type erased.
+pub(super) type ErasedHandler = fn(HttpRequest, &mut dev::Payload, Data<RestState>) -> ResponseFuture;
+
+/// An async function of the request, and optionally of the body and the state.
+///
+/// actix-web's own handlers instantiate several services for each route, which costs build time.
+pub(crate) trait Handler<Arguments> {
+    fn call(self, request: HttpRequest, body: &mut dev::Payload, rest: Data<RestState>) -> ResponseFuture;
+}
+
+impl<F: FnOnce(HttpRequest) -> R, R: Future<Output = Response> + 'static> Handler<()> for F {
+    fn call(self, request: HttpRequest, _: &mut dev::Payload, _: Data<RestState>) -> ResponseFuture {
+        Box::pin(self(request))
+    }
+}
+
+impl<F: FnOnce(HttpRequest, Data<RestState>) -> R, R: Future<Output = Response> + 'static> Handler<RestState> for F {
+    fn call(self, request: HttpRequest, _: &mut dev::Payload, rest: Data<RestState>) -> ResponseFuture {
+        Box::pin(self(request, rest))
+    }
+}
+
+impl<F, R> Handler<(Payload, RestState)> for F
+where
+    F: FnOnce(HttpRequest, Payload, Data<RestState>) -> R,
+    R: Future<Output = Response> + 'static,
+{
+    fn call(self, request: HttpRequest, body: &mut dev::Payload, rest: Data<RestState>) -> ResponseFuture {
+        let body = take_body(&request, body);
+        Box::pin(self(request, body, rest))
+    }
+}
+
+fn take_body(request: &HttpRequest, body: &mut dev::Payload) -> Payload {
+    Payload::from_request(request, body).into_inner().unwrap_or_else(|_| unreachable!("taking a body cannot fail"))
+}
+
+impl Route {
+    /// Runs the handler, with the state that routing has chosen for the request.
+    pub(crate) async fn call(&self, request: ServiceRequest) -> ServiceResponse {
+        let (request, mut body) = request.into_parts();
+        let response = async {
+            if let Idempotency::Refused(operation) = self.idempotency {
+                refuse_key(&request, operation)?;
+            }
+            let rest = request.app_data::<Data<RestState>>().cloned();
+            let rest = rest.ok_or_else(|| HttpProblem::internal("the REST server has no state"))?;
+            (self.handler)(request.clone(), &mut body, rest).await
+        };
+        let response = response.await.unwrap_or_else(HttpResponse::from_error);
+        ServiceResponse::new(request, response)
+    }
+}

@@ -1,0 +1,97 @@
+//! The choices that a route's declaration makes.
+
+use twin_cluster::tokens::TokenScope;
+
+/// The token that a route needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// No token. The route's path is absolute; all others are below [`API`](super::API).
+    Public,
+    Read,
+    Steer,
+    Operate,
+}
+
+impl Scope {
+    /// The least scope of the token; `None` for a public route.
+    pub(crate) fn of_token(self) -> Option<TokenScope> {
+        match self {
+            Self::Public => None,
+            Self::Read => Some(TokenScope::Read),
+            Self::Steer => Some(TokenScope::Steer),
+            Self::Operate => Some(TokenScope::Operate),
+        }
+    }
+}
+
+/// The cell whose leader answers a route, or the node that answers in place of a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CellOf {
+    /// The node that received the request, which is never forwarded.
+    ThisNode,
+    /// The node that the path names.
+    NamedNode,
+    /// The first cell, which holds the registry.
+    First,
+    /// The cell of the query's `site` or `cell`; without these, all cells.
+    List,
+    /// The query's `cell`; without it, all cells.
+    Stream,
+    /// The cell of the query's `site`; without it, the first cell, which asks the others.
+    SiteParameter,
+    /// The cell of the twin in the path.
+    Twin,
+    /// The cell of the body's `site`; without it, the cell of the twin in the path.
+    NewTwin,
+    /// The cell of the lowest id in the body's `twins`.
+    TwinsInBody,
+    /// The cell of the site in the path.
+    Site,
+    /// The cell of the site in the path; for a new site, the body's `place.cell` or the registry's choice.
+    NewSite,
+    /// The cell of the body's `site`.
+    SiteInBody,
+}
+
+/// How a route is limited to the site of a site's token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SiteTokens {
+    /// The route refuses such a token.
+    Refused,
+    /// The route is about the token itself.
+    OwnToken,
+    /// The handler reaches twins only through a limited [`ClusterAccess`](crate::ClusterAccess).
+    ClusterAccess,
+    /// The query parameter `site` must be the token's site, and is added if it is missing.
+    SiteParameter,
+    /// The path must name the token's site.
+    SiteInPath,
+}
+
+/// A route's handling of the header `Idempotency-Key`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Idempotency {
+    /// The route changes nothing, or the request's own id makes a retry safe.
+    Ignored,
+    /// The handler stores the key with its change. The text describes the key's effect in the OpenAPI description.
+    Keyed(&'static str),
+    /// A key is refused, because ignoring it would promise a safe retry. The text names the operation, and says how to retry it.
+    Refused(&'static str),
+}
+
+/// A property of a few routes that forwarding, limits or the audit log must know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RouteTrait {
+    /// The request changes nothing, but its body decides how much work it is. It is not resent if its node is lost.
+    Query,
+    /// The body is a price list. Forwarding ends when the client disconnects.
+    ListFile,
+    /// The response is a backup, which must not delay Raft's messages between nodes.
+    Backup,
+    /// The response is an export: the same holds, and site tokens have a share of the exports.
+    Export,
+    /// The response is an event stream, of which site tokens have a share.
+    EventStream,
+    /// The request continues an operation that is already in the audit log.
+    Unaudited,
+}

@@ -1,0 +1,168 @@
+//! Finds a request's route by its path and method.
+//!
+//! actix-web's own routing runs a regular expression for each path with a parameter, and boxes every layer around a handler. That was a
+//! third of the time that reading a twin took.
+
+use std::rc::Rc;
+
+use actix_web::http::{Method, StatusCode};
+
+use crate::metrics::{RequestMetrics, RouteMetrics};
+use crate::request::problem::HttpProblem;
+use crate::route::Route;
+
+/// The routes below one prefix, for one worker.
+pub(crate) struct RouteTable(Vec<Rc<RoutedPath>>);
+
+/// A path, with the routes of its methods.
+pub(crate) struct RoutedPath {
+    segments: Vec<PathSegment>,
+    /// Never empty.
+    routes: Vec<&'static Route>,
+    pub(crate) metrics: RouteMetrics,
+}
+
+/// A segment of a route's path. The earlier variant wins if two paths match.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum PathSegment {
+    /// Matches this text.
+    Is(&'static str),
+    /// Matches any text that is not empty.
+    Name,
+    /// The rest of the path, including slashes.
+    Rest,
+}
+
+impl RouteTable {
+    pub(crate) fn new(metrics: &RequestMetrics, prefix: &str, routes: impl Iterator<Item = &'static Route>) -> Self {
+        let mut paths: Vec<RoutedPath> = Vec::new();
+        for route in routes {
+            let segments = segments(&route.path);
+            if let Some(path) = paths.iter_mut().find(|path| path.segments == segments) {
+                path.routes.push(route);
+            } else {
+                let metrics = RouteMetrics::new(metrics, &route.template(prefix));
+                paths.push(RoutedPath { segments, routes: vec![route], metrics });
+            }
+        }
+        paths.sort_by(|one, other| one.segments.cmp(&other.segments));
+        Self(paths.into_iter().map(Rc::new).collect())
+    }
+
+    pub(crate) fn find(&self, path: &str) -> Option<Rc<RoutedPath>> {
+        let path = path.strip_prefix('/')?;
+        let first = path.split('/').next()?;
+        let begin =
+            self.0.partition_point(|routed| matches!(routed.segments[0], PathSegment::Is(text) if text < first));
+        self.0[begin..].iter().find(|routed| matches(&routed.segments, path)).cloned()
+    }
+}
+
+impl RoutedPath {
+    /// The route of a method on this path. A GET's route also serves HEAD.
+    ///
+    /// # Errors
+    /// 405, with the methods that the path has.
+    pub(crate) fn route(&self, method: &Method) -> Result<&'static Route, HttpProblem> {
+        let serves =
+            |route: &&Route| route.method == *method || (route.method == Method::GET && *method == Method::HEAD);
+        self.routes.iter().copied().find(serves).ok_or_else(|| {
+            let mut allowed: Vec<&str> = self.routes.iter().map(|route| route.method.as_str()).collect();
+            if allowed.contains(&"GET") {
+                allowed.push("HEAD");
+            }
+            let allowed = allowed.join(", ");
+            let detail = format!("method {method} is not allowed for this route; allowed methods: {allowed}");
+            HttpProblem::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", detail).allowing(&allowed)
+        })
+    }
+
+    /// The route by which a request is forwarded and its token is checked. For a method that the path lacks, this is the path's first route,
+    /// so that only an authorised client gets the 405.
+    pub(crate) fn route_or_first(&self, method: &Method) -> &'static Route {
+        self.route(method).unwrap_or(self.routes[0])
+    }
+}
+
+fn segments(pattern: &'static str) -> Vec<PathSegment> {
+    let segment = |text: &'static str| match text.strip_prefix('{') {
+        None => PathSegment::Is(text),
+        Some(name) if name.ends_with(":.*}") => PathSegment::Rest,
+        Some(_) => PathSegment::Name,
+    };
+    pattern.split('/').skip(1).map(segment).collect()
+}
+
+/// Matches a path without its first slash.
+fn matches(segments: &[PathSegment], path: &str) -> bool {
+    let mut given = path.split('/');
+    for segment in segments {
+        match (segment, given.next()) {
+            (PathSegment::Rest, Some(_)) => return true,
+            (PathSegment::Name, Some(text)) if !text.is_empty() => {}
+            (PathSegment::Is(name), Some(text)) if *name == text => {}
+            _ => return false,
+        }
+    }
+    given.next().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use prometheus_client::registry::Registry;
+
+    use super::*;
+    use crate::route::{Idempotency, Scope, SiteTokens};
+    use crate::routes::ROUTES;
+
+    fn table(is_public: bool) -> RouteTable {
+        let routes = ROUTES.iter().filter(|route| (route.scope == Scope::Public) == is_public);
+        RouteTable::new(&RequestMetrics::register(&mut Registry::default()), "", routes)
+    }
+
+    #[test]
+    fn a_path_is_found_by_its_segments() {
+        let table = table(false);
+        for (path, pattern) in [
+            ("/twins", Some("/twins")),
+            ("/twins:batchGet", Some("/twins:batchGet")),
+            ("/twins/a:b(c)%25", Some("/twins/{id}")),
+            ("/twins/a/desired", Some("/twins/{id}/desired")),
+            ("/twins/a/desired/", Some("/twins/{id}/desired/{pointer:.*}")),
+            ("/twins/a/desired/x/y//z/", Some("/twins/{id}/desired/{pointer:.*}")),
+            ("/twins/a/methods/m", Some("/twins/{id}/methods/{name}")),
+            ("/sites/s/gateways/g/keys/old", Some("/sites/{id}/gateways/{name}/keys/old")),
+            ("/content/c/status", Some("/content/{id}/status")),
+            ("/content/c/a.bin", Some("/content/{id}/{name}")),
+            ("", None),
+            ("/", None),
+            ("twins", None),
+            ("/twins/", None),
+            ("//twins", None),
+            ("/twins/a/", None),
+            ("/twins//desired", None),
+            ("/twins/a/wanted", None),
+            ("/twins/a/methods/m/n", None),
+        ] {
+            assert_eq!(table.find(path).map(|routed| routed.routes[0].path.as_str()), pattern, "{path}");
+        }
+    }
+
+    #[test]
+    fn no_route_is_hidden_by_another() {
+        let tables = [table(false), table(true)];
+        for route in ROUTES.iter() {
+            let routed = tables[usize::from(route.scope == Scope::Public)].find(&route.path).unwrap();
+            assert!(std::ptr::eq(routed.route(&route.method).unwrap(), route), "{} {}", route.method, route.path);
+        }
+    }
+
+    #[test]
+    fn no_write_ignores_an_idempotency_key_and_no_site_token_operates() {
+        for route in ROUTES.iter() {
+            let is_write = route.method != Method::GET && matches!(route.scope, Scope::Steer | Scope::Operate);
+            assert!(!is_write || route.idempotency != Idempotency::Ignored, "{} {}", route.method, route.path);
+            assert!(route.scope != Scope::Operate || route.site_tokens == SiteTokens::Refused, "{}", route.path);
+        }
+    }
+}
