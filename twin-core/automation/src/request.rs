@@ -20,6 +20,9 @@ use crate::store::{Assignment, SubmittedEdit, Verdict};
 use crate::time::SiteTime;
 use crate::turn::HeldValue;
 
+/// The name of the turn hook that answers these requests.
+pub const HOOK_NAME: &str = "automation";
+
 /// A request to one twin.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TwinRequest {
@@ -171,7 +174,7 @@ impl TwinRequest {
             }
             _ => HookRequestClass::Write,
         };
-        TwinCommand::Hook(HookRequest { body: encode(self), class })
+        TwinCommand::Hook(HookRequest { hook: HOOK_NAME, body: encode(self), class })
     }
 
     pub(crate) fn decode(request: &HookRequest) -> Result<Self, Refusal> {

@@ -323,6 +323,8 @@ pub enum TwinCommand {
 /// A request that only a [`TurnHook`](crate::grain::TurnHook) understands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HookRequest {
+    /// The name of the hook.
+    pub hook: &'static str,
     /// The request, in the hook's own encoding.
     pub body: bytes::Bytes,
     /// The budget that admits the request.

@@ -89,10 +89,11 @@ impl FeatureContext {
         self.cell.directory.lead()
     }
 
-    /// The hook of the present leadership. Refused if this node does not lead the cell.
+    /// A feature's hook in the present leadership. Refused if this node does not lead the cell.
     pub fn hook<H: CellHook>(&self) -> Result<Arc<H>, Refusal> {
-        let hook: Arc<dyn Any + Send + Sync> = self.cell.store.hook().ok_or_else(owner_changed)?;
-        hook.downcast().map_err(|_| owner_changed())
+        let hooks = self.cell.store.hooks();
+        let hook = hooks.iter().find_map(|hook| (Arc::clone(hook) as Arc<dyn Any + Send + Sync>).downcast().ok());
+        hook.ok_or_else(owner_changed)
     }
 
     /// See [`Features::settings`](super::Features::settings).
@@ -184,14 +185,14 @@ impl FeatureContext {
         twins: &[TwinId],
         write_of: impl Fn(usize) -> TwinCommand,
     ) -> Result<Vec<Result<Option<HistoryEntry>, Refusal>>, Refusal> {
-        let hook = self.cell.store.hook();
+        let hooks = self.cell.store.hooks();
         let context = self.trial_context();
         let try_on = |index, before: Twin| {
             let mut after = before.clone();
             let step = after.step(write_of(index), context);
             step.answer?;
             let Some(history) = step.history else { return Ok(None) };
-            hook.iter().try_for_each(|hook| hook.check_write(&before, &after))?;
+            hooks.iter().try_for_each(|hook| hook.check_write(&before, &after))?;
             Ok(Some(history.entry))
         };
         Ok(load_many(self.reader(), twins)?.into_iter().enumerate().map(|(index, twin)| try_on(index, twin?)).collect())
@@ -199,11 +200,11 @@ impl FeatureContext {
 
     /// Tries a command that creates a twin as if its id were free, and changes nothing.
     pub fn try_create(&self, twin: &TwinId, command: TwinCommand) -> Result<(), Refusal> {
-        let hook = self.cell.store.hook();
+        let hooks = self.cell.store.hooks();
         let before = Twin::absent(twin.clone());
         let mut after = before.clone();
         after.step(command, self.trial_context()).answer?;
-        hook.iter().try_for_each(|hook| hook.check_write(&before, &after))
+        hooks.iter().try_for_each(|hook| hook.check_write(&before, &after))
     }
 
     fn trial_context(&self) -> StepContext {
@@ -336,7 +337,7 @@ impl FeatureContext {
 
     /// Waits for the writes that features began before the site was sealed or marked for deletion.
     pub(crate) async fn settle_features(&self, site: &SiteId) {
-        self.cell.store.hook().inspect(|hook| hook.settle());
+        self.cell.store.hooks().iter().for_each(|hook| hook.settle());
         for hooks in self.cell.node.options.features.iter() {
             (hooks.settle_site)(self.clone(), site.clone()).await;
         }

@@ -58,7 +58,8 @@ pub trait Feature: Sized + Send + 'static {
         async {}
     }
 
-    /// Creates the feature's hook for a new leadership. At most one feature may have one. An error keeps the cell closed.
+    /// Creates the feature's hook for a new leadership. Hooks run in the order in which their features were added.
+    /// An error keeps the cell closed.
     fn hook(_context: &HookContext, _lead: &LeaderHandle) -> Result<Option<Arc<dyn CellHook>>, Refusal> {
         Ok(None)
     }

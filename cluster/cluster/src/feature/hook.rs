@@ -85,8 +85,44 @@ impl HookContext {
         row.is_none_or(|row| decode::<GatewayRow>("gateway", &row).is_ok_and(|row| row.removed))
     }
 
-    /// Creates the hook of the first feature that has one.
-    pub(crate) fn hook(&self, lead: &LeaderHandle) -> Result<Option<Arc<dyn CellHook>>, Refusal> {
-        self.features.iter().find_map(|hooks| (hooks.hook)(self, lead).transpose()).transpose()
+    /// Creates the hooks of a leadership.
+    pub(crate) fn hooks(&self, lead: &LeaderHandle) -> Result<CellHooks, Refusal> {
+        let created = self.features.iter().filter_map(|feature| (feature.hook)(self, lead).transpose());
+        let all: Arc<[_]> = created.collect::<Result<_, _>>()?;
+        Ok(CellHooks { of_turns: all.iter().map(|hook| Arc::clone(hook) as _).collect(), all })
+    }
+}
+
+/// The hooks of one leadership, in the order of their features.
+#[derive(Clone, Default)]
+pub(crate) struct CellHooks {
+    all: Arc<[Arc<dyn CellHook>]>,
+    /// The same hooks, as grains see them.
+    pub(crate) of_turns: Arc<[Arc<dyn TurnHook>]>,
+}
+
+impl CellHooks {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<dyn CellHook>> {
+        self.all.iter()
+    }
+
+    /// Has each hook convert its effects to rows, and passes the rows of all hooks to `commit`.
+    pub(crate) fn commit(
+        &self,
+        mut effects: Vec<(&'static str, HookEffects)>,
+        rows: Vec<RowChange>,
+        commit: Box<dyn FnOnce(Vec<RowChange>) -> CommitTicket + '_>,
+    ) -> CommitTicket {
+        // Hooks hold their locks across the commit, so they are always called in the same order.
+        let Some(hook) = self.iter().find(|hook| effects.iter().any(|(name, _)| *name == hook.name())) else {
+            return commit(rows);
+        };
+        let own = effects.extract_if(.., |(name, _)| *name == hook.name()).map(|(_, own)| own).collect();
+        let mut remainder = Some((effects, rows, commit));
+        hook.commit(own, &mut |mut own_rows| {
+            let Some((effects, rows, commit)) = remainder.take() else { unreachable!("a hook commits once") };
+            own_rows.extend(rows);
+            self.commit(effects, own_rows, commit)
+        })
     }
 }

@@ -13,6 +13,7 @@ mod supervisor;
 pub use context::FeatureContext;
 pub(crate) use definition::FeatureStates;
 pub use definition::{Feature, Features};
+pub(crate) use hook::CellHooks;
 pub use hook::{CellHook, HookContext};
 pub(crate) use requests::answer_feature_request;
 pub use supervisor::Driver;

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use foldhash::HashMap;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
+use twin_automation::HOOK_NAME;
 use twin_automation::{
     DefinitionSet, Definitions, Environment, GatewayConnection, MailBytes, SiteTime, TwinAutomation,
 };
@@ -158,7 +159,9 @@ impl Runtime {
             let agenda = turn.take_hook_row().and_then(|row| keys::parse(&row).ok()).unwrap_or_default();
             Box::new(TwinAutomation::new(self.definitions(), agenda))
         });
-        let Some(state) = state.downcast_mut::<TwinAutomation>() else { unreachable!("a cell has one hook") };
+        let Some(state) = state.downcast_mut::<TwinAutomation>() else {
+            unreachable!("a hook gets only its own values")
+        };
         if state.revision() != self.revision() {
             state.set_definitions(self.definitions());
         }
@@ -197,6 +200,10 @@ impl Environment for Runtime {
 }
 
 impl TurnHook for Runtime {
+    fn name(&self) -> &'static str {
+        HOOK_NAME
+    }
+
     fn is_active(&self) -> bool {
         self.revision() > 0
     }
@@ -215,7 +222,9 @@ impl TurnHook for Runtime {
     }
 
     fn copy_state(&self, state: &HookState) -> HookState {
-        let Some(state) = state.as_ref()?.downcast_ref::<TwinAutomation>() else { unreachable!("a cell has one hook") };
+        let Some(state) = state.as_ref()?.downcast_ref::<TwinAutomation>() else {
+            unreachable!("a hook gets only its own values")
+        };
         Some(Box::new(state.clone()))
     }
 }
@@ -228,7 +237,7 @@ impl CellHook for Runtime {
     ) -> CommitTicket {
         let mut batch = Batch::new(self);
         for HookEffects { changes, .. } in effects {
-            let Ok(rows) = changes.downcast::<TurnRows>() else { unreachable!("a cell has one hook") };
+            let Ok(rows) = changes.downcast::<TurnRows>() else { unreachable!("a hook gets only its own values") };
             // Counted here, since a refused transaction discards its turns.
             let counters = &self.settings.counters;
             count(&counters.rule_transitions, rows.counts.transitions);

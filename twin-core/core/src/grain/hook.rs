@@ -9,8 +9,15 @@ use crate::twin::HookedTurn;
 pub type HookState = Option<Box<dyn Any + Send>>;
 
 /// Runs around the commands of all twins of a cell, while their grains are locked. It must not block.
+///
+/// A cell's hooks are nested in a fixed order: [`HookedTurn::run`] passes a command to the next hook, and from the last one to the twin. So a
+/// hook sees the changes of later hooks, but not those that earlier hooks add afterwards. A [`TwinCommand::Hook`] goes only to the hook that
+/// it names.
 pub trait TurnHook: Send + Sync {
-    /// Has the hook any work? If not, it sees only [`TwinCommand::Hook`]. Called in every turn.
+    /// The hook's name, which is unique in its cell.
+    fn name(&self) -> &'static str;
+
+    /// Has the hook any work? If not, it sees only its own requests. Called in every turn.
     fn is_active(&self) -> bool;
 
     /// Carries out a command through `turn`, and adds the hook's own changes. Returns what the owner commits with the twin's rows.
@@ -27,4 +34,14 @@ pub struct HookEffects {
     pub bytes: usize,
     /// The changes.
     pub changes: Box<dyn Any + Send>,
+}
+
+impl dyn TurnHook {
+    /// Does the hook take part in the turn of this command?
+    pub(crate) fn takes(&self, command: &TwinCommand) -> bool {
+        match command {
+            TwinCommand::Hook(request) => request.hook == self.name(),
+            _ => self.is_active(),
+        }
+    }
 }

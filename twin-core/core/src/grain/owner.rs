@@ -1,5 +1,7 @@
 //! The interface through which a grain uses the cell that owns it.
 
+use std::sync::Arc;
+
 use super::completion::CommitCompletion;
 use super::hook::{HookEffects, TurnHook};
 use crate::credentials::{CredentialRegistration, DeviceCredentials};
@@ -35,17 +37,17 @@ pub struct TwinCommit {
     pub will: Option<StoredWillUpdate>,
     /// Entries that the owner appends to the twin's history, in the same commit.
     pub history: Vec<NewHistoryEntry>,
-    /// Changes of the hook's rows, likewise.
-    pub hook: Option<HookEffects>,
+    /// Changes of the hooks' rows, likewise, each with the name of its hook.
+    pub hook_effects: Vec<(&'static str, HookEffects)>,
 }
 
 impl TwinCommit {
-    /// Bytes of the changed rows, of events that are kept and of the hook's rows, and the most that a changed history may have.
+    /// Bytes of the changed rows, of events that are kept and of the hooks' rows, and the most that a changed history may have.
     pub(super) fn entry_bytes(&self) -> usize {
         self.rows.iter().filter_map(|(_, row)| row.as_ref()).map(bytes::Bytes::len).sum::<usize>()
             + self.events.iter().map(TwinEvent::kept_bytes).sum::<usize>()
             + self.history.last().filter(|new| !new.is_first).map_or(0, |_| HISTORY_BYTES_MAX)
-            + self.hook.as_ref().map_or(0, |effects| effects.bytes)
+            + self.hook_effects.iter().map(|(_, effects)| effects.bytes).sum::<usize>()
     }
 }
 
@@ -109,9 +111,9 @@ pub trait OwningCell: Send + Sync + 'static {
         OpenChanges::NONE
     }
 
-    /// The hook that takes part in turns, if there is one.
-    fn hook(&self) -> Option<&dyn TurnHook> {
-        None
+    /// The hooks that take part in turns, in their order. They never change.
+    fn hooks(&self) -> &[Arc<dyn TurnHook>] {
+        &[]
     }
 
     /// Commits changes of different twins, in the order of the calls. `done` gets `Ok` after they are applied. A change with a

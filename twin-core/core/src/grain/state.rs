@@ -30,7 +30,8 @@ pub struct GrainState {
     newest: CommitTicket,
     /// The credentials that this grain has committed last. Until they are applied, the stored row is older.
     registered: Option<Box<CredentialRegistration>>,
-    hook_state: HookState,
+    /// One state for each of the owner's hooks; empty until a hook takes part in a turn.
+    hook_states: Box<[HookState]>,
     /// A turn began and did not end: its step panicked, and what is in memory is worth nothing.
     is_broken: bool,
 }
@@ -106,7 +107,17 @@ fn close_stale_calls(twin: &mut Twin, now: WallTime) -> Vec<TwinCommit> {
         let rows = twin.encode(step.changed);
         let (delete_floor, registered, fleet_step, will) = (None, None, None, None);
         let (twin, events) = (twin.id().clone(), step.events);
-        TwinCommit { twin, rows, events, delete_floor, registered, fleet_step, will, history: Vec::new(), hook: None }
+        TwinCommit {
+            twin,
+            rows,
+            events,
+            delete_floor,
+            registered,
+            fleet_step,
+            will,
+            history: Vec::new(),
+            hook_effects: Vec::new(),
+        }
     };
     stale.into_iter().map(close).collect()
 }
@@ -172,7 +183,12 @@ impl GrainState {
             twin: self.twin.clone(),
             newest: self.newest,
             registered: self.registered.clone(),
-            hook_state: owner.hook().and_then(|hook| hook.copy_state(&self.hook_state)),
+            hook_states: owner
+                .hooks()
+                .iter()
+                .zip(&self.hook_states)
+                .map(|(hook, state)| hook.copy_state(state))
+                .collect(),
             is_broken: self.is_broken,
         }
     }
@@ -231,18 +247,22 @@ impl GrainState {
         let context =
             StepContext { now, floor, observed: owner.observed(twin.id(), twin.site()), gateway_away, open_changes };
         let time = || owner.time();
-        let (mut step, mut history, hook) =
-            match owner.hook().filter(|hook| hook.is_active() || matches!(command, TwinCommand::Hook(_))) {
-                None => (twin.run(command, &time, context), Vec::new(), None),
-                Some(hook) => {
-                    let open_changes = || owner.open_changes();
-                    let mut turn =
-                        HookedTurn::new(twin, context, &time, is_site_limited).with_open_changes(&open_changes);
-                    let effects = hook.turn(&mut turn, command, &mut self.hook_state);
-                    let (step, history) = turn.finish();
-                    (step, history, effects)
-                }
-            };
+        let hooks = owner.hooks();
+        let (mut step, mut history, hook_effects) = if hooks.iter().any(|hook| hook.takes(&command)) {
+            if self.hook_states.is_empty() {
+                self.hook_states = hooks.iter().map(|_| None).collect();
+            }
+            let open_changes = || owner.open_changes();
+            let mut turn = HookedTurn::new(twin, context, &time, is_site_limited)
+                .with_open_changes(&open_changes)
+                .with_hooks(hooks, &mut self.hook_states);
+            turn.run(command, None);
+            let effects = turn.take_effects();
+            let (step, history) = turn.finish();
+            (step, history, effects)
+        } else {
+            (twin.run(command, &time, context), Vec::new(), Vec::new())
+        };
         if let Some(entry) = step.history {
             history.insert(0, *entry);
         }
@@ -256,7 +276,7 @@ impl GrainState {
             || step.registered.is_some()
             || step.fleet_step.is_some()
             || step.will.is_some()
-            || hook.is_some();
+            || !hook_effects.is_empty();
         let change = has_changed.then(|| TwinCommit {
             twin: twin.id().clone(),
             rows: twin.encode(step.changed),
@@ -266,7 +286,7 @@ impl GrainState {
             fleet_step: step.fleet_step,
             will: step.will,
             history,
-            hook,
+            hook_effects,
         });
         self.is_broken = false;
         TurnResult { answer: step.answer, change }

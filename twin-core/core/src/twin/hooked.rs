@@ -1,4 +1,6 @@
-//! A turn as a [`TurnHook`](crate::grain::TurnHook) sees it: the command's own step, and the changes that the hook adds to it.
+//! A turn as a [`TurnHook`] sees it: the command's own step, and the changes that the hook adds to it.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -7,6 +9,7 @@ use crate::alarm::Alarm;
 use crate::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
 use crate::event::TwinEventKind;
 use crate::fleet_change::FleetChangedProperty;
+use crate::grain::{HookEffects, HookState, TurnHook};
 use crate::history::{Author, NewHistoryEntry};
 use crate::ids::{GatewayId, GatewayName};
 use crate::later_writes::OpenChanges;
@@ -31,6 +34,14 @@ pub struct HookedTurn<'a> {
     step: StepResult,
     /// History entries of the hook's own changes, which follow that of `step`.
     history: Vec<NewHistoryEntry>,
+    /// The hooks between this turn and the twin.
+    later_hooks: &'a [Arc<dyn TurnHook>],
+    /// One state for each of `later_hooks`.
+    later_states: &'a mut [HookState],
+    /// The effects of later hooks, with their names.
+    later_effects: Vec<(&'static str, HookEffects)>,
+    /// The checks that earlier hooks have put on the command.
+    earlier_checks: Option<WriteCheck<'a>>,
 }
 
 impl<'a> HookedTurn<'a> {
@@ -42,7 +53,29 @@ impl<'a> HookedTurn<'a> {
         is_site_limited: bool,
     ) -> Self {
         let step = StepResult { answer: Ok(CommandAnswer::Done), ..refused(Refusal::Superseded) };
-        Self { twin, context, time, open_changes: &|| OpenChanges::NONE, is_site_limited, step, history: Vec::new() }
+        Self {
+            twin,
+            context,
+            time,
+            open_changes: &|| OpenChanges::NONE,
+            is_site_limited,
+            step,
+            history: Vec::new(),
+            later_hooks: &[],
+            later_states: &mut [],
+            later_effects: Vec::new(),
+            earlier_checks: None,
+        }
+    }
+
+    /// Sets the hooks that [`Self::run`] passes its command to, with one state for each.
+    pub(crate) fn with_hooks(self, later_hooks: &'a [Arc<dyn TurnHook>], later_states: &'a mut [HookState]) -> Self {
+        Self { later_hooks, later_states, ..self }
+    }
+
+    /// Takes the effects of the hooks that took part.
+    pub(crate) fn take_effects(&mut self) -> Vec<(&'static str, HookEffects)> {
+        std::mem::take(&mut self.later_effects)
     }
 
     /// Sets the source of the open changes, which is asked only if the hook writes `desired`.
@@ -75,14 +108,32 @@ impl<'a> HookedTurn<'a> {
         self.step.fleet_step.as_mut().map_or(&mut [], |done| &mut done.touched)
     }
 
-    /// Takes the hook's row as it was loaded with the twin. Later calls return `None`.
+    /// Takes the automation's row, which is loaded with the twin. Later calls return `None`.
     pub fn take_hook_row(&mut self) -> Option<Bytes> {
         self.twin.hook_row.take().map(|row| *row)
     }
 
-    /// Carries out the turn's command. If it changes `tags` or `desired` and `check` refuses that, the twin stays as it was.
+    /// Carries out the turn's command, through the later hooks. If it changes `tags` or `desired`, and `check` or an earlier hook's check
+    /// refuses that, the twin stays as it was.
     pub fn run(&mut self, command: TwinCommand, check: Option<WriteCheck<'_>>) {
-        self.step = self.checked_step(command, check);
+        let checks = [self.earlier_checks, check];
+        let all = |before: &Twin, after: &Twin| checks.iter().flatten().try_for_each(|check| check(before, after));
+        let check = checks.iter().any(Option::is_some).then_some::<WriteCheck<'_>>(&all);
+        let Some(next) = self.later_hooks.iter().position(|hook| hook.takes(&command)) else {
+            self.step = self.checked_step(command, check);
+            return;
+        };
+        let hook = &self.later_hooks[next];
+        let (states, later_states) = self.later_states.split_at_mut(next + 1);
+        let mut turn = HookedTurn::new(self.twin, self.context, self.time, self.is_site_limited)
+            .with_open_changes(self.open_changes)
+            .with_hooks(&self.later_hooks[next + 1..], later_states);
+        turn.earlier_checks = check;
+        let effects = hook.turn(&mut turn, command, &mut states[next]);
+        self.later_effects.extend(effects.map(|effects| (hook.name(), effects)));
+        self.later_effects.append(&mut turn.later_effects);
+        self.history.append(&mut turn.history);
+        self.step = turn.step;
     }
 
     /// Sets the turn's answer. A refusal is only valid before any change.

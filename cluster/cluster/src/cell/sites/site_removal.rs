@@ -100,7 +100,7 @@ impl Sites {
         let is_in_use = |row_type: &RowType| {
             row_type.feature.is_some_and(ClusterFeature::is_named) && self.cell.directory.may_write(row_type)
         };
-        self.cell.store.hook().is_some_and(|hook| hook.is_active()) || site_owned_types().any(is_in_use)
+        self.cell.store.hooks().iter().any(|hook| hook.is_active()) || site_owned_types().any(is_in_use)
     }
 
     /// Deletes what is left of a site that is marked, and the site.
@@ -135,7 +135,7 @@ impl Sites {
         self.cell.feature_context().settle_features(site).await;
         lead.confirmed().await?;
         self.erase_site_rows(lead, site).await?;
-        self.cell.store.hook().inspect(|hook| hook.site_erased(site));
+        self.cell.store.hooks().iter().for_each(|hook| hook.site_erased(site));
         self.forget_in_memory(site);
         if self.cell.id != FIRST_CELL {
             return self.release_site(lead, site).await;

@@ -34,7 +34,7 @@ use crate::cell::counters::ClusterCounters;
 use crate::cell::events::replay::{EventPredicate, EventReplay, EventReplayer};
 use crate::cell::events::{EventBroadcaster, EventId, EventSubscription, ReportSelection, StreamResetReason};
 use crate::cell::grains::{BatchContext, GrainTable, sampled_span};
-use crate::feature::{CellHook, HookContext};
+use crate::feature::{CellHooks, HookContext};
 use crate::limits::{GRAIN_LOOK_INTERVAL, REPLAYS_READ_MAX, RETRY_BUSY_MS};
 use crate::refusals::unreadable;
 use crate::registry::directory::{CellRow, Directory};
@@ -121,14 +121,14 @@ impl Cell {
         let _ = self.directory.set(directory);
     }
 
-    /// Sets what each leadership creates its hook from. Called once, before the cell has a leader.
+    /// Sets what each leadership creates its hooks from. Called once, before the cell has a leader.
     pub(crate) fn set_hook_context(&self, context: HookContext) {
         let _ = self.hook_context.set(context);
     }
 
-    /// The hook of the present leadership.
-    pub(crate) fn hook(&self) -> Option<Arc<dyn CellHook>> {
-        self.leadership.read().as_ref()?.hook.clone()
+    /// The hooks of the present leadership; none if this node does not lead.
+    pub(crate) fn hooks(&self) -> CellHooks {
+        self.leadership.read().as_ref().map(|leadership| leadership.hooks.clone()).unwrap_or_default()
     }
 
     /// Refuses while the site is between two cells.
@@ -443,9 +443,9 @@ const COMMAND_OVERHEAD_BYTES: usize = 512;
 
 impl LeadershipHooks for Cell {
     fn begin(&self, lead: LeaderHandle) {
-        let hook = || self.hook_context.get().map_or(Ok(None), |context| context.hook(&lead));
-        let (floors, lineage, hook) =
-            match self.committed_floors().and_then(|floors| Ok((floors, self.lineage()?, hook()?))) {
+        let hooks = || self.hook_context.get().map_or(Ok(CellHooks::default()), |context| context.hooks(&lead));
+        let (floors, lineage, hooks) =
+            match self.committed_floors().and_then(|floors| Ok((floors, self.lineage()?, hooks()?))) {
                 Ok(read) => read,
                 Err(refusal) => {
                     // Without the floors a twin that is made again could get old numbers: the cell stays closed.
@@ -466,7 +466,7 @@ impl LeadershipHooks for Cell {
         let begun = self.grains.clock().monotonic();
         let clock = OwnerClock { cell: self.reader.cell(), lineage, term: lead.term };
         let histories = HistoryWriteCache::default();
-        *self.leadership.write() = Some(Arc::new(CellLeadership { cell, lead, clock, begun, histories, hook }));
+        *self.leadership.write() = Some(Arc::new(CellLeadership { cell, lead, clock, begun, histories, hooks }));
         self.ready.send_replace(true);
     }
 

@@ -32,7 +32,7 @@ use super::histories::HistoryWriteCache;
 use super::wills::WillRow;
 use crate::cell::events::replay::{kept_row, kind_of};
 use crate::cell::grains::{GrainOwner, GrainTable};
-use crate::feature::CellHook;
+use crate::feature::CellHooks;
 use crate::registry::directory::certificates::DeviceCertificateRow;
 use crate::rows::encode;
 
@@ -47,8 +47,8 @@ pub(crate) struct CellLeadership {
     pub(super) begun: Duration,
     /// Rows of twins' histories that are not applied yet.
     pub(super) histories: HistoryWriteCache,
-    /// The feature that takes part in turns.
-    pub(super) hook: Option<Arc<dyn CellHook>>,
+    /// The features that take part in turns.
+    pub(super) hooks: CellHooks,
 }
 
 impl CellLeadership {
@@ -140,23 +140,17 @@ impl OwningCell for CellLeadership {
         cluster.map_or(OpenChanges::NONE, |cluster| cluster.open_changes)
     }
 
-    fn hook(&self) -> Option<&dyn TurnHook> {
-        Some(self.hook.as_deref()?)
+    fn hooks(&self) -> &[Arc<dyn TurnHook>] {
+        &self.hooks.of_turns
     }
 
     fn commit(&self, mut changes: Vec<TwinCommit>, done: CommitCompletion<CommitPermit>) -> CommitTicket {
         let histories = self.histories.append(&self.cell.reader, &self.lead, &mut changes);
-        let effects: Vec<_> = changes.iter_mut().filter_map(|change| change.hook.take()).collect();
-        let ticket = match self.hook.as_ref().filter(|_| !effects.is_empty()) {
-            None => self.commit_with(changes, histories.clone(), done),
-            Some(hook) => {
-                let mut commit = Some((changes, done));
-                hook.commit(effects, &mut |mut rows| {
-                    let Some((changes, done)) = commit.take() else { unreachable!("a hook commits once") };
-                    rows.extend_from_slice(&histories);
-                    self.commit_with(changes, rows, done)
-                })
-            }
+        let effects: Vec<_> = changes.iter_mut().flat_map(|change| change.hook_effects.drain(..)).collect();
+        let ticket = if effects.is_empty() {
+            self.commit_with(changes, histories.clone(), done)
+        } else {
+            self.hooks.commit(effects, histories.clone(), Box::new(|rows| self.commit_with(changes, rows, done)))
         };
         self.histories.committed_as(&self.lead, ticket, histories);
         ticket

@@ -94,7 +94,7 @@ impl CellRecovery {
                     }
                 }
             }
-            cell.hook().inspect(|hook| hook.rows_installed());
+            cell.hooks().iter().for_each(|hook| hook.rows_installed());
             cell.raise_slots(&lead, &reading.await.map_err(failed)??).await?;
         }
         Ok(cell.home_slots().iter().map(|(_, row)| row.floor.get() / LINEAGE_SPAN).max().unwrap_or_default())

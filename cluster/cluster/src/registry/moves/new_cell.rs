@@ -180,8 +180,8 @@ impl SiteMoves {
         let Some(mark) = MarkRow::open(directory.mark(site)?, number).map_err(outdated(site))? else {
             return Ok(());
         };
-        let hook = self.cell.store.hook();
-        hook.as_ref().map_or(Ok(()), |hook| hook.site_arriving(site))?;
+        let hooks = self.cell.store.hooks();
+        hooks.iter().try_for_each(|hook| hook.site_arriving(site))?;
         // Before any twin is in its place, so that the mark precedes all of the site's events.
         if let Some(events_end) = self.events_end(site)? {
             self.cell.store.mark_arrival(&lead, site, events_end).await?;
@@ -192,7 +192,7 @@ impl SiteMoves {
                 let of_site = self.cell.gateways.of_site(site)?.into_iter();
                 self.cell.sessions.expect(of_site.map(|(name, _)| GatewayId { site: site.clone(), name }));
                 let opened = directory.open_moved(&lead, site, (epoch, &mark), part.rows, gone).await;
-                hook.inspect(|hook| hook.rows_installed());
+                hooks.iter().for_each(|hook| hook.rows_installed());
                 opened?;
                 // Deletions of a removed gateway's twins go on here.
                 self.cell.sites().settle_mark(None);
