@@ -33,5 +33,5 @@ pub use openapi::pages::openapi_json;
 pub use routing::forward::{ActiveNode, ClusterRouting, NodeRouting, SingleNodeRouting};
 pub use state::RestOptions;
 
-use routing::access::{ClusterAccess, SiteSummaries};
+use routing::access::ClusterAccess;
 use state::RestState;

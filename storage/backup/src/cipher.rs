@@ -9,6 +9,18 @@ use crate::BackupFrameKind;
 
 /// Length of a backup's key, in bytes.
 pub const KEY_BYTES: usize = 32;
+/// Bytes of the salt from which a sealed backup's key is derived.
+pub const SALT_BYTES: usize = 32;
+/// The purpose for which a backup's key is derived.
+pub const SEAL_PURPOSE: &str = "backup";
+
+/// Reads a salt in hexadecimal, as the manifest holds it.
+pub fn parse_salt(text: &str) -> Option<Vec<u8>> {
+    if text.len() != 2 * SALT_BYTES || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return None;
+    }
+    (0..SALT_BYTES).map(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()).collect()
+}
 
 pub(crate) struct BackupCipher(LessSafeKey);
 

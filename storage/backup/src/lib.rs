@@ -25,7 +25,7 @@ mod manifest;
 mod reader;
 mod writer;
 
-pub use cipher::KEY_BYTES;
+pub use cipher::{KEY_BYTES, SALT_BYTES, SEAL_PURPOSE, parse_salt};
 pub use frame::{BackupFrame, BackupFrameKind};
 pub use manifest::BackupManifest;
 pub use reader::{BackupReadError, BackupReader};

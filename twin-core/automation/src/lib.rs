@@ -35,7 +35,7 @@ pub use definitions::{
 pub use fields::{LocalFields, TwinFields};
 pub use item::{Item, ItemContent, ItemOrigin};
 pub use points::{Point, SeriesPoints};
-pub use request::{BehaviourView, NewReminder, ReminderView, SeriesView, TwinRequest, TwinResponse};
+pub use request::{BehaviourView, HOOK_NAME, NewReminder, ReminderView, SeriesView, TwinRequest, TwinResponse};
 pub use time::SiteTime;
 pub use turn::{
     Effects, Environment, GatewayConnection, HeldValue, MailBytes, OfflineGateway, OutageChange, TurnCounts,

@@ -11,17 +11,11 @@ use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::clock::Clock;
 use twin_core::command::{CommandAnswer, TwinCommand};
-use twin_core::credentials::DeviceCredentials;
-use twin_core::history::HistoryEntry;
-use twin_core::history::{Author, History};
-use twin_core::ids::{GatewayId, SiteId, TokenName, TwinId};
-use twin_core::later_writes::OpenChanges;
-use twin_core::limits::TAKEOVER_AFTER;
-use twin_core::numbers::Floor;
-use twin_core::numbers::{CellId, WallTime};
+use twin_core::history::History;
+use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
-use twin_core::twin::{StepContext, Twin};
-use twin_storage::RowChange;
+use twin_core::twin::Twin;
 use twin_storage::{ClusterFeature, GroupReader};
 use twin_transports::server::SubmittedMessage;
 
@@ -30,14 +24,11 @@ use super::hook::CellHook;
 use super::supervisor::{Driver, supervise};
 use crate::FIRST_CELL;
 use crate::cell::events::SecurityEvent;
-use crate::cell::gateways::MethodAnswer;
 use crate::cell::grains::load_many;
-use crate::cell::{CellHandle, MethodCall, read_histories};
+use crate::cell::{CellHandle, read_histories};
 use crate::limits::{QUESTION_WAIT, RETRY_SCAN_MS, SCANS_MAX};
 use crate::registry::FeatureError;
 use crate::registry::directory::in_another_cell;
-use crate::registry::directory::tokens::EditTokenRow;
-use crate::registry::directory::{ClusterRow, Directory};
 
 /// A cell on this node, as features see it. Cheap to clone.
 #[derive(Clone)]
@@ -69,14 +60,14 @@ impl FeatureContext {
         self.cell.feature()
     }
 
+    /// The first cell, which holds the registry and runs on every node.
+    pub fn first_cell(&self) -> Self {
+        self.cell.node().first_cell().feature_context()
+    }
+
     /// The node's clock.
     pub fn clock(&self) -> &dyn Clock {
         &*self.cell.node.clock
-    }
-
-    /// The wall clocks of the other nodes that answer in time.
-    pub async fn other_wall_clocks(&self) -> Result<Vec<WallTime>, Refusal> {
-        self.cell.node().other_wall_clocks().await
     }
 
     /// Does this node lead the cell, as far as it knows?
@@ -141,23 +132,6 @@ impl FeatureContext {
         self.cell.committed_before().await
     }
 
-    /// The open changes of many twins, by this node's copy of the registry.
-    pub fn open_changes(&self) -> Result<OpenChanges, Refusal> {
-        Ok(self.cell.directory.registry().cluster()?.open_changes)
-    }
-
-    /// Commits rows of the first cell, in one entry with a new range of open changes.
-    pub async fn commit_open_changes(
-        &self,
-        lead: &LeaderHandle,
-        open_changes: OpenChanges,
-        mut rows: Vec<RowChange>,
-    ) -> Result<(), Refusal> {
-        let writing = self.cell.directory.writing_under(lead).await?;
-        rows.push(Directory::cluster_change(&ClusterRow { open_changes, ..self.cell.directory.cluster()? }));
-        writing.commit(rows).await
-    }
-
     /// Waits for one of the node's permits to scan all twins.
     ///
     /// # Errors
@@ -178,45 +152,6 @@ impl FeatureContext {
         self.cell.store.submit_all_under(lead, commands);
     }
 
-    /// Tries writes on copies of committed twins, and changes nothing. Gives each twin's history entry, `None` if the write would change nothing,
-    /// or the refusal. Blocks.
-    pub fn try_write(
-        &self,
-        twins: &[TwinId],
-        write_of: impl Fn(usize) -> TwinCommand,
-    ) -> Result<Vec<Result<Option<HistoryEntry>, Refusal>>, Refusal> {
-        let hooks = self.cell.store.hooks();
-        let context = self.trial_context();
-        let try_on = |index, before: Twin| {
-            let mut after = before.clone();
-            let step = after.step(write_of(index), context);
-            step.answer?;
-            let Some(history) = step.history else { return Ok(None) };
-            hooks.iter().try_for_each(|hook| hook.check_write(&before, &after))?;
-            Ok(Some(history.entry))
-        };
-        Ok(load_many(self.reader(), twins)?.into_iter().enumerate().map(|(index, twin)| try_on(index, twin?)).collect())
-    }
-
-    /// Tries a command that creates a twin as if its id were free, and changes nothing.
-    pub fn try_create(&self, twin: &TwinId, command: TwinCommand) -> Result<(), Refusal> {
-        let hooks = self.cell.store.hooks();
-        let before = Twin::absent(twin.clone());
-        let mut after = before.clone();
-        after.step(command, self.trial_context()).answer?;
-        hooks.iter().try_for_each(|hook| hook.check_write(&before, &after))
-    }
-
-    fn trial_context(&self) -> StepContext {
-        StepContext {
-            now: self.clock().wall(),
-            floor: Floor::new(0),
-            observed: false,
-            gateway_away: false,
-            open_changes: OpenChanges::NONE,
-        }
-    }
-
     /// Reads twins as they are applied on this node, from one snapshot. Blocks.
     pub fn read_twins(&self, twins: &[TwinId]) -> Result<Vec<Result<Twin, Refusal>>, Refusal> {
         load_many(self.reader(), twins)
@@ -233,68 +168,15 @@ impl FeatureContext {
         self.cell.call(twin, self.cell.confine(command, limit)?, bytes).await
     }
 
-    /// The author that histories name for an admin token or a policy.
-    pub fn author(&self, name: &str) -> Author {
-        self.cell.registry().author(name)
-    }
-
-    /// The tokens of scope `edit` of all sites, by this node's copy of the registry. Scans all tokens, and blocks.
-    pub fn edit_tokens(&self) -> Result<Vec<EditTokenRow>, Refusal> {
-        self.cell.node.registry.token_store().edit_tokens()
-    }
-
-    /// The token of scope `edit` that has this name, by this node's copy of the registry.
-    pub fn edit_token(&self, name: &TokenName) -> Result<Option<EditTokenRow>, Refusal> {
-        self.cell.node.registry.token_store().edit_token(name)
-    }
-
     /// Reads the histories of twins from one snapshot. A twin that does not exist has an empty one. Blocks.
     pub fn histories(&self, twins: &[TwinId]) -> Result<Vec<History>, Refusal> {
         let found = read_histories(self.reader(), twins.iter())?.into_iter();
         Ok(found.map(|found| found.map(|(_, history)| history).unwrap_or_default()).collect())
     }
 
-    /// Is it certain that an id without a twin in this cell has none in any other cell either?
-    pub fn is_absent_everywhere(&self, twin: &TwinId) -> bool {
-        self.cell.directory.closed_to(twin, None).is_none()
-    }
-
-    /// Calls a method of a device, at most once.
-    pub async fn call_method(&self, twin: &TwinId, call: MethodCall) -> Result<MethodAnswer, Refusal> {
-        self.cell.call_method(twin, call).await
-    }
-
     /// Is a device connected through this gateway?
     pub fn is_connected_through(&self, gateway: &GatewayId, twin: &TwinId) -> bool {
         self.cell.is_connected_through(gateway, twin)
-    }
-
-    /// Takes the ids of the twins that were deleted while the gateway's present session served them. `None`: they were too many to keep.
-    pub fn take_deleted_twins(&self, gateway: &GatewayId) -> Option<Vec<TwinId>> {
-        self.cell.sessions.take_deleted(gateway)
-    }
-
-    /// Counts the twins that were created in a site since the first such call on this node.
-    pub fn twins_created(&self, site: &SiteId) -> u64 {
-        self.cell.sessions.creations(site)
-    }
-
-    /// Is a disconnected device likely to be back soon, because its session has just ended or this node has just become the leader?
-    pub fn may_reconnect(&self, gateway: &GatewayId, twin: &TwinId) -> Result<bool, Refusal> {
-        let time = self.cell.store.time()?;
-        let is_new_leader = time.now.saturating_sub(time.begun) < TAKEOVER_AFTER;
-        Ok(is_new_leader || !self.cell.observers.is_away(gateway, twin, time.begun))
-    }
-
-    /// A device's own MQTT credentials.
-    pub fn device_credentials(&self, device: &TwinId) -> Result<DeviceCredentials, Refusal> {
-        self.cell.directory.device_credentials(device)
-    }
-
-    /// Do the devices of a site have derived MQTT keys?
-    pub fn has_derived_keys(&self, site: &SiteId) -> Result<bool, Refusal> {
-        let Some((name, product_key)) = &self.cell.node.options.mqtt_gateway else { return Ok(false) };
-        Ok(self.cell.mqtt_devices().master_key_of_site(site, name, product_key)?.is_some())
     }
 }
 
@@ -303,11 +185,6 @@ impl FeatureContext {
     /// Returns whether a gateway has a session, and since when that has been so by the node's monotonic clock, if this node knows.
     pub fn gateway_connection(&self, gateway: &GatewayId) -> (bool, Option<std::time::Duration>) {
         self.cell.sessions.connection(gateway)
-    }
-
-    /// See [`CellHandle::count_twins`].
-    pub async fn count_twins(&self) -> Result<std::collections::BTreeMap<SiteId, crate::SiteCounts>, Refusal> {
-        self.cell.count_twins().await
     }
 
     /// The cell's sites, with their gateways.
@@ -323,11 +200,6 @@ impl FeatureContext {
     /// Refuses unless the site's twins can be read in this cell.
     pub fn check_site(&self, site: &SiteId) -> Result<(), Refusal> {
         self.cell.check_site(Some(site))
-    }
-
-    /// Refuses a stale read of a site of which this replica has no rows.
-    pub fn check_site_is_readable(&self, site: &SiteId) -> Result<(), Refusal> {
-        self.cell.directory.check_readable(site)
     }
 
     /// Refuses unless the site is in this cell, and is neither being moved nor deleted.
@@ -405,11 +277,6 @@ impl FeatureContext {
     /// See [`crate::RegistryHandle::cell_of_twin`].
     pub fn cell_of_twin(&self, twin: &TwinId) -> Result<CellId, Refusal> {
         self.cell.registry().cell_of_twin(twin)
-    }
-
-    /// See [`crate::RegistryHandle::placement`].
-    pub fn placement(&self) -> Result<Option<u64>, Refusal> {
-        self.cell.registry().placement()
     }
 
     /// See [`crate::RegistryHandle::proven_placement`].

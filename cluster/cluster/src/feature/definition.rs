@@ -64,7 +64,7 @@ pub trait Feature: Sized + Send + 'static {
         Ok(None)
     }
 
-    /// Answers a request, on the node that leads the cell or that [`FeatureContext::ask_node`] names. Runs to its end even if the caller has gone.
+    /// Answers a request, on the node that leads the cell or that [`Nodes::ask_node`](super::Nodes::ask_node) names. Runs to its end even if the caller has gone.
     fn answer(self, request: Self::Request) -> impl Future<Output = Result<Self::Response, Refusal>> + Send;
 
     /// Answers a gateway's request under [`Self::REQUEST_NAME`], on the node that has its session. The gateway is authenticated, but `body`
@@ -145,6 +145,11 @@ impl Features {
             remove_secrets: F::remove_secrets,
         });
         self
+    }
+
+    /// Has no feature been added?
+    pub fn is_empty(&self) -> bool {
+        self.hooks.is_empty()
     }
 
     /// Adds a feature's settings, which all cells of the node share.

@@ -30,17 +30,19 @@ pub trait CellHook: TurnHook + Any {
     fn check_write(&self, before: &Twin, after: &Twin) -> Result<(), Refusal>;
 
     /// Called before the rows of a site from another cell are installed, when this node's copy of the registry knows of the move.
-    fn site_arriving(&self, site: &SiteId) -> Result<(), Refusal>;
+    fn site_arriving(&self, _site: &SiteId) -> Result<(), Refusal> {
+        Ok(())
+    }
 
     /// Called after a move or a recovery has installed rows that the hook did not write.
-    fn rows_installed(&self);
+    fn rows_installed(&self) {}
 
     /// Called after the rows of a deleted site are gone.
-    fn site_erased(&self, site: &SiteId);
+    fn site_erased(&self, _site: &SiteId) {}
 
     /// Returns once the hook has handed over the rows that it was writing. Called after a site was closed, and before its rows are
     /// copied or deleted.
-    fn settle(&self);
+    fn settle(&self) {}
 }
 
 /// The inputs for creating a [`CellHook`].

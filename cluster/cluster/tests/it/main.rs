@@ -15,6 +15,7 @@ mod features;
 mod forged;
 mod full_disk;
 mod history;
+mod hooks;
 mod idempotency;
 mod incarnations;
 mod join_tokens;

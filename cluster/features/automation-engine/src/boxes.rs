@@ -12,6 +12,7 @@ use twin_automation::store::{
 };
 use twin_automation::{TwinFields, TwinRequest, TwinResponse};
 use twin_cluster::FeatureError;
+use twin_cluster::feature::{Devices, Tokens};
 use twin_cluster::security::SecurityEvent;
 use twin_cluster::tokens::EditTokenRow;
 use twin_consensus::refusals::owner_changed;
@@ -83,8 +84,8 @@ impl Automation {
                 Ok(BoxResponse::ServedBy(document.gateway.map(|serving| serving.name)))
             }
             (BoxRequest::Deletions, _) => Ok(BoxResponse::Deletions(
-                self.cell.take_deleted_twins(gateway),
-                self.cell.twins_created(&gateway.site),
+                Devices(&self.cell).take_deleted_twins(gateway),
+                Devices(&self.cell).twins_created(&gateway.site),
             )),
             (BoxRequest::Watch(known), _) => {
                 let mut current = leader.runtime.definitions.subscribe();
@@ -189,7 +190,7 @@ impl Automation {
             Arc::clone(all)
         } else {
             let read_at = self.cell.clock().monotonic();
-            let all = Arc::new(leader.blocking(|leader| leader.cell.edit_tokens()).await?);
+            let all = Arc::new(leader.blocking(|leader| Tokens(&leader.cell).edit_tokens()).await?);
             *cached = Some((read_at, Arc::clone(&all)));
             all
         };
@@ -225,7 +226,7 @@ impl Automation {
         };
         let is_token_revoked = match &edit.author {
             EditAuthor::Token { name, hash } => {
-                self.cell.edit_token(name)?.is_none_or(|row| row.hash != *hash || row.site != gateway.site)
+                Tokens(&self.cell).edit_token(name)?.is_none_or(|row| row.hash != *hash || row.site != gateway.site)
             }
             EditAuthor::Program | EditAuthor::Rule(_) | EditAuthor::Behaviour(_) => false,
         };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
+use twin_cluster::feature::Tokens;
 use twin_cluster::rows::{encode, unreadable};
 use twin_consensus::LeaderHandle;
 use twin_core::command::{CommandAnswer, TwinCommand};
@@ -130,7 +131,7 @@ impl Changes {
         change: &ChangeRow,
         waiting: WaitingTwins,
     ) -> Result<(), Refusal> {
-        let author = Arc::new(Author { change: Some(id.as_str().into()), ..self.cell.author(&change.by) });
+        let author = Arc::new(Author { change: Some(id.as_str().into()), ..Tokens(&self.cell).author(&change.by) });
         let (sender, mut answers) = mpsc::unbounded_channel();
         let sender: Arc<dyn AnswerReceiver> = Arc::new(IndexedAnswerSender(sender));
         let of_plan =

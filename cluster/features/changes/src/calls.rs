@@ -9,6 +9,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio_util::sync::CancellationToken;
 use twin_cluster::MethodCall;
+use twin_cluster::feature::Devices;
 use twin_cluster::limits::RETRY_BUSY_MS;
 use twin_cluster::rows::{encode, unreadable};
 use twin_consensus::LeaderHandle;
@@ -106,7 +107,7 @@ impl Changes {
                 None => DeviceCallRoute::Unattached,
                 Some(gateway)
                     if !self.cell.is_connected_through(&gateway, &twin)
-                        && (awaits_offline || self.cell.may_reconnect(&gateway, &twin)?) =>
+                        && (awaits_offline || Devices(&self.cell).may_reconnect(&gateway, &twin)?) =>
                 {
                     DeviceCallRoute::Expected
                 }
@@ -149,7 +150,7 @@ impl Changes {
             let payload = payload.clone();
             let call =
                 MethodCall { method: method.name.clone(), payload, timeout, sent: sent.clone(), site_limit: None };
-            let refusal = match self.cell.call_method(&slot.twin, call).await {
+            let refusal = match Devices(&self.cell).call_method(&slot.twin, call).await {
                 Ok(answer) => {
                     let is_kept = answer.payload.len() <= CALL_ANSWER_KEPT_BYTES_MAX;
                     let payload = is_kept.then(|| answer.payload.to_value().ok()).flatten().unwrap_or_default();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use twin_cluster::feature::Placement;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
@@ -199,7 +200,7 @@ impl Changes {
 
     /// The sites that these twins are at now.
     async fn sites_in_all_cells(&self, twins: &[TwinId]) -> Result<BTreeSet<SiteId>, Refusal> {
-        let (placement, mut sites) = (self.cell.placement()?, BTreeSet::new());
+        let (placement, mut sites) = (Placement(&self.cell).version()?, BTreeSet::new());
         for cell in self.cell.cell_ids()? {
             let ChangeTaskDone::Sites(of_cell) =
                 self.cell.ask::<Self>(cell, ChangeTask::SitesOf(twins.to_vec())).await?

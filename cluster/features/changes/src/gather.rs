@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use twin_cluster::feature::Placement;
 use twin_cluster::limits::MOVE_RETRY_PAUSE;
 use twin_cluster::rows::encode;
 use twin_consensus::refusals::owner_changed;
@@ -29,7 +30,7 @@ impl ChangeDriver {
         row: &ChangeRow,
         cursor: Option<TargetSearchCursor>,
     ) -> Result<ChangeDriverStep, Refusal> {
-        let Some(placement) = self.changes.cell.placement()? else {
+        let Some(placement) = Placement(&self.changes.cell).version()? else {
             return Ok(ChangeDriverStep::After(MOVE_RETRY_PAUSE));
         };
         let cells = self.changes.target_cells(&row.plan.targets)?;

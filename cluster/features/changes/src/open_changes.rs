@@ -3,6 +3,7 @@
 //! **Invariant:** a change gets its order in the entry that publishes it. So every write after that entry is recorded with this order or a
 //! higher one; in a further cell, from when its leader's copy of the registry has the entry.
 
+use twin_cluster::feature::OpenChangeRange;
 use twin_cluster::rows::encode;
 use twin_consensus::LeaderHandle;
 use twin_core::ids::ChangeId;
@@ -20,7 +21,7 @@ impl Changes {
     pub(crate) fn next_order(&self) -> Result<ChangeOrder, Refusal> {
         // The wall clock only keeps orders rising where the counter was lost: after a recovery, or under a leader of an earlier release.
         let now = ChangeOrder::new(self.cell.clock().wall().get().max(0).cast_unsigned());
-        Ok(self.cell.open_changes()?.latest.next().max(now))
+        Ok(OpenChangeRange(&self.cell).get()?.latest.next().max(now))
     }
 
     /// Starts a change that waits for nothing any more.
@@ -42,7 +43,7 @@ impl Changes {
         let put = |(id, row): &(&ChangeId, &ChangeRow)| {
             RowChange::put(Family::Cluster, cluster_family::change(id), encode(row))
         };
-        let (rows, before) = (changed.iter().map(put).collect(), self.cell.open_changes()?);
+        let (rows, before) = (changed.iter().map(put).collect(), OpenChangeRange(&self.cell).get()?);
         let starts_or_ends = |row: &ChangeRow| row.order.is_some_and(|order| order > before.latest || row.is_over());
         if !changed.iter().any(|(_, row)| starts_or_ends(row)) {
             return lead.commit_rows(rows).await;
@@ -52,6 +53,6 @@ impl Changes {
         let all = others.chain(changed.iter().map(|(_, row)| *row));
         let oldest = all.clone().filter(|row| !row.is_over()).filter_map(|row| row.order).min();
         let latest = all.filter_map(|row| row.order).fold(before.latest, ChangeOrder::max);
-        self.cell.commit_open_changes(lead, OpenChanges { oldest, latest }, rows).await
+        OpenChangeRange(&self.cell).commit(lead, OpenChanges { oldest, latest }, rows).await
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use twin_cluster::feature::DryRun;
 use twin_cluster::rows::unreadable;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::{ChangeKind, Precondition, SectionChange, TwinCommand};
@@ -237,7 +238,7 @@ impl Changes {
         preview: &mut ChangePreview,
     ) -> Result<(), Refusal> {
         for (part, twins) in twins.chunks(PREVIEW_LOADED_TWINS).enumerate() {
-            let outcomes = self.cell.try_write(twins, |index| write_of(part * PREVIEW_LOADED_TWINS + index))?;
+            let outcomes = DryRun(&self.cell).write(twins, |index| write_of(part * PREVIEW_LOADED_TWINS + index))?;
             twins.iter().zip(outcomes).for_each(|(twin, outcome)| preview.add_outcome(twin.clone(), outcome));
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use twin_cluster::feature::Nodes;
 use twin_core::ids::ChangeId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -20,7 +21,7 @@ impl ChangeDriver {
         let Some(start) = row.plan.start_at else { return Ok(None) };
         let clock = self.changes.cell.clock();
         let asked = clock.wall();
-        let others = self.changes.cell.other_wall_clocks().await?;
+        let others = Nodes(&self.changes.cell).other_wall_clocks().await?;
         let now = clock.wall();
         if let Some(ahead_ms) = ahead_of_most(asked, now, &others)
             && !row.is_overruled

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use twin_cluster::feature::Nodes;
 use twin_cluster::membership::ClusterMember;
 use twin_core::content::ContentId;
 
@@ -25,7 +26,7 @@ impl Contents {
     /// A node that does not respond is taken as lost, and holds nothing.
     pub async fn needed_from(&self, name: &str) -> Result<Option<ContentId>, ContentError> {
         let (mut nodes, mut after) = (self.all_nodes(), None);
-        if name == self.cell.this_node().name {
+        if name == Nodes(&self.cell).this_node().name {
             return Ok(None);
         }
         let copies_min = (nodes.len() - 1).min(2);
@@ -49,8 +50,8 @@ impl Contents {
     }
 
     pub(crate) fn all_nodes(&self) -> Vec<ClusterMember> {
-        let mut nodes = self.cell.other_nodes();
-        nodes.push(self.cell.this_node());
+        let mut nodes = Nodes(&self.cell).other_nodes();
+        nodes.push(Nodes(&self.cell).this_node());
         nodes
     }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, future};
+use twin_cluster::feature::Nodes;
 use twin_core::content::{CHUNK_BYTES, ContentId, ContentIndex, chunk_count, chunk_offset};
 use twin_storage::consensus::ReplicaId;
 
@@ -124,7 +125,7 @@ impl Contents {
         if let Some(bytes) = self.read_local(id, part, hash).await? {
             return Ok(bytes);
         }
-        let (mut nodes, preferred) = (self.cell.other_nodes(), source.load(Ordering::Relaxed));
+        let (mut nodes, preferred) = (Nodes(&self.cell).other_nodes(), source.load(Ordering::Relaxed));
         nodes.sort_by_key(|node| node.replica != preferred);
         for node in nodes {
             let response = self.ask_node(node.replica, ContentRequest::Read(id, part, hash)).await;

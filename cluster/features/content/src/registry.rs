@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use twin_cluster::FIRST_CELL;
+use twin_cluster::feature::Nodes;
 use twin_consensus::WriteGuard;
 use twin_core::content::{ContentId, SIGNATURE_BYTES_MAX};
 use twin_core::refusal::Refusal;
@@ -91,22 +92,22 @@ impl Contents {
             match response {
                 Ok(ContentResponse::Done) => {
                     stored.insert(node);
-                    if self.cell.is_majority(&stored)? {
+                    if Nodes(&self.cell).is_majority(&stored)? {
                         return Ok(true);
                     }
                 }
                 // The caller asks again at once, so a node that is offline does not hold this request until its timeout.
-                Ok(_) if self.cell.is_majority(&(&stored | &BTreeSet::from([node])))? => return Ok(false),
+                Ok(_) if Nodes(&self.cell).is_majority(&(&stored | &BTreeSet::from([node])))? => return Ok(false),
                 Ok(_) => {}
                 Err(error) => {
                     possible.remove(&node);
-                    if !self.cell.is_majority(&possible)? {
+                    if !Nodes(&self.cell).is_majority(&possible)? {
                         return Err(error);
                     }
                 }
             }
         }
-        if self.cell.is_majority(&possible)? {
+        if Nodes(&self.cell).is_majority(&possible)? {
             Ok(false)
         } else {
             Err(unavailable("the cluster's voting nodes changed during the upload; retry").into())

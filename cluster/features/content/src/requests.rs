@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use twin_cluster::feature::Nodes;
 use twin_core::content::ContentId;
 use twin_core::numbers::CellId;
 use twin_storage::Family;
@@ -57,7 +58,7 @@ type ResponseFuture = BoxFuture<'static, Result<ContentResponse, ContentError>>;
 impl Contents {
     pub(crate) fn ask_node(&self, node: ReplicaId, request: ContentRequest) -> ResponseFuture {
         let cell = self.cell.clone();
-        Box::pin(async move { cell.ask_node::<Self>(node, request).await? })
+        Box::pin(async move { Nodes(&cell).ask_node::<Self>(node, request).await? })
     }
 
     pub(crate) fn ask_leader(&self, of: CellId, request: ContentRequest) -> ResponseFuture {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use twin_cluster::feature::Nodes;
 use twin_cluster::rows::{decode, encode, unreadable};
 use twin_core::content::ContentId;
 use twin_core::numbers::WallTime;
@@ -106,7 +107,7 @@ impl Contents {
 
     /// Resolves once this node's copy of the registry has everything that was committed before the call.
     pub async fn catch_up(&self) -> Result<(), Refusal> {
-        Box::pin(self.cell.catch_up_registry()).await
+        Box::pin(Nodes(&self.cell).catch_up_registry()).await
     }
 
     /// The totals, by this node's copy of the registry.

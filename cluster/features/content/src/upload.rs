@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 use twin_cluster::FIRST_CELL;
+use twin_cluster::feature::Nodes;
 use twin_core::content::{CHUNK_BYTES, CONTENT_BYTES_MAX, ContentId};
 use twin_core::refusal::Refusal;
 use twin_storage::ClusterFeature;
@@ -127,7 +128,7 @@ impl ContentUpload {
             uploaded_at: self.contents.cell.clock().wall(),
             unnamed_scans: 0,
         };
-        let here = self.contents.cell.this_node().replica;
+        let here = Nodes(&self.contents.cell).this_node().replica;
         let started = self.contents.now();
         loop {
             let request = ContentRequest::Commit(Box::new(info.clone()), self.options.clone(), here);

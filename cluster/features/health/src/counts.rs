@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use twin_cluster::feature::Devices;
 use twin_cluster::{SiteCounts, SiteView};
 use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;
@@ -83,7 +84,7 @@ impl Health {
     }
 
     async fn count(self, begun: Duration) {
-        let counts = match self.cell.count_twins().await {
+        let counts = match Devices(&self.cell).count_twins().await {
             Ok(by_site) => {
                 Some(Arc::new(CellCounts { at: self.cell.clock().wall(), by_site, none: SiteCounts::default() }))
             }

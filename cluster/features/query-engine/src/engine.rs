@@ -1,7 +1,7 @@
 //! The handle by which queries are run.
 
 use tokio_util::sync::CancellationToken;
-use twin_cluster::feature::FeatureContext;
+use twin_cluster::feature::{FeatureContext, Placement};
 use twin_consensus::refusals::owner_changed;
 use twin_storage::GroupReader;
 
@@ -57,8 +57,11 @@ impl QueryEngine {
         is_stale: bool,
         answer: fn(&GroupReader, &QueryRequest, TwinRecordContext<'_>, &CancellationToken) -> Result<A, QueryError>,
     ) -> Result<A, QueryError> {
-        let check = if is_stale { FeatureContext::check_site_is_readable } else { FeatureContext::check_site };
-        request.site.iter().try_for_each(|site| check(&self.cell, site))?;
+        match &request.site {
+            Some(site) if is_stale => Placement(&self.cell).check_site_is_readable(site)?,
+            Some(site) => self.cell.check_site(site)?,
+            None => {}
+        }
         let is_active = !is_stale || self.cell.is_leader();
         let is_wide = is_wide(&request.question.reach(), request.site.as_ref());
         let permit = if is_wide { Some(self.cell.scan_permit().await?) } else { None };

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, OnceCell};
 
-use twin_cluster::feature::FeatureContext;
+use twin_cluster::feature::{Devices, FeatureContext};
 use twin_cluster::rows::unreadable;
 use twin_cluster::{FIRST_CELL, FIRST_CELL_NAME};
 use twin_core::availability::{StoredAvailability, UnknownValue};
@@ -44,8 +44,8 @@ pub(crate) struct TwinRecordContext<'a> {
 
 impl TwinRecordContext<'_> {
     fn registration(&self, twin: &TwinId, site: &SiteId) -> Result<DeviceRegistration, Refusal> {
-        let DeviceCredentials { proof, is_disabled } = self.cell.device_credentials(twin)?;
-        let has_keys = self.cell.has_derived_keys(site)?;
+        let DeviceCredentials { proof, is_disabled } = Devices(self.cell).device_credentials(twin)?;
+        let has_keys = Devices(self.cell).has_derived_keys(site)?;
         let thumbprint = |at: usize| match &proof {
             AuthenticationMethod::Thumbprints(thumbprints) => {
                 thumbprints.get(at).map(|thumbprint| hex(thumbprint).to_uppercase())

@@ -17,7 +17,7 @@ mod whole_twins;
 use std::io::{self, BufReader};
 use std::path::PathBuf;
 
-use twin_backup::{BackupManifest, BackupReadError, BackupReader};
+use twin_backup::{BackupManifest, BackupReadError, BackupReader, SEAL_PURPOSE, parse_salt};
 use twin_cluster::recovery::{LineageRecovery, RecoveryError};
 use twin_core::content::ContentId;
 use twin_small_file::open_regular;
@@ -31,10 +31,6 @@ use crate::features::features;
 use crate::identity::{self, IDENTITY_FILE};
 use crate::token::TokenError;
 
-/// Bytes of the salt of a sealed backup.
-pub(crate) const SALT_BYTES: usize = 32;
-/// The purpose for which a backup's key is derived.
-pub(crate) const SEAL_PURPOSE: &str = "backup";
 /// Bytes of the backup that are read at a time.
 const READ_BYTES: usize = 256 * 1024;
 
@@ -171,7 +167,7 @@ pub fn restore(
     }
     if let Some(salt) = &manifest.sealed {
         let key = options.key.as_ref().ok_or_else(|| RestoreError::Sealed { path: options.from.clone() })?;
-        let salt = unhex(salt)
+        let salt = parse_salt(salt)
             .ok_or_else(|| unreadable(BackupReadError::Damaged("the encryption salt is invalid".to_owned())))?;
         reader.unseal(&key.derived(&salt, SEAL_PURPOSE));
     }
@@ -202,11 +198,4 @@ pub fn restore(
     directory.make_token()?;
     directory.keep()?;
     Ok(RestoreOutcome { manifest, lineage, rows, sealed, missing_contents, warnings })
-}
-
-pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
-    if text.len() != 2 * SALT_BYTES || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
-    }
-    (0..SALT_BYTES).map(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()).collect()
 }

@@ -34,7 +34,7 @@ impl World {
         Self::with(ClusterOptions::default()).await
     }
 
-    /// Starts a node with these options.
+    /// Starts a node with these options, and with all features unless the options have some.
     pub async fn with(options: ClusterOptions) -> Self {
         Self::open(tempfile::tempdir().unwrap(), options).await
     }
@@ -136,9 +136,10 @@ async fn start(storage: StorageOptions, options: ClusterOptions, content: Conten
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
     let storage = Storage::open(storage).unwrap();
+    let features = if options.features.is_empty() { features() } else { options.features.clone() };
     NodeHandle::start(
         storage,
-        ClusterOptions { features: features().with_settings(content), ..options },
+        ClusterOptions { features: features.with_settings(content), ..options },
         Arc::new(SystemClock::new()),
     )
     .await

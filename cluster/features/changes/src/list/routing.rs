@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use twin_cluster::FIRST_CELL;
+use twin_cluster::feature::Placement;
 use twin_cluster::limits::MOVE_RETRY_PAUSE;
 use twin_cluster::rows::unreadable;
 use twin_consensus::refusals::owner_changed;
@@ -43,7 +44,11 @@ impl Changes {
     /// Locates a twin by its head row in this cell.
     pub(crate) fn locate(&self, twin: &TwinId, head: Option<&[u8]>) -> Result<TwinLocation, Refusal> {
         if head.is_none() {
-            return Ok(if self.cell.is_absent_everywhere(twin) { TwinLocation::Absent } else { TwinLocation::Moving });
+            return Ok(if Placement(&self.cell).is_absent_everywhere(twin) {
+                TwinLocation::Absent
+            } else {
+                TwinLocation::Moving
+            });
         }
         let site = StoredTwin { head, ..StoredTwin::default() }.site().map_err(|error| unreadable(twin, error))?;
         let site = SiteId::new(site).map_err(|error| unreadable(twin, error))?;

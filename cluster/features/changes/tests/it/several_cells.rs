@@ -4,6 +4,7 @@ use futures_util::future::join_all;
 use twin_changes::ChangeTargets;
 use twin_changes::Changes;
 use twin_changes::{ChangeError, ChangeState, PauseReason, RolloutWave};
+use twin_cluster::feature::OpenChangeRange;
 use twin_cluster::{CellHandle, EnrolmentPolicy};
 use twin_cluster_harness::cells::{add_cell, leader, make_site};
 use twin_cluster_harness::changes::{id, json, plan};
@@ -159,7 +160,10 @@ async fn a_list_file_reaches_twins_in_all_cells_and_yields_to_a_write_in_a_site_
     };
     assert_eq!(ask_until(&cells, send, |view| view.state == ChangeState::Paused).await.twins, 2);
     for part in &cells.berlin {
-        until("the copy of the registry has the start", || part.feature_context().open_changes().unwrap().oldest).await;
+        until("the copy of the registry has the start", || {
+            OpenChangeRange(&part.feature_context()).get().unwrap().oldest
+        })
+        .await;
     }
     put(&cells, &b, "b-0").await;
     cells.move_to(&b, "first").await;

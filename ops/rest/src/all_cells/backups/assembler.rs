@@ -5,7 +5,7 @@ use std::io;
 use actix_web::web::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{Receiver, Sender};
-use twin_backup::{BackupFrame, BackupReader, BackupWriter};
+use twin_backup::{BackupFrame, BackupReader, BackupWriter, SEAL_PURPOSE, parse_salt};
 use twin_cluster::FIRST_CELL;
 use twin_cluster::one_cell::CellMerger;
 use twin_core::numbers::CellId;
@@ -13,7 +13,6 @@ use twin_storage::limits::BACKUP_END_BYTES_MAX;
 use twin_storage::{BackupChunk, BackupRow, StateKey, read_rows, write_rows};
 
 use crate::limits::BACKUP_REREAD_KEYS_MAX;
-use crate::restore::{SEAL_PURPOSE, unhex};
 use crate::routes::cluster::backup::{BackupRowFilter, frame};
 
 /// The reason why a backup ended early.
@@ -67,7 +66,7 @@ impl BackupAssembler {
     ) -> Result<bool, BackupAbort> {
         let (mut reader, manifest) = BackupReader::begin(ChunkReader { chunks, rest: Bytes::new() }).map_err(failed)?;
         if let Some(salt) = &manifest.sealed {
-            let (key, salt) = key.zip(unhex(salt)).ok_or_else(|| {
+            let (key, salt) = key.zip(parse_salt(salt)).ok_or_else(|| {
                 failed("the data is encrypted, and this node has no state key: give all nodes the same key (--state-key-file)")
             })?;
             reader.unseal(&key.derived(&salt, SEAL_PURPOSE));

@@ -11,8 +11,9 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Sender};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use twin_backup::{BackupFrame, BackupManifest, BackupWriter, MEDIA_TYPE};
+use twin_backup::{BackupFrame, BackupManifest, BackupWriter, MEDIA_TYPE, SALT_BYTES, SEAL_PURPOSE};
 use twin_cluster::CellHandle;
+use twin_cluster::feature::Features;
 use twin_cluster::recovery::{LineageRecovery, RecoveryError};
 use twin_cluster::secrets::without_secrets;
 use twin_core::time_text::rfc3339;
@@ -26,7 +27,6 @@ use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_HOLD_WAIT, BACKUP_RETRY_AFTER};
 use crate::request::body::bodiless;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
-use crate::restore::{SALT_BYTES, SEAL_PURPOSE};
 use crate::route::routes;
 use crate::routing::forward::wanted_part;
 use crate::routing::guard::audit_detail;
@@ -133,7 +133,7 @@ pub(crate) async fn respond(
     // The coordinator filters the rows of a part, once it has merged them.
     let is_part = PartRequest::of(request).is_some();
     let filter =
-        if is_part { None } else { Some(BackupRowFilter::new(&rest, rest.cluster.registry()?.lineage(), keys)?) };
+        if is_part { None } else { Some(BackupRowFilter::new(rest, rest.cluster.registry()?.lineage(), keys)?) };
     let begun = rest.runtime.spawn_blocking(move || {
         let (writer, head) = begin(&data, estimate, (keys, files))?;
         let closing = data.closing.clone();
@@ -259,7 +259,7 @@ fn run(
 /// Checks and filters rows on their way into a backup.
 pub(crate) struct BackupRowFilter {
     recovery: LineageRecovery,
-    features: twin_cluster::feature::Features,
+    features: Features,
     /// Secrets stay in.
     keys: bool,
 }

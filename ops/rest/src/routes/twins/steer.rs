@@ -6,8 +6,6 @@ use twin_core::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
 use twin_core::ids::{IdempotencyKey, TwinId};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
-use utoipa::openapi::OpenApi;
-use utoipa::openapi::path::Operation;
 
 use super::documents::document_of;
 use super::history::author;

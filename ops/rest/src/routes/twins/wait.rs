@@ -19,12 +19,11 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::{Incarnation, Version};
 use twin_core::refusal::Refusal;
 use twin_core::value::{Number, Value};
-use utoipa::Modify;
 use utoipa::openapi::path::{ParameterBuilder, ParameterIn};
 use utoipa::openapi::schema::{ObjectBuilder, SchemaType, Type};
 use utoipa::openapi::{RefOr, Required};
 
-use super::steer::{AGAIN, steered};
+use super::steer::AGAIN;
 use crate::RestState;
 use crate::limits::{
     ELECTION_RETRY_AFTER, LEAD_PATIENCE, REQUEST_BYTES, WAIT_DEFAULT, WAIT_READ_RETRY, WAIT_RETRY_AFTER,

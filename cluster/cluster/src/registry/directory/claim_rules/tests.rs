@@ -9,8 +9,8 @@ use twin_storage::families::home_slot::HomeSlot;
 
 use super::check_may_ask;
 use super::model::{CELLS, Case, IDS, Model, Omission, SITES, Step, Violation, cell_id, cell_index};
-use crate::cell::twin_hash;
 use crate::registry::directory::{EnrolmentPolicy, SiteRow};
+use crate::twin_hash;
 
 const SEEDS: u64 = 2000;
 const STEPS: usize = 300;

@@ -6,6 +6,7 @@ use actix_web::web::Bytes;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::de::DeserializeOwned;
 use twin_automation::HeldValue;
+use twin_cluster::feature::DryRun;
 use twin_cluster::rows::{decode, encode};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::credentials::DeviceCredentials;
@@ -176,7 +177,7 @@ impl TwinStore for ClusterStore<'_> {
     }
 
     fn check_creation(&self, twin: &TwinId, command: TwinCommand) -> Result<(), HttpProblem> {
-        Ok(self.rest.cluster.cell()?.feature_context().try_create(twin, command)?)
+        Ok(DryRun(&self.rest.cluster.cell()?.feature_context()).create(twin, command)?)
     }
 
     async fn read_movable(&self, twin: &TwinId, to: &SiteId) -> Result<Option<Snapshot>, HttpProblem> {

@@ -6,43 +6,48 @@ use std::time::Duration;
 use tokio::time::timeout;
 use twin_consensus::peers::{ClusterMember, PeerLinks};
 use twin_consensus::refusals::owner_changed;
+use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::ReplicaId;
 
-use super::context::FeatureContext;
-use super::definition::Feature;
-use super::requests::{answer_to_the_end, envelope};
 use crate::FIRST_CELL;
+use crate::feature::Feature;
+use crate::feature::FeatureContext;
+use crate::feature::requests::{answer_to_the_end, envelope};
 use crate::limits::QUESTION_TIMEOUT;
 use crate::node::membership::is_majority;
 
-impl FeatureContext {
-    /// The first cell, which holds the registry and runs on every node.
-    pub fn first_cell(&self) -> Self {
-        self.cell.node().first_cell().feature_context()
-    }
+/// The cluster's nodes.
+#[derive(Clone, Copy)]
+pub struct Nodes<'a>(pub &'a FeatureContext);
 
+impl Nodes<'_> {
     /// This node.
-    pub fn this_node(&self) -> ClusterMember {
-        self.cell.node().this_node()
+    pub fn this_node(self) -> ClusterMember {
+        self.0.cell.node().this_node()
     }
 
     /// The other nodes, with the most recently heard one first.
-    pub fn other_nodes(&self) -> Vec<ClusterMember> {
-        let silences = self.cell.node.peers.as_ref().map(PeerLinks::silences).unwrap_or_default();
-        let mut nodes = self.cell.node().other_nodes();
+    pub fn other_nodes(self) -> Vec<ClusterMember> {
+        let silences = self.0.cell.node.peers.as_ref().map(PeerLinks::silences).unwrap_or_default();
+        let mut nodes = self.0.cell.node().other_nodes();
         nodes.sort_by_key(|node| silences.get(&node.replica).copied().unwrap_or(Duration::MAX));
         nodes
     }
 
-    /// Do these nodes include a majority of the cell's voters? During a change of voters, they need one of each set.
-    pub fn is_majority(&self, nodes: &BTreeSet<ReplicaId>) -> Result<bool, Refusal> {
-        Ok(is_majority(&self.cell.raft()?, nodes))
+    /// The wall clocks of the other nodes that answer in time.
+    pub async fn other_wall_clocks(self) -> Result<Vec<WallTime>, Refusal> {
+        self.0.cell.node().other_wall_clocks().await
     }
 
-    /// Like [`Self::confirm_registry`], but a standby starts a ReadIndex round of its own instead of waiting for the periodic one.
-    pub async fn catch_up_registry(&self) -> Result<(), Refusal> {
-        let first = self.cell.node().first_cell();
+    /// Do these nodes include a majority of the cell's voters? During a change of voters, they need one of each set.
+    pub fn is_majority(self, nodes: &BTreeSet<ReplicaId>) -> Result<bool, Refusal> {
+        Ok(is_majority(&self.0.cell.raft()?, nodes))
+    }
+
+    /// Like [`FeatureContext::confirm_registry`], but a standby starts a ReadIndex round of its own instead of waiting for the periodic one.
+    pub async fn catch_up_registry(self) -> Result<(), Refusal> {
+        let first = self.0.cell.node().first_cell();
         if first.role().is_active() {
             return first.committed_before().await;
         }
@@ -52,9 +57,9 @@ impl FeatureContext {
     }
 
     /// Has a node, which may be this one, answer a request in the first cell. Large responses do not delay Raft's messages.
-    pub async fn ask_node<F: Feature>(&self, node: ReplicaId, request: F::Request) -> Result<F::Response, Refusal> {
-        let Some(peers) = self.cell.node.peers.as_ref().filter(|peers| peers.replica() != node) else {
-            return answer_to_the_end::<F>(self.first_cell(), request).await;
+    pub async fn ask_node<F: Feature>(self, node: ReplicaId, request: F::Request) -> Result<F::Response, Refusal> {
+        let Some(peers) = self.0.cell.node.peers.as_ref().filter(|peers| peers.replica() != node) else {
+            return answer_to_the_end::<F>(self.0.first_cell(), request).await;
         };
         let request = envelope(F::REQUEST_NAME, FIRST_CELL, request);
         let response = timeout(F::REQUEST_TIMEOUT, peers.ask_for_download(node, &request)).await;

@@ -1,0 +1,54 @@
+//! A cell's devices: their sessions, credentials and numbers.
+
+use twin_core::credentials::DeviceCredentials;
+use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::limits::TAKEOVER_AFTER;
+use twin_core::refusal::Refusal;
+
+use crate::cell::MethodCall;
+use crate::cell::gateways::MethodAnswer;
+use crate::feature::FeatureContext;
+
+/// The devices of a cell that this node leads.
+#[derive(Clone, Copy)]
+pub struct Devices<'a>(pub &'a FeatureContext);
+
+impl Devices<'_> {
+    /// Calls a method of a device, at most once.
+    pub async fn call_method(self, twin: &TwinId, call: MethodCall) -> Result<MethodAnswer, Refusal> {
+        self.0.cell.call_method(twin, call).await
+    }
+
+    /// Takes the ids of the twins that were deleted while the gateway's present session served them. `None`: they were too many to keep.
+    pub fn take_deleted_twins(self, gateway: &GatewayId) -> Option<Vec<TwinId>> {
+        self.0.cell.sessions.take_deleted(gateway)
+    }
+
+    /// Counts the twins that were created in a site since the first such call on this node.
+    pub fn twins_created(self, site: &SiteId) -> u64 {
+        self.0.cell.sessions.creations(site)
+    }
+
+    /// Is a disconnected device likely to be back soon, because its session has just ended or this node has just become the leader?
+    pub fn may_reconnect(self, gateway: &GatewayId, twin: &TwinId) -> Result<bool, Refusal> {
+        let time = self.0.cell.store.time()?;
+        let is_new_leader = time.now.saturating_sub(time.begun) < TAKEOVER_AFTER;
+        Ok(is_new_leader || !self.0.cell.observers.is_away(gateway, twin, time.begun))
+    }
+
+    /// A device's own MQTT credentials.
+    pub fn device_credentials(self, device: &TwinId) -> Result<DeviceCredentials, Refusal> {
+        self.0.cell.directory.device_credentials(device)
+    }
+
+    /// Do the devices of a site have derived MQTT keys?
+    pub fn has_derived_keys(self, site: &SiteId) -> Result<bool, Refusal> {
+        let Some((name, product_key)) = &self.0.cell.node.options.mqtt_gateway else { return Ok(false) };
+        Ok(self.0.cell.mqtt_devices().master_key_of_site(site, name, product_key)?.is_some())
+    }
+
+    /// See [`CellHandle::count_twins`].
+    pub async fn count_twins(self) -> Result<std::collections::BTreeMap<SiteId, crate::SiteCounts>, Refusal> {
+        self.0.cell.count_twins().await
+    }
+}

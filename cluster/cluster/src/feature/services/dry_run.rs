@@ -1,0 +1,61 @@
+//! Writes that are tried on copies of twins.
+
+use twin_core::command::TwinCommand;
+use twin_core::history::HistoryEntry;
+use twin_core::ids::TwinId;
+use twin_core::later_writes::OpenChanges;
+use twin_core::numbers::Floor;
+use twin_core::refusal::Refusal;
+use twin_core::twin::{StepContext, Twin};
+
+use crate::cell::grains::load_many;
+use crate::feature::FeatureContext;
+
+/// Tries writes, with the hooks' checks, and changes nothing.
+#[derive(Clone, Copy)]
+pub struct DryRun<'a>(pub &'a FeatureContext);
+
+impl DryRun<'_> {
+    /// Tries writes on copies of committed twins, and changes nothing. Gives each twin's history entry, `None` if the write would change nothing,
+    /// or the refusal. Blocks.
+    pub fn write(
+        self,
+        twins: &[TwinId],
+        write_of: impl Fn(usize) -> TwinCommand,
+    ) -> Result<Vec<Result<Option<HistoryEntry>, Refusal>>, Refusal> {
+        let hooks = self.0.cell.store.hooks();
+        let context = self.trial_context();
+        let try_on = |index, before: Twin| {
+            let mut after = before.clone();
+            let step = after.step(write_of(index), context);
+            step.answer?;
+            let Some(history) = step.history else { return Ok(None) };
+            hooks.iter().try_for_each(|hook| hook.check_write(&before, &after))?;
+            Ok(Some(history.entry))
+        };
+        Ok(load_many(self.0.reader(), twins)?
+            .into_iter()
+            .enumerate()
+            .map(|(index, twin)| try_on(index, twin?))
+            .collect())
+    }
+
+    /// Tries a command that creates a twin as if its id were free, and changes nothing.
+    pub fn create(self, twin: &TwinId, command: TwinCommand) -> Result<(), Refusal> {
+        let hooks = self.0.cell.store.hooks();
+        let before = Twin::absent(twin.clone());
+        let mut after = before.clone();
+        after.step(command, self.trial_context()).answer?;
+        hooks.iter().try_for_each(|hook| hook.check_write(&before, &after))
+    }
+
+    fn trial_context(self) -> StepContext {
+        StepContext {
+            now: self.0.clock().wall(),
+            floor: Floor::new(0),
+            observed: false,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        }
+    }
+}

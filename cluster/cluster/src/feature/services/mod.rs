@@ -1,0 +1,15 @@
+//! Services of the core that few features need. Each wraps a [`FeatureContext`](super::FeatureContext), as in `Nodes(&cell).this_node()`.
+
+mod devices;
+mod dry_run;
+mod nodes;
+mod open_changes;
+mod placement;
+mod tokens;
+
+pub use devices::Devices;
+pub use dry_run::DryRun;
+pub use nodes::Nodes;
+pub use open_changes::OpenChangeRange;
+pub use placement::Placement;
+pub use tokens::Tokens;

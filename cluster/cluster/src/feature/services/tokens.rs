@@ -1,0 +1,29 @@
+//! Tokens, by this node's copy of the registry.
+
+use twin_core::history::Author;
+use twin_core::ids::TokenName;
+use twin_core::refusal::Refusal;
+
+use crate::feature::FeatureContext;
+use crate::registry::directory::tokens::EditTokenRow;
+
+/// The cluster's tokens.
+#[derive(Clone, Copy)]
+pub struct Tokens<'a>(pub &'a FeatureContext);
+
+impl Tokens<'_> {
+    /// The author that histories name for an admin token or a policy.
+    pub fn author(self, name: &str) -> Author {
+        self.0.cell.registry().author(name)
+    }
+
+    /// The tokens of scope `edit` of all sites, by this node's copy of the registry. Scans all tokens, and blocks.
+    pub fn edit_tokens(self) -> Result<Vec<EditTokenRow>, Refusal> {
+        self.0.cell.node.registry.token_store().edit_tokens()
+    }
+
+    /// The token of scope `edit` that has this name, by this node's copy of the registry.
+    pub fn edit_token(self, name: &TokenName) -> Result<Option<EditTokenRow>, Refusal> {
+        self.0.cell.node.registry.token_store().edit_token(name)
+    }
+}
