@@ -125,12 +125,17 @@ impl PlantedBugArg {
     }
 }
 
-impl From<PlantedBugArg> for PlantedBug {
-    fn from(plant: PlantedBugArg) -> Self {
-        match plant {
+impl TryFrom<PlantedBugArg> for PlantedBug {
+    type Error = anyhow::Error;
+
+    fn try_from(plant: PlantedBugArg) -> anyhow::Result<Self> {
+        #[cfg(any(debug_assertions, feature = "planted-bugs"))]
+        return Ok(match plant {
             PlantedBugArg::AckBeforeCommit => Self::AckBeforeCommit,
             PlantedBugArg::ReadWithoutProof => Self::ReadWithoutProof,
-        }
+        });
+        #[cfg(not(any(debug_assertions, feature = "planted-bugs")))]
+        anyhow::bail!("this build cannot plant {}; build it with `--features planted-bugs`", plant.name())
     }
 }
 

@@ -68,7 +68,7 @@ pub(crate) fn run(args: NodeArgs) -> anyhow::Result<()> {
         options.quic = args.quic;
         options.mqtt = args.mqtt;
         options.sink_hosts = args.sink_hosts;
-        options.cluster.planted = args.plant.map(Into::into);
+        options.cluster.planted = args.plant.map(TryInto::try_into).transpose()?;
         if args.sealed {
             options.state_key = Some(StateKey::from_text(SEALED_WITH).context("the key of the measurements")?);
             options.encrypt_state = true;

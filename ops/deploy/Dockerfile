@@ -9,7 +9,7 @@ WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/target \
-    cargo build --release --locked --target-dir /target -p twind -p twinctl \
+    cargo build --release --locked --target-dir /target --no-default-features -p twind -p twinctl \
     && ops/deploy/image-root /image /target/release/twind /target/release/twinctl
 
 FROM scratch

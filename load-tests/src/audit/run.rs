@@ -34,6 +34,7 @@ const HASTY: f64 = 0.2;
 
 /// Runs an audit and prints what it found; `false`: something is violated.
 pub(crate) fn run(args: &AuditArgs) -> anyhow::Result<bool> {
+    args.plant.map(twin_cluster::PlantedBug::try_from).transpose()?;
     if args.nodes == 1 && args.plant == Some(PlantedBugArg::ReadWithoutProof) {
         bail!("a node by itself needs no proof that it leads: give --nodes 3 as well");
     }

@@ -1,13 +1,14 @@
-//! Deliberate bugs, by which the load tests' audit shows that it finds bugs. They exist with the feature `planted-bugs` only.
+//! Deliberate bugs, by which the load tests' audit shows that it finds bugs. An optimised build has them only with the feature
+//! `planted-bugs`. Unoptimised builds always have them, so that the demo and the tests share one build.
 
-/// A deliberate bug. Without the feature `planted-bugs` there is none.
+/// A deliberate bug. A plain release build has no variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlantedBug {
     /// Answers from memory, and writes behind.
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(any(debug_assertions, feature = "planted-bugs"))]
     AckBeforeCommit,
     /// Answers reads without asking the others whether this node still leads.
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(any(debug_assertions, feature = "planted-bugs"))]
     ReadWithoutProof,
 }
 
@@ -15,9 +16,9 @@ impl PlantedBug {
     /// Are changes acknowledged before they are committed?
     pub(super) const fn acks_early(self) -> bool {
         match self {
-            #[cfg(feature = "planted-bugs")]
+            #[cfg(any(debug_assertions, feature = "planted-bugs"))]
             Self::AckBeforeCommit => true,
-            #[cfg(feature = "planted-bugs")]
+            #[cfg(any(debug_assertions, feature = "planted-bugs"))]
             Self::ReadWithoutProof => false,
         }
     }
@@ -25,9 +26,9 @@ impl PlantedBug {
     /// Are reads answered without the proof of the lead?
     pub(super) const fn skips_proof(self) -> bool {
         match self {
-            #[cfg(feature = "planted-bugs")]
+            #[cfg(any(debug_assertions, feature = "planted-bugs"))]
             Self::AckBeforeCommit => false,
-            #[cfg(feature = "planted-bugs")]
+            #[cfg(any(debug_assertions, feature = "planted-bugs"))]
             Self::ReadWithoutProof => true,
         }
     }
