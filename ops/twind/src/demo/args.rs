@@ -37,7 +37,7 @@ pub(crate) struct DemoArgs {
     /// Number of devices in the main store
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=DEVICES_MAX))]
     pub(crate) devices: u32,
-    /// Reports per second of the main store [default: one per device]
+    /// Reports per second of the main store [default: as many as the machine acknowledges quickly, up to one per device]
     #[arg(long, value_name = "REPORTS_PER_S", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) rate: Option<u32>,
     /// Listen address of the REST API [default: 127.0.0.1:8080, or any free port if that is taken]

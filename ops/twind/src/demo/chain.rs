@@ -19,8 +19,8 @@ use super::branch::{Branch, Scene};
 use super::catalog::{COFFEE_SKU, branch_twins, gateway_title, main_store_twins, store_title};
 
 const ROLLOUT: &str = "coffee-promotion";
-/// Lines of one import: a node takes this many before its response is read.
-const IMPORT_LINES_MAX: usize = 1_000;
+/// Lines of one import: few, because the main store's reports wait behind them in an unoptimised build.
+const IMPORT_LINES_MAX: usize = 20;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The inputs for setting up the chain.
@@ -38,8 +38,9 @@ pub(crate) struct Chain {
 }
 
 impl Chain {
-    /// Sets the chain up, and runs its branches until `stop`.
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    /// Sets the chain up once the main store's devices are `attached`, and runs its branches until `stop`.
+    pub(crate) async fn run(self, attached: CancellationToken, stop: CancellationToken) {
+        stop.run_until_cancelled(attached.cancelled()).await;
         let mut branches = JoinSet::new();
         self.retry(&stop, Self::set_up_main_store).await;
         for index in 1..self.stores {

@@ -6,6 +6,9 @@ use std::path::Path;
 use super::SITE;
 use super::picture::{ColourPainter, grouped};
 
+/// A warning about the figures of an unoptimised build, with its line break.
+const BUILD_NOTE: &str = if cfg!(debug_assertions) { "  Unoptimised build: less load and much slower acks than with --release.\n" } else { "" };
+
 /// The values shown in the introduction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DemoIntro<'a> {
@@ -42,7 +45,7 @@ impl DemoIntro<'_> {
         let title = self.title();
         let kill = if self.nodes > 1 { "k kills the active node · " } else { "" };
         format!(
-            "\n  {} · {title}\n  {}\n  c commands · o new console link · {kill}Ctrl-C stops\n\n",
+            "\n  {} · {title}\n{BUILD_NOTE}  {}\n  c commands · o new console link · {kill}Ctrl-C stops\n\n",
             paint.bold("Twinmesh"),
             paint.bold(self.console)
         )
@@ -53,7 +56,7 @@ impl DemoIntro<'_> {
         let Self { http_url, quic, data_dir, .. } = self;
         let mut out = String::new();
         let title = self.title();
-        let _ = writeln!(out, "\n  {} · {title}\n", paint.bold("Twinmesh"));
+        let _ = writeln!(out, "\n  {} · {title}\n{BUILD_NOTE}", paint.bold("Twinmesh"));
         let port = if self.other_port { "  (8080 is taken)" } else { "" };
         let kept = if self.temporary { "removed at the end" } else { "kept" };
         let token = shell_word(&data_dir.join("admin.token").display().to_string());
@@ -126,6 +129,9 @@ mod tests {
         let text = intro.text(ColourPainter(false));
         let head = intro.head(ColourPainter(false));
         assert!(head.lines().all(|line| line.chars().count() < 80) && head.contains("/#code=x"), "{head}");
+        for printed in [&head, &text] {
+            assert_eq!(printed.contains("Unoptimised"), cfg!(debug_assertions));
+        }
         assert!(text.contains(
             "auth() { echo \"Authorization: Bearer $(cat '/tmp/a demo/admin.token')\"; }; api=http://127.0.0.1:8080/api/v1"
         ));

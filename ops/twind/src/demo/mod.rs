@@ -4,6 +4,7 @@
 //!
 //! - [`nodes`] are three processes ([`cluster`], [`process`]) or one node; [`loss`] kills the active one.
 //! - In the main store, [`prices`] sets prices, [`convergence`] tracks them on the event stream, and [`fridge`] has a rule.
+//! - [`ramp`] sizes the main store's load.
 //! - [`chain`] sets up the other stores from [`catalog`], and each runs as a [`branch`]. It also starts the rollout of a [`firmware`].
 //! - [`screen`] prints [`intro`] and [`picture`], and [`console`] creates a sign-in link.
 //! - [`places`] is a separate demo, of cells.
@@ -26,6 +27,7 @@ mod picture;
 mod places;
 mod prices;
 mod process;
+mod ramp;
 mod screen;
 mod show;
 mod sparkline;

@@ -151,6 +151,18 @@ pub(crate) fn picture(moment: &FrameFigures, paint: ColourPainter) -> String {
     out
 }
 
+/// Explains the fields of [`line`].
+pub(crate) const LINE_LEGEND: &str = "  A status line of the main store follows every five seconds:
+    acked, reports/s       reports that are durable, in all and lately
+    p50, p99               time from a report to its ack
+    attached, waiting      devices with a session; reports in the gateways' outboxes
+    fridge, fan, alarm     a rule starts the fan and opens an alarm when the fridge is too warm
+    warm-in-store          warm fridges, counted by a behaviour
+    set ... rejected       prices set, delivered to gateways, and applied or rejected by labels
+    proxy                  the gateway that holds the store's uplink
+
+";
+
 /// Renders the figures as a single line, for output to a file. While no gateway goes through another, `proxy` is `none`.
 pub(crate) fn line(moment: &FrameFigures) -> String {
     let FrameFigures { store, tally, latencies, .. } = moment;

@@ -33,6 +33,7 @@ use super::loss::NodeKiller;
 use super::nodes::DemoNodes;
 use super::picture::{self, ColourPainter, FrameFigures};
 use super::prices;
+use super::ramp::LoadRamp;
 use super::screen::DemoTerminal;
 use super::sparkline::Sparkline;
 use super::stop::DemoStopSignals;
@@ -43,6 +44,8 @@ use super::webhook;
 const FRAME: Duration = Duration::from_millis(470);
 /// Interval between checks of whether the store has resumed after the loss of a node.
 const LOOK: Duration = Duration::from_millis(20);
+/// Longest wait for the main store's devices before the load begins. A gateway may have more devices than its session takes.
+const ATTACH_WAIT: Duration = Duration::from_secs(10);
 /// Blocks in the line of rates, one a frame.
 const SPARKS: usize = 36;
 /// Rates and latencies are those of the last so many frames: acks come in bursts.
@@ -131,7 +134,7 @@ async fn show(
         tls: nodes.http_url().starts_with("https"),
     };
     let paint = ColourPainter(screen.colours());
-    screen.write(&if screen.is_live() { intro.head(paint) } else { intro.text(paint) });
+    screen.write(&if screen.is_live() { intro.head(paint) } else { intro.text(paint) + picture::LINE_LEGEND });
 
     let mut store = Store::start(StoreOptions {
         node: quic.clone(),
@@ -148,6 +151,12 @@ async fn show(
         trace_batch: traced.then(trace_batch),
         clock: Arc::clone(&clock),
     })?;
+    let ramp = args.rate.is_none().then(|| LoadRamp::new(f64::from(args.devices)));
+    if ramp.is_some() {
+        // Until the devices are attached, their reports could only wait.
+        store.set_report_share(0.0);
+    }
+    let attached = CancellationToken::new();
     let labels: Vec<TwinId> = store.devices(Kind::Label).cloned().collect();
     let steering = CancellationToken::new();
     let fridge = fridge::follow(rest.clone());
@@ -159,7 +168,7 @@ async fn show(
         main_store_devices: args.devices as usize,
         seed: args.seed,
     };
-    let chain = tokio::spawn(chain.run(steering.clone()));
+    let chain = tokio::spawn(chain.run(attached.clone(), steering.clone()));
     let steered = tokio::spawn(prices::run(rest, labels, args.seed, steering.clone()));
     let begun = clock.monotonic();
     let mut show = Dashboard {
@@ -173,6 +182,8 @@ async fn show(
         rates: Sparkline::new(SPARKS),
         latencies: Latencies::default(),
         frames: 0,
+        ramp,
+        attached,
         losses: NodeKiller::new(nodes, args.seconds.map(Duration::from_secs)),
     };
     let mut looks = tokio::time::interval(LOOK);
@@ -239,6 +250,10 @@ struct Dashboard<'a> {
     rates: Sparkline,
     latencies: Latencies,
     frames: usize,
+    /// `None` if the rate was given.
+    ramp: Option<LoadRamp>,
+    /// Cancelled once the devices are attached, or [`ATTACH_WAIT`] has passed.
+    attached: CancellationToken,
     losses: NodeKiller,
 }
 
@@ -251,8 +266,16 @@ impl Dashboard<'_> {
         if self.before.len() > SMOOTH_FRAMES {
             self.before.pop_front();
         }
+        if view.attached == view.devices || now.saturating_sub(self.begun) > ATTACH_WAIT {
+            self.attached.cancel();
+        }
         if self.frames.is_multiple_of(SMOOTH_FRAMES) || self.latencies.count == 0 {
             self.latencies = store.latencies_lately();
+            if let Some(ramp) = &mut self.ramp
+                && self.attached.is_cancelled()
+            {
+                store.set_report_share(ramp.adjust(self.latencies));
+            }
         }
         self.frames += 1;
         let passed_s = now.saturating_sub(at).as_secs_f64().max(0.001);

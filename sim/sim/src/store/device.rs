@@ -76,6 +76,10 @@ impl SimulatedDevice {
         }
     }
 
+    pub(crate) fn kind(&self) -> Kind {
+        self.kind
+    }
+
     pub(crate) fn id(&self) -> &TwinId {
         &self.id
     }

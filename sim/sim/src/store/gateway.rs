@@ -14,7 +14,7 @@ use twin_core::value::Value;
 use twin_gateway::{DesiredChange, Gateway, MethodAnswer, MethodCall, Receipt, Report, ReportError, TwinLink};
 use twin_gateway_content::ContentCache;
 
-use super::device::{DesiredChangeResponse, SimulatedDevice};
+use super::device::{DesiredChangeResponse, Kind, SimulatedDevice};
 use super::layout::Placed;
 use super::stats::StoreCounters;
 use crate::limits::{DEVICE_EVENTS_PER_S, MEASURE_EVERY, MEASURED_BATCHES_MAX, REPORTS_AT_ONCE_MAX, STORE_TICK};
@@ -26,6 +26,8 @@ struct GatewayDevices {
     next: usize,
     /// Measurements due, in fractions.
     due: f64,
+    /// The share of due measurements that are reported, from 0 to 1.
+    report_share: f64,
     rng: SmallRng,
 }
 
@@ -59,7 +61,7 @@ impl SimulatedGateway {
             gateway.attach(device.id())?;
         }
         let by_id = devices.iter().enumerate().map(|(index, device)| (device.id().clone(), index)).collect();
-        let floor = Arc::new(Mutex::new(GatewayDevices { devices, by_id, next: 0, due: 0.0, rng }));
+        let floor = Arc::new(Mutex::new(GatewayDevices { devices, by_id, next: 0, due: 0.0, report_share: 1.0, rng }));
         let measured = Arc::new(Semaphore::new(MEASURED_BATCHES_MAX));
         let this = Self { gateway, cache, floor, counts, clock, reports_per_s, phase, measured };
         this.answer("blink", SimulatedDevice::blink);
@@ -69,6 +71,10 @@ impl SimulatedGateway {
 
     pub(crate) fn gateway(&self) -> &Gateway {
         &self.gateway
+    }
+
+    pub(crate) fn set_report_share(&self, share: f64) {
+        self.floor.lock().report_share = share.max(0.0);
     }
 
     fn answer(&self, method: &str, device_answers: fn(&SimulatedDevice) -> (u16, Value)) {
@@ -144,7 +150,7 @@ impl SimulatedGateway {
     /// The next devices in turn measure, all in one commit of the outbox.
     async fn measure(&self, gathered: Duration) -> Result<(), ReportError> {
         let reports = {
-            let GatewayDevices { devices, next, due, rng, .. } = &mut *self.floor.lock();
+            let GatewayDevices { devices, next, due, report_share, rng, .. } = &mut *self.floor.lock();
             *due += self.reports_per_s * gathered.as_secs_f64();
             let count = if devices.is_empty() { 0 } else { (*due as usize).min(REPORTS_AT_ONCE_MAX) };
             // What could not be measured in time is not measured later.
@@ -153,7 +159,9 @@ impl SimulatedGateway {
             for _ in 0..count {
                 *next = (*next + 1) % devices.len();
                 let device = &mut devices[*next];
-                reports.push(Report::new(device.id().clone(), device.measure(rng)));
+                if *report_share >= 1.0 || device.kind() == Kind::Fridge || rng.random_bool(*report_share) {
+                    reports.push(Report::new(device.id().clone(), device.measure(rng)));
+                }
             }
             reports
         };

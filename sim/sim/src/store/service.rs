@@ -96,6 +96,13 @@ impl Store {
         Ok(Self { gateways, placed, counts, running })
     }
 
+    /// Lowers the rate of reports to a share of [`StoreOptions::reports_per_s`], from 0 to 1. The fridge always reports at its full rate.
+    pub fn set_report_share(&self, share: f64) {
+        for gateway in &self.gateways {
+            gateway.set_report_share(share);
+        }
+    }
+
     /// The devices of a kind.
     pub fn devices(&self, kind: Kind) -> impl Iterator<Item = &TwinId> {
         self.placed.iter().filter(move |placed| placed.kind == kind).map(|placed| &placed.id)
