@@ -10,6 +10,9 @@
 //! versioned by the file's format version; a change of one raises it.
 //!
 //! [`RowType`] declares the owner of every type of row in these families.
+//!
+//! To add a family, add a file like `list_line.rs`, append it to `families!` and raise `FAMILY_COUNT`. Append a [`RowType`] with its owner and
+//! `.needing(…)` for each type of row. Rows of [`RowOwner::Site`] move and are deleted with their site; start their keys with `site_prefix`.
 
 pub mod automation;
 pub mod cell;
