@@ -11,6 +11,7 @@
 //!
 //! ARCHITECTURE.md has the map of this crate's folders.
 
+mod blocking;
 mod cell;
 pub mod feature;
 pub mod limits;
@@ -23,6 +24,7 @@ use twin_core::numbers::CellId;
 
 pub use twin_consensus::PlantedBug;
 
+pub use blocking::run_blocking;
 pub use cell::events::{ReportSelection, arrival, event_ring, event_stream, followers, observers, replay, security};
 pub use cell::gateways::{
     CredentialKind, GatewayStatus, GatewaysSummary, IdempotentCallAnswer, MethodAnswer, RSSI_STEPS_DBM,

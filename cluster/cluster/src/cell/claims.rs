@@ -21,6 +21,7 @@ use parking_lot::RwLock;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use twin_consensus::LeaderEpoch;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::credentials::DeviceCredentials;
@@ -216,6 +217,7 @@ impl CellHandle {
     ///
     /// **Invariant:** a command makes a twin only under the lead under which it entered its site's gate. Another leader may have moved or
     /// deleted the site since.
+    #[boxed_future]
     async fn request_pending_claims(&self, lead: Option<LeaderEpoch>) {
         let waiting = &self.waiting_for_claims;
         let still_leads = || lead.is_some() && self.lead_epoch() == lead;
@@ -288,6 +290,7 @@ impl CellHandle {
     /// one.
     ///
     /// An id that another site has claimed passes on if there is no twin of it. The holder's cell says so, and makes none by that claim any more.
+    #[boxed_future]
     pub(crate) async fn grant_claims(
         &self,
         cell: CellId,
@@ -368,6 +371,7 @@ impl CellHandle {
     /// Says of which ids this cell has no twin, and makes none by their claims up to these numbers. Gives what later numbers start above.
     ///
     /// **Invariant:** the looks are commands for the grains, behind all that were given by a claim that is void now.
+    #[boxed_future]
     pub(crate) async fn free_ids(&self, ids: Vec<(TwinId, Option<u64>)>) -> Result<FreedIdFloors, Refusal> {
         let lead = self.store.lead()?;
         let claims: Vec<(TwinId, u64)> =

@@ -1,6 +1,5 @@
 //! Reading twins' histories from committed rows.
 
-use twin_consensus::refusals::owner_changed;
 use twin_core::history::{History, HistoryEntry};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
@@ -10,6 +9,7 @@ use twin_storage::families::{Family, cluster as cluster_family, home};
 
 use super::handle::CellHandle;
 use crate::refusals::unreadable;
+use crate::run_blocking;
 
 impl CellHandle {
     /// The latest changes of a twin's `tags` and `desired`, oldest first. A linearizable reading that activates no grain. With a `limit`, twins of
@@ -39,8 +39,7 @@ impl CellHandle {
     async fn stored_history(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<FoundHistory, Refusal> {
         self.check_site(limit)?;
         let (reader, twin) = (self.store.reader().clone(), twin.clone());
-        let read = tokio::task::spawn_blocking(move || read_histories(&reader, std::iter::once(&twin))).await;
-        let found = read.unwrap_or_else(|_| Err(owner_changed()))?.pop().flatten();
+        let found = run_blocking(move || read_histories(&reader, std::iter::once(&twin))).await?.pop().flatten();
         Ok(found.filter(|(site, _)| limit.is_none_or(|own| own == site)))
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use twin_consensus::LeaderHandle;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::TwinCommand;
 use twin_core::ids::{SiteId, TwinId};
@@ -63,6 +64,7 @@ fn is_reserved(directory: &Directory, twin: &TwinId, site: &SiteId) -> Result<bo
 }
 
 /// Asks a cell's leader. One of an earlier release answers [`Refusal::Invalid`].
+#[boxed_future]
 async fn ask(
     local: &CellHandle,
     cell: CellId,
@@ -90,6 +92,7 @@ pub(super) async fn check_lists(local: &CellHandle, twin: &TwinId, site: &SiteId
 }
 
 /// Asks one cell whether an id is on the list of a site other than `site`. The refusal names the cell.
+#[boxed_future]
 async fn is_listed_in(local: &CellHandle, cell: CellId, twin: &TwinId, site: &SiteId) -> Result<bool, Refusal> {
     let asked = Box::pin(ask(local, cell, IdCheck::Listed, vec![(twin.clone(), site.clone())]));
     // A cell that already seems down may only be cut off from this node, and is asked through the others.

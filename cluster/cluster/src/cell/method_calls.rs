@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
+use twin_consensus::boxed_future;
 use twin_core::command::{CommandAnswer, MethodCallOutcome, TwinCommand};
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
@@ -92,6 +93,7 @@ impl CellHandle {
     ///
     /// The call goes on when its caller goes, since the repeat will ask for its answer; and with a key the answer is committed
     /// before it is given, so that every repeat hears the same.
+    #[boxed_future]
     pub async fn call_method_once(
         &self,
         twin: &TwinId,

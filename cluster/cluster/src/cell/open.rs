@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
+use twin_consensus::boxed_future;
 use twin_consensus::peers::{GroupPeers, MemberLookup as _};
 use twin_consensus::{GroupOptions, RaftGroup};
 use twin_core::clock::Clock;
@@ -110,6 +111,7 @@ impl OpenedCell {
     }
 
     /// Starts the replica. `roster` says where gateways reach the node that leads instead of this one.
+    #[boxed_future]
     pub(crate) async fn start(
         self,
         replica: ReplicaOptions,

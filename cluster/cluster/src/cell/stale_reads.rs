@@ -1,6 +1,5 @@
 //! Reads of this node's own copy, whichever node leads: possible without a majority, and as old as [`CellHandle::staleness`] says.
 
-use twin_consensus::refusals::owner_changed;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::later_writes::OpenChanges;
@@ -12,6 +11,7 @@ use super::handle::CellHandle;
 use super::listing;
 use super::listing::{TwinPage, TwinQuery};
 use crate::cell::grains::load;
+use crate::run_blocking;
 
 impl CellHandle {
     /// Runs a read command on the rows applied here.
@@ -44,6 +44,6 @@ impl CellHandle {
     pub async fn list_copy(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
         query.site.iter().try_for_each(|site| self.directory.check_readable(site))?;
         let cell = self.store.clone();
-        tokio::task::spawn_blocking(move || listing::page(&cell, &query)).await.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(move || listing::page(&cell, &query)).await
     }
 }

@@ -23,6 +23,7 @@ use crate::limits::{
     QUESTION_PAGE_TWINS,
 };
 use crate::refusals::unreadable;
+use crate::run_blocking;
 
 /// The twins of a site in a few numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -153,8 +154,7 @@ impl CellHandle {
     /// [`Refusal::Unavailable`] where rows cannot be read.
     pub async fn count_twins(&self) -> Result<BTreeMap<SiteId, SiteCounts>, Refusal> {
         let (directory, cell) = (self.directory.clone(), self.id);
-        let sites = tokio::task::spawn_blocking(move || directory.sites_in(cell));
-        let sites = sites.await.unwrap_or_else(|_| Err(owner_changed()))?;
+        let sites = run_blocking(move || directory.sites_in(cell)).await?;
         let counts = self.count_pages(count_twins, BTreeMap::new()).await?;
         let counts = self.count_pages(find_twins_without_home, counts).await?;
         let counts = self.count_pages(find_twins_without_head, counts).await?;

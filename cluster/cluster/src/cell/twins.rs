@@ -15,6 +15,7 @@ use super::handle::CellHandle;
 use super::id_checks::check_lists;
 use super::listing;
 use super::listing::{TwinPage, TwinQuery};
+use crate::run_blocking;
 
 impl CellHandle {
     /// Carries out a command on a twin. The answer is committed, or a linearizable read. `bytes` is what the command weighs
@@ -132,7 +133,7 @@ impl CellHandle {
         self.store.confirm_committed().await?;
         self.check_site(query.site.as_ref())?;
         let cell = self.store.clone();
-        tokio::task::spawn_blocking(move || listing::page(&cell, &query)).await.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(move || listing::page(&cell, &query)).await
     }
 
     /// Refuses to list twins of a site that is not here, or is leaving.

@@ -4,10 +4,12 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use twin_consensus::LeaderHandle;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::clock::Clock;
 use twin_core::command::{CommandAnswer, TwinCommand};
@@ -100,6 +102,8 @@ impl FeatureContext {
     /// Runs a task until it ends, or until the node stops; then its result is `None`.
     pub fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<Option<T>> {
         let node = &self.cell.node;
+        // Boxed, so that tokio's task is compiled once for each result type.
+        let task: BoxFuture<'static, T> = Box::pin(task);
         node.tasks.spawn(node.stop.clone().run_until_cancelled_owned(task))
     }
 
@@ -110,6 +114,7 @@ impl FeatureContext {
     }
 
     /// Checks that all nodes support a feature, before its rows are written. Records the first use of a named feature in the registry.
+    #[boxed_future]
     pub async fn require(&self, feature: ClusterFeature) -> Result<(), FeatureError> {
         self.cell.registry().require_feature(feature).await
     }
@@ -280,6 +285,7 @@ impl FeatureContext {
     }
 
     /// See [`crate::RegistryHandle::proven_placement`].
+    #[boxed_future]
     pub async fn proven_placement(&self) -> Result<Option<u64>, Refusal> {
         self.cell.registry().proven_placement().await
     }

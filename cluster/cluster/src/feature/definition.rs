@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -27,6 +28,7 @@ use crate::rows::RowError;
 ///
 /// A value is a cheap handle to the feature in one cell, made by [`FeatureContext::feature`] or
 /// [`crate::CellHandle::feature`].
+#[async_trait]
 pub trait Feature: Sized + Send + 'static {
     /// The cluster feature that nodes with this feature announce, and that its [row types](RowType) name.
     const CLUSTER_FEATURE: ClusterFeature;
@@ -49,14 +51,10 @@ pub trait Feature: Sized + Send + 'static {
 
     /// Runs while this node leads the cell; the future is dropped when that leadership ends. Long-running work belongs under
     /// [`FeatureContext::supervise`].
-    fn lead(self, _lead: LeaderHandle) -> impl Future<Output = ()> + Send {
-        async {}
-    }
+    async fn lead(self, _lead: LeaderHandle) {}
 
     /// Runs on every node, in the first cell, whether the node leads or not. The future is dropped when the node stops.
-    fn run_on_node(self) -> impl Future<Output = ()> + Send {
-        async {}
-    }
+    async fn run_on_node(self) {}
 
     /// Creates the feature's hook for a new leadership. Hooks run in the order in which their features were added.
     /// An error keeps the cell closed.
@@ -65,28 +63,24 @@ pub trait Feature: Sized + Send + 'static {
     }
 
     /// Answers a request, on the node that leads the cell or that [`Nodes::ask_node`](super::Nodes::ask_node) names. Runs to its end even if the caller has gone.
-    fn answer(self, request: Self::Request) -> impl Future<Output = Result<Self::Response, Refusal>> + Send;
+    async fn answer(self, request: Self::Request) -> Result<Self::Response, Refusal>;
 
     /// Answers a gateway's request under [`Self::REQUEST_NAME`], on the node that has its session. The gateway is authenticated, but `body`
     /// is untrusted.
-    fn answer_gateway(self, _gateway: GatewayId, _body: Bytes) -> impl Future<Output = Result<Bytes, Refusal>> + Send {
-        async {
-            Err(Refusal::Invalid {
-                message: "this node cannot handle the gateway's request; check that both run compatible releases"
-                    .to_owned(),
-            })
-        }
+    async fn answer_gateway(self, _gateway: GatewayId, _body: Bytes) -> Result<Bytes, Refusal> {
+        Err(Refusal::Invalid {
+            message: "this node cannot handle the gateway's request; check that both run compatible releases"
+                .to_owned(),
+        })
     }
 
     /// Resolves once the feature writes no more rows of a site that was just sealed for a move, or marked for deletion.
     /// The rows are copied or deleted after that.
-    fn settle_site(self, _site: SiteId) -> impl Future<Output = ()> + Send {
-        async {}
-    }
+    async fn settle_site(self, _site: SiteId) {}
 
     /// Runs on the first cell's leader before a further cell is recovered, which loses that cell's latest entries.
-    fn prepare_cell_recovery(self) -> impl Future<Output = Result<(), Refusal>> + Send {
-        async { Ok(()) }
+    async fn prepare_cell_recovery(self) -> Result<(), Refusal> {
+        Ok(())
     }
 
     /// Converts one of the feature's rows for a restored or recovered cluster, in which all versions are raised.
@@ -134,12 +128,12 @@ impl Features {
         self.hooks.push(FeatureHooks {
             cluster_features: [&[F::CLUSTER_FEATURE], F::ADDED_FEATURES].concat(),
             request_name: F::REQUEST_NAME,
-            lead: |cell, lead| Box::pin(cell.feature::<F>().lead(lead)),
-            run_on_node: |cell| Box::pin(cell.feature::<F>().run_on_node()),
+            lead: |cell, lead| cell.feature::<F>().lead(lead),
+            run_on_node: |cell| cell.feature::<F>().run_on_node(),
             answer: |cell, request| Box::pin(answer_encoded::<F>(cell, request)),
-            answer_gateway: |cell, gateway, body| Box::pin(cell.feature::<F>().answer_gateway(gateway, body)),
-            settle_site: |cell, site| Box::pin(cell.feature::<F>().settle_site(site)),
-            prepare_cell_recovery: |cell| Box::pin(cell.feature::<F>().prepare_cell_recovery()),
+            answer_gateway: |cell, gateway, body| cell.feature::<F>().answer_gateway(gateway, body),
+            settle_site: |cell, site| cell.feature::<F>().settle_site(site),
+            prepare_cell_recovery: |cell| cell.feature::<F>().prepare_cell_recovery(),
             hook: F::hook,
             restore_row: F::restore_row,
             remove_secrets: F::remove_secrets,

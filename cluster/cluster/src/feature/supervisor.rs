@@ -5,16 +5,19 @@ use std::fmt::Display;
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
+use twin_consensus::boxed_future;
 use twin_core::refusal::Refusal;
 
 use crate::limits::DRIVER_RESTART_PAUSE;
 
 /// Carries out jobs whose progress is stored in rows, such as site moves. A driver keeps nothing in memory that a restart would need.
+#[async_trait]
 pub trait Driver: Clone + Send + Sync + 'static {
     /// Identifies a job. No job has two actors at a time.
     type Job: Clone + Eq + Display + Send + Sync + 'static;
@@ -23,10 +26,10 @@ pub trait Driver: Clone + Send + Sync + 'static {
     const KIND: &'static str;
 
     /// Reads which jobs have work to do.
-    fn pending(&self) -> impl Future<Output = Result<Vec<Self::Job>, Refusal>> + Send;
+    async fn pending(&self) -> Result<Vec<Self::Job>, Refusal>;
 
     /// Works on a job, starting from its rows, until it is no longer pending.
-    fn drive(&self, job: &Self::Job) -> impl Future<Output = ()> + Send;
+    async fn drive(&self, job: &Self::Job);
 }
 
 /// Supervises a driver's jobs until the future is dropped, which kills their actors. `tasks` waits for those.
@@ -73,6 +76,7 @@ struct SupervisorState<D: Driver> {
 }
 
 impl<D: Driver> SupervisorState<D> {
+    #[boxed_future]
     async fn start(&mut self, job: D::Job, after: Duration, supervisor: ActorCell) -> Result<(), ActorProcessingErr> {
         let state = JobState { driver: self.driver.clone(), job: job.clone(), _token: self.token.clone() };
         let (actor, _) = Actor::spawn_linked(None, JobActor(PhantomData), state, supervisor).await?;
@@ -185,6 +189,7 @@ mod tests {
         attempts: Arc<Mutex<Vec<u32>>>,
     }
 
+    #[async_trait]
     impl Driver for Flaky {
         type Job = u32;
         const KIND: &'static str = "test";

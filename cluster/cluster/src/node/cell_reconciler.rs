@@ -1,6 +1,7 @@
 //! Starts and stops this node's replicas of further cells, as its copy of the registry changes.
 
 use tokio::time::{MissedTickBehavior, interval, timeout};
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -35,6 +36,7 @@ impl NodeHandle {
     }
 
     /// Runs this node's part in further cells as soon as its copy of the registry has them, and learns who leads the others, until the node stops.
+    #[boxed_future]
     pub(crate) async fn reconcile_cells(self) {
         let mut looks = interval(CELLS_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -83,6 +85,7 @@ impl NodeHandle {
         }
     }
 
+    #[boxed_future]
     pub(crate) async fn reconcile_cell(&self, row: CellRow, turn: usize, recoveries: &mut CellRecoveries) {
         if let Err(refusal) = self.reconcile_voters(&row).await {
             tracing::debug!(cell = row.name, %refusal, "failed to update the voting nodes of a cell (Raft group)");

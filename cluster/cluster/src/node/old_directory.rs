@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use twin_consensus::boxed_future;
 use twin_consensus::limits::ENTRY_FILL_BYTES;
 use twin_consensus::{CommitCounters, FOUNDING_REPLICA, GroupOptions, RaftGroup};
 use twin_core::clock::Clock;
@@ -25,6 +26,7 @@ use crate::registry::directory::Directory;
 const PAGE_ROWS: usize = 512;
 
 /// Copies the rows of the old group, if this storage has one whose rows were not copied yet.
+#[boxed_future]
 pub(crate) async fn take_over(
     storage: &Storage,
     directory: &Directory,

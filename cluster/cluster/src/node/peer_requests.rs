@@ -5,6 +5,7 @@ use std::sync::Weak;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::{CellId, OwnerOrder};
@@ -121,6 +122,7 @@ impl NodeHandle {
         }
     }
 
+    #[boxed_future]
     pub(super) async fn answer(&self, question: MemberRequest) -> Vec<u8> {
         match question {
             MemberRequest::RaiseFormat => encode_response(&self.raise_format_for_cells().await),

@@ -9,6 +9,7 @@ use ring::rand::SecureRandom;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use twin_consensus::boxed_future;
 use twin_consensus::limits::DISK_FULL_ANSWER_AFTER;
 use twin_consensus::peers::PeerLinks;
 use twin_consensus::{FOUNDING_REPLICA, is_sole_voter};
@@ -39,6 +40,7 @@ use crate::{FIRST_CELL, OLD_DIRECTORY};
 
 impl NodeHandle {
     /// Starts the first cell, which has the registry, on the current tokio runtime, and founds it in an empty storage.
+    #[boxed_future]
     pub async fn start(storage: Storage, options: ClusterOptions, clock: Arc<dyn Clock>) -> Result<Self, StartError> {
         let stored = OpenedCell::new(FIRST_CELL, &storage, &options, &clock, None)?;
         let registry = stored.directory().clone();
@@ -158,6 +160,7 @@ impl NodeHandle {
     }
 
     /// Starts a node that leads because there is no other. `asked` means that another node that it knew did not object.
+    #[boxed_future]
     async fn start_as_sole_voter(&self, asked: bool) -> Result<(), StartError> {
         self.first_cell().until_leading().await;
         let (directory, commits) = (&self.first.directory, &self.first.commits);

@@ -1,9 +1,12 @@
 //! The orderly stop of a node's cells and storage.
 
+use twin_consensus::boxed_future;
+
 use super::handle::NodeHandle;
 
 impl NodeHandle {
     /// Gives the lead to another node if there is one, lets entries in flight finish, stops the group and writes a last checkpoint.
+    #[boxed_future]
     pub async fn shutdown(&self) {
         self.hand_over_all().await;
         self.stop.cancel();

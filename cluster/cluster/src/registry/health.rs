@@ -3,6 +3,7 @@
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -34,6 +35,7 @@ impl RegistryHandle {
     ///
     /// # Errors
     /// [`Refusal::Unavailable`]: this node does not lead the first cell.
+    #[boxed_future]
     pub async fn overview_of_all_cells(&self) -> Result<ClusterView, Refusal> {
         let mut view = self.node.first_cell().proven_overview().await?;
         if !self.has_further_cells() {

@@ -1,6 +1,7 @@
 //! The cell of each site and twin, by this node's copy of the registry.
 
 use tokio::time::{Instant, sleep_until};
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
@@ -61,6 +62,7 @@ impl RegistryHandle {
     ///
     /// # Errors
     /// [`Refusal::Unavailable`]: none is known to.
+    #[boxed_future]
     pub async fn proven_placement(&self) -> Result<Option<u64>, Refusal> {
         if self.node.role_in(FIRST_CELL).is_active() {
             return self.placement_here().await;

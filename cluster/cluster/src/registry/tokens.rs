@@ -1,6 +1,5 @@
 //! Admin tokens, as REST asks for them.
 
-use twin_consensus::refusals::owner_changed;
 use twin_core::history::Author;
 use twin_core::ids::{SiteId, TokenName};
 use twin_core::refusal::Refusal;
@@ -12,6 +11,7 @@ use crate::node::once_there_is_room;
 use crate::registry::directory::tokens::{
     AuthenticatedAdmin, NewToken, TokenError, TokenRejection, TokenRequest, TokenView,
 };
+use crate::run_blocking;
 
 impl RegistryHandle {
     /// Authenticates a token by this node's own copy of the registry.
@@ -80,9 +80,7 @@ impl RegistryHandle {
     pub async fn tokens(&self) -> Result<Vec<TokenView>, Refusal> {
         self.node.registry.confirm_committed().await?;
         let (registry, now) = (self.node.registry.clone(), self.node.clock.wall());
-        tokio::task::spawn_blocking(move || registry.token_store().token_views(now))
-            .await
-            .unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(move || registry.token_store().token_views(now)).await
     }
 
     /// The token of this name; `None`: there is none of this name.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Mutex;
 use twin_cluster::EnrolmentPolicy;
-use twin_cluster::feature::{Feature, FeatureContext};
+use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 use twin_cluster::rows::encode;
 use twin_cluster_harness::nodes::{Member, free, peers};
 use twin_cluster_harness::world::features;
@@ -27,6 +27,7 @@ struct WriterState {
     is_settling: AtomicBool,
 }
 
+#[async_trait]
 impl Feature for Writer {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::named("writer");
     const REQUEST_NAME: &'static str = "Writer";

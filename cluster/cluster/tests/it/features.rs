@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use twin_cluster::feature::{Feature, FeatureContext, Features};
+use twin_cluster::feature::{Feature, FeatureContext, Features, async_trait};
 use twin_cluster::peers::PeersOptions;
 use twin_cluster::{ClusterOptions, FIRST_CELL, FeatureError, NodeHandle, StartError};
 use twin_cluster_harness::cells::add_cell;
@@ -26,6 +26,7 @@ struct Probe {
     seals: Arc<AtomicU32>,
 }
 
+#[async_trait]
 impl Feature for Probe {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::named("probe");
     const REQUEST_NAME: &'static str = "Probe";

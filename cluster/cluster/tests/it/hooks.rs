@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use twin_cluster::ClusterOptions;
-use twin_cluster::feature::{CellHook, DryRun, Feature, FeatureContext, Features, HookContext};
+use twin_cluster::feature::{CellHook, DryRun, Feature, FeatureContext, Features, HookContext, async_trait};
 use twin_cluster_harness::world::{World, put, twin};
 use twin_consensus::LeaderHandle;
 use twin_core::command::{HookRequest, HookRequestClass, Precondition, TwinCommand};
@@ -30,6 +30,7 @@ impl<const AT: usize> Counter<AT> {
     }
 }
 
+#[async_trait]
 impl<const AT: usize> Feature for Counter<AT> {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::named(NAMES[AT]);
     const REQUEST_NAME: &'static str = NAMES[AT];

@@ -36,6 +36,7 @@ use super::lead::{CommitCallback, CommitterHandle, CommitterRequest, LeaderEpoch
 use super::pace::ProposalPacer;
 use super::planted::PlantedBug;
 use super::reads::ReadConfirmer;
+use crate::boxed_future;
 use crate::counters::CommitCounters;
 use crate::group::is_sole_voter;
 use crate::limits::{
@@ -123,6 +124,7 @@ impl<H: LeadershipHooks> Committer<H> {
         tokio::spawn(committer.run(queue, stop))
     }
 
+    #[boxed_future]
     async fn run(mut self, mut queue: mpsc::UnboundedReceiver<CommitterRequest>, stop: CancellationToken) {
         loop {
             let chain = tokio::select! {
@@ -157,6 +159,7 @@ impl<H: LeadershipHooks> Committer<H> {
 
     /// Waits until this replica leads and its barrier is applied. Work that arrives meanwhile belongs to an older epoch
     /// and is dropped.
+    #[boxed_future]
     async fn lead(&mut self, queue: &mut mpsc::UnboundedReceiver<CommitterRequest>) -> TermChain {
         // The same channel that `as_leader` reads: another one may show a change before this one has it, and the wake-up
         // would be lost.

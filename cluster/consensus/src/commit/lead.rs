@@ -12,6 +12,7 @@ use twin_storage::{RowChange, StorageBudgets};
 
 use super::reads::ReadConfirmer;
 use super::stall::UnknownOutcomeWatermark;
+use crate::boxed_future;
 use crate::refusals::{disk_full, out_of, owner_changed};
 
 /// A resource that a change holds until it is answered, such as its share of a budget.
@@ -78,6 +79,7 @@ impl LeaderHandle {
     }
 
     /// Commits rows that no grain computed, and waits. Refused at once where rows, log or disk have no room for them.
+    #[boxed_future]
     pub async fn commit_rows(&self, rows: Vec<RowChange>) -> Result<(), Refusal> {
         let bytes = rows.iter().map(RowChange::size_bytes).sum();
         self.committer.budgets.admit(bytes).map_err(|pressure| out_of(&pressure))?;
@@ -158,11 +160,13 @@ impl<'a> WriteGuard<'a> {
     }
 
     /// Commits rows that were computed from what was read since.
+    #[boxed_future]
     pub async fn commit(&self, rows: Vec<RowChange>) -> Result<(), Refusal> {
         self.lead.commit_rows(rows).await
     }
 
     /// Resolves once what was read since is proven to be the newest.
+    #[boxed_future]
     pub async fn confirm(&self) -> Result<(), Refusal> {
         self.lead.confirmed().await
     }

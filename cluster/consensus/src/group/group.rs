@@ -14,6 +14,7 @@ use twin_storage::{GroupStores as GroupFiles, LogBudget, StorageBudgets};
 
 use super::log_keeper::LogPurger;
 use super::ticks::tick_while_the_core_hears;
+use crate::boxed_future;
 use crate::commit::{Committer, LeadershipHooks, PlantedBug};
 use crate::counters::CommitCounters;
 use crate::limits::{ELECTION_MAX_MS, ELECTION_MIN_MS, HEARTBEAT_MS, SNAPSHOT_TIMEOUT_MS};
@@ -95,6 +96,7 @@ impl RaftGroup {
         Box::pin(Self::start_replica(options))
     }
 
+    #[boxed_future]
     async fn start_replica(options: ReplicaOptions) -> Result<Self, GroupError> {
         let ReplicaOptions { files, budgets, name, replica, founders, peers, start_committer } = options;
         let failed = |error: &dyn std::fmt::Display| GroupError { group: name.clone(), cause: error.to_string() };
@@ -164,6 +166,7 @@ impl RaftGroup {
 }
 
 /// Can nobody else lead? By the newest membership in the log, whether committed or not, as the core has it: metrics are behind.
+#[boxed_future]
 pub async fn is_sole_voter(raft: &Raft) -> bool {
     let me = *raft.node_id();
     let alone = raft.with_raft_state(move |state| {

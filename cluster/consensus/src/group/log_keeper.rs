@@ -18,6 +18,7 @@ use twin_storage::consensus::{LogId, Raft, ReplicaId};
 use twin_storage::{LogBudget, StorageBudgets};
 
 use super::kept_log::{LogRetention, LogRetentionInput};
+use crate::boxed_future;
 use crate::limits::{
     COPY_AWAY_AFTER, LOG_BEHIND_COPY_BYTES_MAX, LOG_BEHIND_COPY_DISK_PART, LOG_LOOK_INTERVAL, LOG_PURGE_ENTRIES,
 };
@@ -36,6 +37,7 @@ pub(super) struct LogPurger {
 
 impl LogPurger {
     /// Runs until stopped.
+    #[boxed_future]
     pub(super) async fn run(self, mut durable: watch::Receiver<Option<LogId>>, stop: CancellationToken) {
         // The first checkpoint of a life covers what the life before it left: nobody needs that any more, and its pages leave the cache.
         let mut purged: Option<u64> = None;

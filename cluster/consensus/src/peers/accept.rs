@@ -23,6 +23,7 @@ use twin_transports::peers::{distrusts_certificate, peer_certificate, peer_key, 
 use super::links::{ByteStream, PeerLinks, TrafficKind};
 use super::network::SnapshotHead;
 use super::wire::{self, PeerRequest};
+use crate::boxed_future;
 use crate::commit::read_index;
 use crate::limits::{PEER_FRAME_BYTES_MAX, PEER_HEADER_TIMEOUT};
 
@@ -104,6 +105,7 @@ impl PeerLinks {
         }
     }
 
+    #[boxed_future]
     async fn serve(&self, connection: Connection) {
         let Some(key) = peer_key(&connection) else {
             self.refused(connection.remote_address(), "the peer presented no node key".into());
@@ -135,6 +137,7 @@ impl PeerLinks {
 
     /// **Invariant:** a node that is no member, by its key, can ask for one thing: to become one. If it `is_ours`, by the CA, it also
     /// learns which lineage this node lives in.
+    #[boxed_future]
     async fn answer(
         &self,
         (key, remote): ([u8; 32], SocketAddr),
@@ -249,6 +252,7 @@ async fn append(raft: &Raft, mut send: SendStream, recv: RecvStream, from: (Peer
     send.finish().map_err(io::Error::other)
 }
 
+#[boxed_future]
 async fn install(raft: &Raft, folder: &Path, send: &mut SendStream, recv: &mut RecvStream) -> io::Result<()> {
     let SnapshotHead { vote, meta } = wire::read(recv).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
     let folder = folder.to_owned();

@@ -12,6 +12,7 @@ use super::acknowledged::AcknowledgedIndexes;
 use super::copies::SnapshotTransfers;
 use super::links::{PeerLinks, TrafficKind};
 use super::wire::{self, PeerRequest};
+use crate::boxed_future;
 
 /// The replication state of a group, as the links know it.
 pub(super) struct ReplicationState {
@@ -74,6 +75,7 @@ impl GroupPeers {
     }
 
     /// Opens a stream to a replica of the group and says what it is for.
+    #[boxed_future]
     pub async fn open(&self, to: ReplicaId, ask: PeerRequest) -> io::Result<(SendStream, RecvStream)> {
         self.peers.open_on(TrafficKind::Nodes, self.group, to, ask).await
     }

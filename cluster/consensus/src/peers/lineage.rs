@@ -10,6 +10,7 @@ use twin_transports::peers::{connect_peer, peer_key};
 
 use super::links::PeerLinks;
 use super::wire::{self, PeerRequest, PeerStreamHeader};
+use crate::boxed_future;
 use crate::commit::read_index;
 use crate::limits::{PEER_CONNECT_TIMEOUT, PEER_HEADER_BYTES_MAX, PEER_HEADER_TIMEOUT};
 
@@ -24,6 +25,7 @@ pub struct PeerPresence {
 
 impl PeerLinks {
     /// Asks the node at an address, whichever it is. It must have a certificate of the same CA.
+    #[boxed_future]
     pub async fn ask_presence(&self, peer: &str) -> io::Result<PeerPresence> {
         self.ask_at(peer, |_, _| ()).await.map(|(presence, ())| presence)
     }

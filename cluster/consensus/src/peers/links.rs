@@ -25,6 +25,7 @@ use super::member::MemberLookup;
 use super::requests::OnPeerRequest;
 use super::threads::PeerRuntime;
 use super::wire::{self, DiskCondition, PeerRequest, PeerStreamHeader};
+use crate::boxed_future;
 use crate::limits::{CONDITION_LIFE, PEER_CONNECT_TIMEOUT};
 
 /// A connection's bytes, in both directions.
@@ -218,6 +219,7 @@ impl PeerLinks {
     }
 
     /// Opens a stream for what concerns a node and no group.
+    #[boxed_future]
     pub(super) async fn open_to_node(
         &self,
         carries: TrafficKind,
@@ -227,6 +229,7 @@ impl PeerLinks {
         self.open_on(carries, self.inner.registry, to, ask).await
     }
 
+    #[boxed_future]
     pub(super) async fn open_on(
         &self,
         carries: TrafficKind,
@@ -258,6 +261,7 @@ impl PeerLinks {
         Ok(Box::new(tokio::io::join(recv, send)))
     }
 
+    #[boxed_future]
     async fn connection(&self, to: ReplicaId, carries: TrafficKind) -> io::Result<Connection> {
         let slot = Arc::clone(self.inner.links.lock().entry((to, carries)).or_default());
         let mut slot = slot.lock_owned().await;

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use twin_automation::{Alarm, open_device_alarms};
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::alarm::{Alarms, Severity};
 use twin_core::grain::TurnHook as _;
@@ -182,6 +183,7 @@ impl Automation {
     }
 
     /// Lists a page of this cell's alarms.
+    #[boxed_future]
     pub async fn own_alarms(&self, query: AlarmQuery) -> Result<AlarmPage, Refusal> {
         let leader = self.leader()?;
         self.cell.confirm_committed().await?;

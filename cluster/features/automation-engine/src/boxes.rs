@@ -15,6 +15,7 @@ use twin_cluster::FeatureError;
 use twin_cluster::feature::{Devices, Tokens};
 use twin_cluster::security::SecurityEvent;
 use twin_cluster::tokens::EditTokenRow;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
@@ -46,6 +47,7 @@ fn is_monitored(leader: &Leader, site: &SiteId, twin: &TwinId) -> Result<Option<
 
 impl Automation {
     /// **Invariant:** a box reaches only twins, tokens and the policy of the site that its session has proven.
+    #[boxed_future]
     pub(crate) async fn answer_box(&self, gateway: &GatewayId, request: BoxRequest) -> Result<BoxResponse, Refusal> {
         // Boxes poll for deletions every few seconds, and always watch the definitions, so those requests read no row.
         let is_poll = matches!(request, BoxRequest::Deletions | BoxRequest::Watch(_));

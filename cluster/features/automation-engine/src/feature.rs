@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twin_automation::store::{BoxRequest, FEATURE_NAME};
 use twin_automation::{Agenda, DefinitionSet, Item, MailItem, Message, StoredDefinition};
-use twin_cluster::feature::{CellHook, Feature, FeatureContext, HookContext};
+use twin_cluster::feature::{CellHook, Feature, FeatureContext, HookContext, async_trait};
 use twin_cluster::rows::{RowError, decode, encode};
 use twin_consensus::LeaderHandle;
 use twin_core::ids::{DefinitionName, GatewayId, SiteId};
@@ -82,6 +82,7 @@ impl Automation {
 /// Sinks with `ca` or `clientCertificate`, which an earlier release cannot read.
 pub(crate) const SINK_TLS: ClusterFeature = ClusterFeature::named("sink-tls");
 
+#[async_trait]
 impl Feature for Automation {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::AUTOMATION;
     const ADDED_FEATURES: &'static [ClusterFeature] =

@@ -7,6 +7,7 @@
 use twin_automation::{Alarm, Item, ItemOrigin, Stamp};
 use twin_cluster::FIRST_CELL;
 use twin_cluster::rows::encode;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::grain::TurnHook as _;
 use twin_core::ids::SiteId;
@@ -22,6 +23,7 @@ use crate::queues::{ItemClass, QueueRow, read_items};
 
 impl Automation {
     /// Clears a closed site's own alarms and hands over its alarm messages and mail, if the site is being deleted. Its twins are gone by now.
+    #[boxed_future]
     pub(crate) async fn hand_over_messages(&self, site: &SiteId) {
         let Ok(leader) = self.leader() else { return };
         // The deletion ends with the leadership, and these loops with it.

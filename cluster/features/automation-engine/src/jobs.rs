@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 use twin_automation::TwinRequest;
-use twin_cluster::feature::{Driver, FeatureContext};
+use twin_cluster::feature::{Driver, FeatureContext, async_trait};
+use twin_cluster::run_blocking;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::CommandAnswer;
 use twin_core::grain::{ReplyHandle, TurnHook as _};
@@ -50,6 +51,7 @@ impl fmt::Display for Job {
     }
 }
 
+#[async_trait]
 impl Driver for Leader {
     type Job = Job;
 
@@ -92,7 +94,7 @@ impl Leader {
         work: impl FnOnce(&Self) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
         let this = self.clone();
-        tokio::task::spawn_blocking(move || work(&this)).await.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(move || work(&this)).await
     }
 
     /// Sends requests to twins as one batch, and waits for all answers.

@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use twin_cluster::feature::Tokens;
 use twin_cluster::rows::{encode, unreadable};
 use twin_consensus::LeaderHandle;
+use twin_consensus::boxed_future;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::fleet_change::{FleetChangeAction, FleetChangeStep};
 use twin_core::grain::{AnswerReceiver, ReplyHandle};
@@ -65,6 +66,7 @@ impl Changes {
     }
 
     /// Patches some twins of each site. Returns the cursors of the sites in which others may wait.
+    #[boxed_future]
     pub(crate) async fn patch_sites(&self, lead: &LeaderHandle, order: PatchOrder) -> Result<Vec<SiteCursor>, Refusal> {
         let _writing = self.write_twin_rows(lead).await?;
         let (waiting, unfinished) = self.next_twins(order.change.number, order.cursors).await?;

@@ -13,6 +13,7 @@ use twin_cluster::feature::Devices;
 use twin_cluster::limits::RETRY_BUSY_MS;
 use twin_cluster::rows::{encode, unreadable};
 use twin_consensus::LeaderHandle;
+use twin_consensus::boxed_future;
 use twin_consensus::limits::ENTRY_ROWS_MAX;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::limits::CALL_ANSWER_KEPT_BYTES_MAX;
@@ -43,6 +44,7 @@ enum DeviceCallRoute {
 
 impl Changes {
     /// Begins the calls of twins that wait, and does not wait for their ends. Refused where some still wait afterwards.
+    #[boxed_future]
     pub(crate) async fn call_devices(
         &self,
         lead: &LeaderHandle,

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use ring::digest::{SHA256, digest};
 use twin_cluster::FIRST_CELL;
 use twin_consensus::WriteGuard;
+use twin_consensus::boxed_future;
 use twin_core::ids::ChangeId;
 use twin_core::limits::CHANGE_ID_BYTES_MAX;
 use twin_core::numbers::WallTime;
@@ -26,6 +27,7 @@ impl Changes {
     /// # Errors
     /// [`ChangeError::Exists`] where there is another one of this id, [`ChangeError::TooMany`], and [`Refusal::Rule`] or [`Refusal::Invalid`] for
     /// a plan that cannot be carried out.
+    #[boxed_future]
     pub async fn start(&self, id: &ChangeId, plan: ChangePlan, by: &str) -> Result<(ChangeView, bool), ChangeError> {
         self.cell.require(ClusterFeature::CHANGES).await?;
         let now = self.cell.clock().wall();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{ChangeId, SiteId};
 use twin_core::numbers::{CellId, WallTime};
@@ -29,6 +30,7 @@ impl Changes {
     ///
     /// # Errors
     /// [`ChangeError::NotFound`], and [`Refusal::Busy`] while other scans hold all permits.
+    #[boxed_future]
     pub async fn counts(&self, id: &ChangeId) -> Result<Arc<ChangeCounts>, ChangeError> {
         self.cell.confirm_committed().await?;
         // Read before the row, so that a count is never attributed to a later pause.
@@ -92,6 +94,7 @@ impl Changes {
     }
 
     /// Counts the twins of a wave, or all, each site in its cell.
+    #[boxed_future]
     pub(crate) async fn count_change(
         &self,
         id: &ChangeId,

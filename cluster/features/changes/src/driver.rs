@@ -3,8 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use twin_cluster::feature::Driver;
+use twin_cluster::feature::{Driver, async_trait};
 use twin_consensus::LeaderHandle;
+use twin_consensus::boxed_future;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_core::ids::ChangeId;
 use twin_core::refusal::Refusal;
@@ -32,6 +33,7 @@ pub(crate) struct ChangeDriver {
     pub(crate) lead: LeaderHandle,
 }
 
+#[async_trait]
 impl Driver for ChangeDriver {
     type Job = ChangeId;
     const KIND: &'static str = "change";
@@ -71,6 +73,7 @@ impl Driver for ChangeDriver {
 }
 
 impl ChangeDriver {
+    #[boxed_future]
     async fn next_step(&self, id: &ChangeId) -> Result<ChangeDriverStep, Refusal> {
         // What was under way is applied, or never will be: the rows say which twins are changed.
         self.lead.confirmed().await?;
@@ -113,6 +116,7 @@ impl ChangeDriver {
     }
 
     /// Waits for the devices of the present wave, and decides whether the next one begins. Their time runs on while counts are refused.
+    #[boxed_future]
     async fn settle_wave(&self, id: &ChangeId, row: &ChangeRow) -> Result<ChangeDriverStep, Refusal> {
         let clock = self.changes.cell.clock();
         let begun = clock.monotonic();

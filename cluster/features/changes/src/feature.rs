@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use twin_cluster::FIRST_CELL;
-use twin_cluster::feature::{Feature, FeatureContext};
+use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 use twin_cluster::rows::{RowError, decode, encode};
 use twin_consensus::LeaderHandle;
 use twin_core::ids::SiteId;
@@ -27,6 +27,7 @@ pub struct Changes {
     pub(crate) state: Arc<ChangesState>,
 }
 
+#[async_trait]
 impl Feature for Changes {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::CHANGES;
     const ADDED_FEATURES: &'static [ClusterFeature] = &[

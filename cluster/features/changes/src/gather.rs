@@ -10,6 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use twin_cluster::feature::Placement;
 use twin_cluster::limits::MOVE_RETRY_PAUSE;
 use twin_cluster::rows::encode;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{ChangeId, SiteId};
 use twin_core::refusal::Refusal;
@@ -24,6 +25,7 @@ use crate::tasks::{ChangeTask, ChangeTaskDone};
 
 impl ChangeDriver {
     /// Has a cell find some more twins, or behind the last gives each site its wave.
+    #[boxed_future]
     pub(crate) async fn gather_twins(
         &self,
         id: &ChangeId,
@@ -100,6 +102,7 @@ impl ChangeDriver {
     }
 
     /// Gives each site its wave, unless one has changed its cell since the pass began at `placement`.
+    #[boxed_future]
     async fn begin_waves(&self, id: &ChangeId, row: &ChangeRow, placement: u64) -> Result<ChangeDriverStep, Refusal> {
         let (number, sites) = (row.number, self.found_twins_by_site(row).await?);
         if self.changes.cell.proven_placement().await? != Some(placement) {

@@ -6,6 +6,7 @@
 use twin_cluster::feature::OpenChangeRange;
 use twin_cluster::rows::encode;
 use twin_consensus::LeaderHandle;
+use twin_consensus::boxed_future;
 use twin_core::ids::ChangeId;
 use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::ChangeOrder;
@@ -33,6 +34,7 @@ impl Changes {
     }
 
     /// Commits the rows of changes, and with them the range of open changes if that differs. Call it under the lock of the changes' rows.
+    #[boxed_future]
     pub(crate) async fn commit_change_rows(
         &self,
         lead: &LeaderHandle,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use twin_consensus::boxed_future;
 use twin_content_delivery::{ContentDelivery, PrefetchProgress};
 use twin_core::content::ContentId;
 use twin_core::ids::{ChangeId, SiteId};
@@ -100,6 +101,7 @@ impl Changes {
 impl ChangeDriver {
     /// Prefetches for the present wave until its gateways have the contents or their time is over. A scheduled change prefetches until its
     /// start, and that time counts for its first wave.
+    #[boxed_future]
     pub(crate) async fn prefetch_wave(&self, id: &ChangeId, row: &ChangeRow) -> Result<ChangeDriverStep, Refusal> {
         let clock = self.changes.cell.clock();
         let begun = clock.monotonic();

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use twin_cluster::limits::QUESTION_PAGE_TWINS;
 use twin_cluster::rows::unreadable;
 use twin_consensus::LeaderHandle;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_content::Contents;
 use twin_core::fleet_change::FleetChangedProperty;
@@ -31,6 +32,7 @@ struct ChangedTwin {
 
 impl Changes {
     /// Counts the twins of some of this cell's sites. Refused for a moment where one of them moves.
+    #[boxed_future]
     pub(crate) async fn count_sites(
         &self,
         lead: &LeaderHandle,
@@ -50,6 +52,7 @@ impl Changes {
     }
 
     /// Counts once. Also returns whether a twin names a content that this node does not know.
+    #[boxed_future]
     async fn scan_sites(
         &self,
         lead: &LeaderHandle,

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twin_cluster::FIRST_CELL;
-use twin_consensus::refusals::owner_changed;
+use twin_cluster::run_blocking;
+use twin_consensus::boxed_future;
 use twin_content_delivery::ContentDelivery;
 use twin_core::fleet_change::FleetChangeAction;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
@@ -109,6 +110,7 @@ impl Changes {
     }
 
     /// Carries out a task as the leader of this cell.
+    #[boxed_future]
     pub(crate) async fn run_task(&self, task: ChangeTask) -> Result<ChangeTaskDone, Refusal> {
         let lead = &self.cell.lead()?;
         match task {
@@ -158,6 +160,6 @@ impl Changes {
         read: impl FnOnce(&Self) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
         let this = self.clone();
-        tokio::task::spawn_blocking(move || read(&this)).await.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(move || read(&this)).await
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use twin_cluster::FIRST_CELL;
+use twin_consensus::boxed_future;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{ChangeId, SiteId};
@@ -42,6 +43,7 @@ fn pass_order(row: &ChangeRow) -> PassOrder {
 
 impl ChangeDriver {
     /// Changes all twins of the present wave that are not changed yet.
+    #[boxed_future]
     pub(crate) async fn change_wave(&self, id: &ChangeId, row: &ChangeRow) -> Result<ChangeDriverStep, Refusal> {
         let clock = self.changes.cell.clock();
         let is_same =

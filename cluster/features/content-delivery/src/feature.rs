@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use twin_cluster::feature::{Feature, FeatureContext};
+use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 use twin_consensus::LeaderHandle;
 use twin_core::ids::{GatewayId, SiteId};
 use twin_core::numbers::WallTime;
@@ -70,6 +70,7 @@ impl Drop for Leadership<'_> {
     }
 }
 
+#[async_trait]
 impl Feature for ContentDelivery {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::CONTENT_RATES;
     const REQUEST_NAME: &'static str = FEATURE_NAME;

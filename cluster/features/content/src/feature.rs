@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use twin_cluster::FIRST_CELL;
-use twin_cluster::feature::{Feature, FeatureContext};
+use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 use twin_consensus::LeaderHandle;
 use twin_core::content::ContentId;
 use twin_core::refusal::Refusal;
@@ -74,6 +74,7 @@ impl Default for ContentState {
     }
 }
 
+#[async_trait]
 impl Feature for Contents {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::CONTENT;
     const REQUEST_NAME: &'static str = "Content";

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use twin_cluster::feature::Nodes;
+use twin_consensus::boxed_future;
 use twin_core::content::ContentId;
 use twin_core::numbers::CellId;
 use twin_storage::Family;
@@ -66,6 +67,7 @@ impl Contents {
         Box::pin(async move { cell.ask::<Self>(of, request).await? })
     }
 
+    #[boxed_future]
     pub(crate) async fn respond(&self, request: ContentRequest) -> Result<ContentResponse, ContentError> {
         match request {
             ContentRequest::Read(id, part, hash) => self.read_local(id, part, hash).await.map(ContentResponse::Part),

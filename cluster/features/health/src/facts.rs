@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use twin_automation::{Alarm, AlarmSource};
 use twin_automation_engine::{AlarmQuery, Automation, ListedAlarm};
+use twin_cluster::run_blocking;
 use twin_cluster::{SiteAlarm, SiteCounts, SiteView};
-use twin_consensus::refusals::owner_changed;
 use twin_core::availability::clipped;
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::limits::AVAILABILITY_REASON_BYTES_MAX;
@@ -108,7 +108,7 @@ impl Health {
                 .map(|gateways| gateways.into_iter().filter_map(|gateway| fault(gateway).transpose()).collect())
                 .collect()
         };
-        tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(read).await
     }
 
     /// Blocks.

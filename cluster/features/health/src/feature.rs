@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use twin_automation_engine::Automation;
-use twin_cluster::feature::{Feature, FeatureContext};
+use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 use twin_consensus::LeaderHandle;
 use twin_core::availability::{Declaration, DeclarationRequest, FEATURE_NAME};
 use twin_core::command::TwinCommand;
@@ -40,6 +40,7 @@ impl Health {
     }
 }
 
+#[async_trait]
 impl Feature for Health {
     /// The feature has no rows: its alarms are automation's.
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::AUTOMATION;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use twin_automation::limits::OFFLINE_ALARM_MS;
 use twin_automation_engine::{Automation, GatewayFinding};
-use twin_cluster::feature::Driver;
+use twin_cluster::feature::{Driver, async_trait};
 use twin_cluster::{GatewayView, SiteView};
 use twin_core::ids::{GatewayId, GatewayName, MQTT_GATEWAY};
 use twin_core::refusal::Refusal;
@@ -29,6 +29,7 @@ struct Watch {
     begun: Duration,
 }
 
+#[async_trait]
 impl Driver for Watch {
     type Job = &'static str;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use twin_cluster::feature::FeatureContext;
 use twin_cluster::limits::PAGE_TWINS_MAX;
 use twin_cluster::rows::unreadable;
-use twin_consensus::refusals::owner_changed;
+use twin_cluster::run_blocking;
 use twin_core::history::History;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
@@ -72,7 +72,7 @@ impl QueryEngine {
         let (cell, is_active) = (self.cell.clone(), self.cell.is_leader());
         let site = query.site.clone().filter(|_| is_active && self.cell.has_further_cells());
         let read = move || page(TwinRecordContext { cell: &cell, is_active, is_azure_form: false }, &query);
-        let page = tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))?;
+        let page = run_blocking(read).await?;
         // A site that moved away meanwhile leaves an empty page, which must not pass for the end.
         site.map_or(Ok(()), |site| self.cell.check_site(&site))?;
         Ok(page)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ring::rand::SecureRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
+use twin_consensus::boxed_future;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::{LeaderHandle, WriteGuard};
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
@@ -117,6 +118,7 @@ impl CellGateways {
     ///
     /// What is known of the outboxes of a gateway that had the name before goes on to be known: an operator who puts the new credentials on
     /// a disk from the drawer must not have its old numbers taken for new ones.
+    #[boxed_future]
     pub(crate) async fn add(
         &self,
         gateway: &GatewayId,

@@ -11,6 +11,7 @@ use twin_storage::families::RowType;
 use twin_storage::families::{Family, home, twin_alarms, twin_desired, twin_head, twin_hot, twin_marks};
 
 use crate::refusals::unreadable;
+use crate::run_blocking;
 
 type RowKeyFn = fn(&TwinId) -> Bytes;
 
@@ -50,7 +51,6 @@ pub(crate) fn load_many(reader: &GroupReader, twins: &[TwinId]) -> Result<Vec<Re
 pub(crate) async fn load(reader: &GroupReader, twin: &TwinId) -> Result<Twin, Refusal> {
     let (reader, twins) = (reader.clone(), [twin.clone()]);
     // A cold read may wait for the disk: not on a thread that runs tasks.
-    let read = tokio::task::spawn_blocking(move || load_many(&reader, &twins)).await;
-    let mut read = read.unwrap_or_else(|_| Err(owner_changed()))?;
+    let mut read = run_blocking(move || load_many(&reader, &twins)).await?;
     read.pop().unwrap_or_else(|| Err(owner_changed()))
 }

@@ -3,6 +3,7 @@
 //! Such a device is a twin like any other, and the node is its gateway: each site that has some has a gateway `mqtt`. Its secret is
 //! thrown away as soon as it is made, so nobody has a session in its name but the node.
 
+use twin_consensus::boxed_future;
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
@@ -68,6 +69,7 @@ impl MqttDevices {
 
     /// Makes this node the gateway of a site for its MQTT devices, if it is not, and gives the master key: every device of the site has a key
     /// from then on.
+    #[boxed_future]
     pub async fn serve_mqtt_devices(
         &self,
         site: &SiteId,

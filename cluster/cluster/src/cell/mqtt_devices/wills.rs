@@ -1,12 +1,12 @@
 //! Wills of devices, for what serves these.
 
-use twin_consensus::refusals::owner_changed;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 use twin_core::will::Will;
 
 use super::registration::MqttDevices;
 use crate::cell::store::WillPage;
+use crate::run_blocking;
 
 impl MqttDevices {
     /// The will that is kept of a device, as committed and applied here.
@@ -18,7 +18,6 @@ impl MqttDevices {
     pub async fn wills_left(&self, after: Option<TwinId>) -> Result<WillPage, Refusal> {
         self.cell.store.confirm_committed().await?;
         let cell = self.cell.store.clone();
-        let read = tokio::task::spawn_blocking(move || cell.wills_left(after.as_ref()));
-        read.await.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(move || cell.wills_left(after.as_ref())).await
     }
 }

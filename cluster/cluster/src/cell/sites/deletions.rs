@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use twin_consensus::boxed_future;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::refusals::owner_changed;
 use twin_consensus::{LeaderEpoch, LeaderHandle};
@@ -19,6 +20,7 @@ use twin_core::refusal::Refusal;
 
 use super::sites::Sites;
 use crate::registry::directory::ClosedGateGuard;
+use crate::run_blocking;
 
 /// The subject of a pending removal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -103,6 +105,7 @@ impl Sites {
     }
 
     /// Resolves when nothing is left and the task is no longer in the table.
+    #[boxed_future]
     async fn delete_all(&self, lead: &LeaderHandle, marked: &RemovalTarget) {
         let mut refused_before = false;
         loop {
@@ -176,7 +179,7 @@ impl Sites {
             let gateways = this.cell.gateways.all_that_lose_twins()?;
             Ok(sites.chain(gateways.into_iter().map(RemovalTarget::TwinsOf)).collect())
         };
-        tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(read).await
     }
 
     /// Settles a mark of which it is unknown whether it was committed. Keeps the site's gate closed, if one is given, until that is known,

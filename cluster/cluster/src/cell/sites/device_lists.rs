@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use twin_consensus::refusals::owner_changed;
+use twin_consensus::boxed_future;
 use twin_consensus::{LeaderHandle, WriteGuard};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
@@ -16,6 +16,7 @@ use twin_storage::{RowChange, ScanPage};
 use super::sites::Sites;
 use crate::limits::{RETRY_BUSY_MS, SITE_DEVICES_MAX, SITE_DEVICES_PATIENCE, SITE_DEVICES_PER_ENTRY};
 use crate::refusals::unreadable;
+use crate::run_blocking;
 
 /// The result of changing a site's device list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,6 +53,7 @@ impl Sites {
     ///
     /// # Errors
     /// [`Refusal::OutcomeUnknown`]: the lead was lost or the disk ran full, and a part may be carried out. Any other refusal changed nothing.
+    #[boxed_future]
     pub async fn change_devices(
         &self,
         site: &SiteId,
@@ -74,8 +76,7 @@ impl Sites {
         self.open_site(&site).await?;
         let writing = WriteGuard::new(self.cell.store.lead()?, self.cell.listing_devices.lock().await)?;
         let (this, of) = (self.clone(), site.clone());
-        let compared = tokio::task::spawn_blocking(move || this.compare_with_list(&of, add, remove)).await;
-        let DeviceListDiff { total, new, old } = compared.unwrap_or_else(|_| Err(owner_changed()))?;
+        let DeviceListDiff { total, new, old } = run_blocking(move || this.compare_with_list(&of, add, remove)).await?;
         if total + new.len() > SITE_DEVICES_MAX + old.len() {
             let more = new.len();
             let message = format!(

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
+use twin_consensus::boxed_future;
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -16,6 +17,7 @@ impl Sites {
     /// Makes new credentials for a gateway, or takes a certificate's key; the old ones work for `overlap` from now, and older ones no
     /// longer: their sessions end at once. A secret is in the answer and nowhere else; with an idempotency key that made credentials
     /// before, it is [`Refusal::KeySpent`]. Also: until when the old ones work.
+    #[boxed_future]
     pub async fn rotate_gateway(
         &self,
         site: &SiteId,

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twin_consensus::LeaderHandle;
-use twin_consensus::refusals::owner_changed;
+use twin_consensus::boxed_future;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -23,6 +23,7 @@ use crate::cell::store::HomeSlotRow;
 use crate::node::MemberRequest;
 use crate::registry::directory::certificates::{CredentialRows, DeviceCertificateRow};
 use crate::rows::encode;
+use crate::run_blocking;
 
 /// A message of a further cell that releases a site.
 #[derive(Clone, Serialize, Deserialize)]
@@ -78,7 +79,7 @@ impl Sites {
     ) -> Result<(CredentialRows, Option<Bytes>), Refusal> {
         let (directory, site) = (self.cell.directory.clone(), site.clone());
         let read = move || directory.credentials_without_twins(&site, after.as_deref());
-        tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(read).await
     }
 
     /// Deletes credentials that another cell has taken over.
@@ -95,6 +96,7 @@ impl Sites {
         self.cell.store.passivate(lead, devices).await
     }
 
+    #[boxed_future]
     async fn send_release(&self, release: SiteRelease) -> Result<(), Refusal> {
         match self.cell.node().cell(FIRST_CELL).filter(|first| first.role().is_active()) {
             Some(first) => first.sites().take_release(release).await,

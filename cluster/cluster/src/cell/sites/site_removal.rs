@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use twin_consensus::LeaderHandle;
+use twin_consensus::boxed_future;
 use twin_consensus::limits::{ENTRY_ROWS_MAX, RETRY_UNAVAILABLE_MS};
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
@@ -32,6 +33,7 @@ use crate::registry::directory::SiteChange;
 impl Sites {
     /// Begins to delete a site. Without `cascade` a site on which something hangs is refused; with it, all of that goes as well.
     /// Asked again while it is being deleted, it joins in.
+    #[boxed_future]
     pub async fn remove_site(&self, site: &SiteId, cascade: bool) -> Result<DeletionHandle, Refusal> {
         if *site == SiteId::default_site() {
             return Err(Refusal::SiteNeeded { site: site.clone() });
@@ -42,6 +44,7 @@ impl Sites {
         begun.await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
+    #[boxed_future]
     async fn begin_removal(&self, site: &SiteId, cascade: bool) -> Result<DeletionHandle, Refusal> {
         let directory = &self.cell.directory;
         let lead = directory.lead()?;
@@ -104,6 +107,7 @@ impl Sites {
     }
 
     /// Deletes what is left of a site that is marked, and the site.
+    #[boxed_future]
     pub(crate) async fn delete_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         // What was under way in a term before is applied, or never will be.
         lead.confirmed().await?;

@@ -14,6 +14,7 @@ use crate::limits::PAGE_GATEWAYS_MAX;
 use crate::node::routing::NodeRole;
 use crate::registry::directory::moves::MoveStep;
 use crate::registry::directory::{ConflictPolicy, EnrolmentPolicy, SiteChange, SiteChangeOutcome, SiteRow};
+use crate::run_blocking;
 
 /// A site, as operators see it.
 #[derive(Clone, Debug, PartialEq)]
@@ -193,7 +194,7 @@ impl Sites {
     pub async fn sites_of_copy(&self, after: Option<SiteId>, limit: usize) -> Result<SitePage, Refusal> {
         let this = self.clone();
         let read = move || this.site_page(after.as_ref(), limit);
-        tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(read).await
     }
 
     fn site_page(&self, after: Option<&SiteId>, limit: usize) -> Result<SitePage, Refusal> {

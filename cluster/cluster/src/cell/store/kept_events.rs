@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Notify;
-use twin_consensus::refusals::owner_changed;
 use twin_consensus::{CommitCallback, LeaderEpoch, LeaderHandle};
 use twin_core::event::{EventNo, TwinEvent};
 use twin_core::grain::CommitTicket;
@@ -27,6 +26,7 @@ use crate::limits::{
     KEPT_EVENTS_READ_BYTES,
 };
 use crate::rows::encode;
+use crate::run_blocking;
 
 /// The numbers and the bytes of kept events.
 pub(super) struct EventRetention {
@@ -368,8 +368,7 @@ impl OldestEvents {
     /// Reads the events after `after`, until they weigh `enough` or are as many as one entry deletes.
     async fn read(reader: &GroupReader, kind: EventKind, after: EventNo, enough: u64) -> Result<Self, Refusal> {
         let reader = reader.clone();
-        let read = tokio::task::spawn_blocking(move || Self::read_now(&reader, kind, after, enough)).await;
-        read.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(move || Self::read_now(&reader, kind, after, enough)).await
     }
 
     fn read_now(reader: &GroupReader, kind: EventKind, after: EventNo, enough: u64) -> Result<Self, Refusal> {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use twin_consensus::boxed_future;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::peers::{ClusterMember, MemberLookup as _};
 use twin_storage::FORMAT_READ;
@@ -35,6 +36,7 @@ impl Membership {
         }
     }
 
+    #[boxed_future]
     async fn keep_announced(&self) {
         let (mut turn, mut unanswered) = (0, 0);
         loop {

@@ -1,5 +1,6 @@
 //! Changes that operators make to the cluster's nodes.
 
+use twin_consensus::boxed_future;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{NodeId, Raft};
 
@@ -64,6 +65,7 @@ impl Membership {
     }
 
     /// Moves the lead to a node, which must have caught up. If it has no vote, it gets that of another one first.
+    #[boxed_future]
     pub(crate) async fn prefer_node(&self, raft: &Raft, view: &ClusterView, name: &str) -> Result<(), NodeChangeError> {
         let node = view.nodes.iter().find(|node| node.name == name);
         let node = node.ok_or_else(|| NodeChangeError::NotFound { name: name.to_owned() })?;

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval};
+use twin_consensus::boxed_future;
 use twin_consensus::peers::wire::DiskCondition;
 use twin_core::numbers::CellId;
 use twin_storage::consensus::Raft;
@@ -106,6 +107,7 @@ fn leads(raft: &Raft) -> bool {
 impl Membership {
     /// Keeps [`LocalDiskCondition`] up to date; while this node leads, gives the lead to one that is better off. Runs until the cluster stops, beside
     /// Raft: what commits on `runtime` may stand still.
+    #[boxed_future]
     pub(crate) async fn watch_disk(
         self: Arc<Self>,
         raft: Raft,

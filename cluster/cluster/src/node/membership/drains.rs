@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use tokio::time::{MissedTickBehavior, interval, timeout};
+use twin_consensus::boxed_future;
 use twin_storage::consensus::Raft;
 
 use super::changes::NodeChangeError;
@@ -53,6 +54,7 @@ impl Membership {
     }
 
     /// Keeps this node from the lead of a cell while it is drained and others can have it. Runs until the cluster stops.
+    #[boxed_future]
     pub(crate) async fn keep_drain(self: Arc<Self>, raft: Raft, route: Arc<LeaderRoute>) {
         let mut looks = interval(DRAIN_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -15,6 +15,7 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
+use twin_consensus::boxed_future;
 use twin_consensus::peers::PeerLinks;
 use twin_consensus::peers::wire::DiskCondition;
 use twin_core::refusal::Refusal;
@@ -57,6 +58,7 @@ pub(super) fn check_voters_settled(raft: &Raft) -> Result<(), Refusal> {
 
 impl Membership {
     /// Gives the lead away, and resolves when another node has it. Refused where none has caught up that may have it.
+    #[boxed_future]
     pub(crate) async fn hand_over_to(&self, raft: &Raft, wanted: SuccessorRequirement) -> Result<(), Refusal> {
         let settled = timeout(HANDOVER_STEP_TIMEOUT, self.settled_voters(raft)).await;
         let _settled = settled.unwrap_or_else(|_| Err(voters_are_changing()))?;
@@ -95,6 +97,7 @@ impl Membership {
     }
 
     /// Moves the lead. The caller holds the guard against changes of the voters.
+    #[boxed_future]
     async fn transfer_lead(&self, raft: &Raft, wanted: SuccessorRequirement) -> Result<(), Refusal> {
         let next = self.successor(raft, wanted)?;
         if !next.votes {

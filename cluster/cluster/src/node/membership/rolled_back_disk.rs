@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::timeout;
+use twin_consensus::boxed_future;
 use twin_consensus::limits::PEER_CONNECT_TIMEOUT;
 use twin_consensus::peers::{ClusterMember, GroupPeers};
 use twin_storage::consensus::{Raft, ReplicaId};
@@ -49,6 +50,7 @@ impl Membership {
 
     /// Lets this node acknowledge entries, vote and stand for election in a further cell once nobody knows that its disk was set back. Those of the cell's
     /// voters that do not answer are asked until they do.
+    #[boxed_future]
     pub(crate) async fn stand_in_further_cell(self: Arc<Self>, group: GroupPeers, raft: Raft, voters: Vec<ReplicaId>) {
         let mut asks = tokio::time::interval(LINEAGE_ASK_INTERVAL);
         let mut stands = false;

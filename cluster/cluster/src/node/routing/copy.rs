@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
+use twin_consensus::boxed_future;
 use twin_consensus::limits::PEER_HEADER_TIMEOUT;
 use twin_consensus::peers::wire::{self, PeerRequest};
 use twin_consensus::read_index;
@@ -95,6 +96,7 @@ impl LeaderRoute {
     }
 
     /// Resolves once all is applied here that was committed before the call.
+    #[boxed_future]
     pub(crate) async fn catch_up(&self, raft: &Raft) -> io::Result<()> {
         applied(raft, self.committed_index(raft).await?).await
     }
@@ -105,6 +107,7 @@ impl LeaderRoute {
     }
 
     /// Index of an entry up to which all is committed that was committed before the call.
+    #[boxed_future]
     async fn committed_index(&self, raft: &Raft) -> io::Result<u64> {
         match (self.role(), &self.peers) {
             (NodeRole::Active, _) => read_index(raft).await,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
+use twin_consensus::boxed_future;
 use twin_core::ids::{GatewayId, SiteId};
 
 use super::surveys::SiteSurveys;
@@ -50,6 +51,7 @@ impl CellHandle {
 
 impl AutoPlacement {
     /// Surveys and moves this cell's sites while this node leads it. Runs until the node stops.
+    #[boxed_future]
     pub(crate) async fn run(self) {
         let mut looks = interval(NEARNESS_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);

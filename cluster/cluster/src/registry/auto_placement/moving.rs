@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use twin_consensus::boxed_future;
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -91,6 +92,7 @@ impl AutoPlacement {
         ))
     }
 
+    #[boxed_future]
     pub(super) async fn ask_for_nearer_move(&self, wanted: AutoMoveRequest) -> Result<AutoMoveAnswer, Refusal> {
         match self.cell.node().cell(FIRST_CELL).filter(|first| first.role().is_active()) {
             Some(first) => first.auto_placement().grant_nearer_move(wanted).await,

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -52,6 +53,7 @@ impl AutoPlacement {
     }
 
     /// The reach of each cell; `None`: no leader of it answers.
+    #[boxed_future]
     pub(super) async fn reach_of_cells(&self) -> Vec<(CellId, Option<CellLeaderInfo>)> {
         let ask = async |cell: CellId| {
             let question = MemberRequest::Reach(cell);

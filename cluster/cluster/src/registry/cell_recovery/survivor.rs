@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::numbers::CellId;
 use twin_core::recovery::LINEAGE_SPAN;
@@ -76,6 +77,7 @@ impl CellRecovery {
     }
 
     /// Commits the rows of `old` that count into `group`, unless it has them. Gives the span of its floors.
+    #[boxed_future]
     async fn fill(&self, group: &CellHandle, old: CellId) -> Result<u64, Refusal> {
         group.until_leading().await;
         let (lead, cell) = (group.store.lead()?, &group.store);
@@ -101,6 +103,7 @@ impl CellRecovery {
     }
 
     /// This node's copy of a cell, with the sites that had been given to the cell and that their old cells still have.
+    #[boxed_future]
     async fn surviving(&self, old: CellId, into: CellId) -> Result<SurvivingCopy, Refusal> {
         let (node, runtime) = (self.node.clone(), Handle::current());
         let open = move || {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_consensus::{FOUNDING_REPLICA, LeaderEpoch, LeaderHandle, LeadershipHooks, WriteGuard};
 use twin_core::clock::Clock;
@@ -283,6 +284,7 @@ impl Directory {
     }
 
     /// Deletes the first cell's row of a site which has nothing hanging on it any more, in whichever cell. Done twice it changes nothing.
+    #[boxed_future]
     pub(crate) async fn erase_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         // Nobody registers another one: the site's gate is closed, or it is marked as being deleted.
         self.aws_clients().revoke_aws_certificates(lead, site).await?;

@@ -9,6 +9,7 @@ use twin_storage::{GroupReader, RowChange};
 
 use super::directory::{Directory, unreadable};
 use crate::rows::{RowError, decode};
+use crate::run_blocking;
 
 record! {
     /// The beginning of a row with [`SiteLocator::Value`].
@@ -123,8 +124,7 @@ impl Directory {
         limit: usize,
     ) -> Result<SiteRowsPage, Refusal> {
         let (directory, site) = (self.clone(), site.clone());
-        let read = tokio::task::spawn_blocking(move || directory.site_rows(row_type, &site, after.as_deref(), limit));
-        read.await.unwrap_or_else(|_| Err(twin_consensus::refusals::owner_changed()))
+        run_blocking(move || directory.site_rows(row_type, &site, after.as_deref(), limit)).await
     }
 
     /// May an entry name a type of row, if only to delete one? A node of an earlier release stops at a family that it does not know.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use twin_consensus::WriteGuard;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::GatewayId;
 use twin_core::numbers::WallTime;
@@ -111,6 +112,7 @@ impl Fleet {
     }
 
     /// Accepts a serial number, and creates its gateway and the box's twin. Returns `false` if it was accepted like this before.
+    #[boxed_future]
     pub async fn accept(&self, wanted: Acceptance) -> Result<bool, FeatureError> {
         check_serial(&wanted.serial).map_err(|rule| violation("bad-serial", "/serial", rule))?;
         wanted.gateway.box_twin().map_err(|error| {

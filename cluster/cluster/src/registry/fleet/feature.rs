@@ -12,7 +12,7 @@ use twin_transports::frames::fleet::{Enrol, EnrolAnswer};
 
 use super::waiting::WaitingList;
 use crate::FIRST_CELL;
-use crate::feature::{Feature, FeatureContext};
+use crate::feature::{Feature, FeatureContext, async_trait};
 
 /// The boxes of a cluster, as seen from one cell. Invitations and serial numbers are handled on the first cell's leader.
 pub struct Fleet {
@@ -58,6 +58,7 @@ pub enum FleetResponse {
     Install(Option<(String, Vec<TwinId>)>),
 }
 
+#[async_trait]
 impl Feature for Fleet {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::BOX_ENROLMENT;
     const REQUEST_NAME: &'static str = "Fleet";

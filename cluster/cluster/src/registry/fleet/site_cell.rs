@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
+use twin_consensus::boxed_future;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::{GatewayId, TwinId};
 use twin_core::refusal::Refusal;
@@ -29,6 +30,7 @@ impl Fleet {
     /// Gives the gateway a key whose secret is discarded, and returns it. Creates the gateway and the box's twin if they are missing.
     ///
     /// **Invariant:** without `replaces` no existing twin is adopted, since a store's token could have written maps into it.
+    #[boxed_future]
     pub(super) async fn reserve(&self, gateway: &GatewayId, replaces: bool) -> Result<PublicKey, Refusal> {
         let (cell, twin, GatewayId { site, name }) = (&self.context.cell, twin_of(gateway)?, gateway);
         let twin_exists = || {
@@ -101,6 +103,7 @@ impl Fleet {
     }
 
     /// Calls one of the reserved methods of tunnels on a gateway's box, at most once.
+    #[boxed_future]
     pub async fn call_box(&self, gateway: &GatewayId, method: &str, payload: Value) -> Result<MethodAnswer, Refusal> {
         if !self.has_gateway(gateway).await? {
             return Err(Refusal::GatewayNotFound { site: gateway.site.clone(), name: gateway.name.clone() });

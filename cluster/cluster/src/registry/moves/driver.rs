@@ -3,6 +3,7 @@
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use twin_consensus::LeaderHandle;
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
@@ -10,10 +11,11 @@ use twin_core::refusal::Refusal;
 use super::tasks::{MoveTask, MoveTaskOutcome};
 use crate::FIRST_CELL;
 use crate::cell::CellHandle;
-use crate::feature::{Driver, supervise};
+use crate::feature::{Driver, async_trait, supervise};
 use crate::limits::{MOVE_PART_ROWS, MOVE_PATIENCE, MOVE_RETRY_PAUSE};
 use crate::registry::directory::moves::{MoveRow, MoveStep};
 use crate::registry::directory::{ClaimRow, claim_rules};
+use crate::run_blocking;
 
 /// Signals to the drivers of moves on this node.
 #[derive(Debug, Default)]
@@ -39,6 +41,7 @@ pub enum MoveBreakpoint {
 }
 
 /// Drives all moves, also those that an earlier leader began, while this node leads the first cell.
+#[boxed_future]
 pub(crate) async fn drive_moves(first: CellHandle, lead: LeaderHandle) {
     supervise(MoveDriver { cell: first.clone(), lead }, &first.node.moves.wake, &first.node.tasks).await;
 }
@@ -50,13 +53,14 @@ struct MoveDriver {
     lead: LeaderHandle,
 }
 
+#[async_trait]
 impl Driver for MoveDriver {
     type Job = SiteId;
     const KIND: &'static str = "site move";
 
     async fn pending(&self) -> Result<Vec<SiteId>, Refusal> {
         let registry = self.cell.directory.clone();
-        tokio::task::spawn_blocking(move || registry.moves_under_way()).await.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(move || registry.moves_under_way()).await
     }
 
     async fn drive(&self, site: &SiteId) {

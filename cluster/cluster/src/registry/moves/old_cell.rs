@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use twin_consensus::LeaderHandle;
-use twin_consensus::refusals::owner_changed;
+use twin_consensus::boxed_future;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -18,6 +18,7 @@ use crate::registry::directory::aws_certificates::AwsCertificateRow;
 use crate::registry::directory::moves::{MarkRow, SiteMoveMark};
 use crate::registry::directory::{Directory, gateway_address, site_row_types, twin_row_types, twins_of_rows};
 use crate::rows::encode;
+use crate::run_blocking;
 
 impl SiteMoves {
     /// Seals a site of this cell: nothing is answered for it any more, and all that was acknowledged can be read. Gives its epoch.
@@ -80,6 +81,7 @@ impl SiteMoves {
     }
 
     /// Reads a part of a sealed site, which cannot change.
+    #[boxed_future]
     pub(super) async fn read_part(
         &self,
         site: &SiteId,
@@ -99,7 +101,7 @@ impl SiteMoves {
         let (directory, site) = (self.cell.directory.clone(), site.clone());
         let read =
             move || read_site_part(&directory, &site, after).map(|part| SiteRowsPart { slots, events_end, ..part });
-        tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
+        run_blocking(read).await
     }
 
     /// Sends the gateways of a sealed site to the cell that serves it now.

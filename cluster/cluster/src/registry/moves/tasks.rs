@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
@@ -106,6 +107,7 @@ impl CellHandle {
 
 impl SiteMoves {
     /// Has the leader of a cell do something for a move.
+    #[boxed_future]
     pub(super) async fn run_task_in(
         &self,
         cell: CellId,
@@ -132,6 +134,7 @@ impl SiteMoves {
     }
 
     /// Does something for a move, as the leader of this cell.
+    #[boxed_future]
     pub(crate) async fn run_task(
         &self,
         site: &SiteId,
@@ -159,6 +162,7 @@ impl SiteMoves {
 
     /// Refuses for a moment while this node's copy of the registry does not know that the site belongs to its new cell. From then on nobody is
     /// told here that there are no twins of its ids.
+    #[boxed_future]
     pub(super) async fn knows_of_move(&self, site: &SiteId, number: u64) -> Result<(), Refusal> {
         let knows = || {
             let known = self.cell.directory.latest_move(site)?;

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use twin_automation::{Behaviour, DefinitionSet, Definitions};
 use twin_cluster::rows::encode;
 use twin_consensus::WriteGuard;
+use twin_consensus::boxed_future;
 use twin_core::refusal::Refusal;
 use twin_runner::Code;
 use twin_storage::RowChange;
@@ -51,6 +52,7 @@ impl Leader {
     }
 
     /// Commits new code ahead of an edit, and returns the deletions of the code that is unused after the edit.
+    #[boxed_future]
     pub(crate) async fn store_code(
         &self,
         writing: &WriteGuard<'_>,

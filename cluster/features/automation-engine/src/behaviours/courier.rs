@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use twin_automation::{Message, TwinResponse};
 use twin_cluster::FIRST_CELL;
+use twin_consensus::boxed_future;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::SiteId;
@@ -36,6 +37,7 @@ pub(crate) async fn run(leader: &Leader) {
     join_all((0..DELIVERIES_IN_FLIGHT).map(|_| forward_all(leader))).await;
 }
 
+#[boxed_future]
 async fn forward_all(leader: &Leader) {
     loop {
         let mut claim = leader.runtime.behaviours.remote.claim(1).await;

@@ -7,6 +7,7 @@ use twin_automation::limits::ERROR_BYTES_MAX;
 use twin_automation::{
     Activation, Agenda, BehaviourCause, BehaviourOutput, Definitions, MailItem, TwinRequest, TwinResponse,
 };
+use twin_consensus::boxed_future;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::twin::Twin;
@@ -67,6 +68,7 @@ struct Round<'a> {
 }
 
 /// Serves a claim, and sets when each of its twins is served next.
+#[boxed_future]
 pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, TwinId>) -> Result<RoundEnd, Refusal> {
     // The items that caused the claim, and the results of earlier claims, are applied after this.
     leader.runtime.lead.confirmed().await?;

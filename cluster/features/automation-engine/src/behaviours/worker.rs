@@ -6,6 +6,7 @@ use foldhash::HashMap;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use twin_consensus::boxed_future;
 use twin_core::ids::SiteId;
 
 use super::round::{self, RoundEnd};
@@ -17,6 +18,7 @@ pub(crate) async fn run(leader: &Leader, runner: usize) {
     join_all((0..ROUNDS_IN_FLIGHT).map(|_| run_rounds(leader, runner))).await;
 }
 
+#[boxed_future]
 async fn run_rounds(leader: &Leader, runner: usize) {
     loop {
         let mut claim = leader.runtime.behaviours.mailboxes.claim(ROUND_TWINS_MAX).await;

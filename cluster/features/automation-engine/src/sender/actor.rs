@@ -11,6 +11,7 @@ use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep_until};
 use twin_automation::{Sink, SinkFormat};
 use twin_cluster::FIRST_CELL;
+use twin_consensus::boxed_future;
 use twin_core::ids::SiteId;
 use twin_sinks::SinkClient;
 
@@ -52,6 +53,7 @@ async fn follow_definition(leader: &Leader, outlet: &Outlet<'_>) {
 }
 
 /// Never returns.
+#[boxed_future]
 async fn deliver(leader: &Leader, outlet: &Outlet<'_>, sink: &Sink) {
     let runtime = &leader.runtime;
     let client = match SinkClient::new(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, Notify};
 use twin_automation::Sink;
+use twin_consensus::boxed_future;
 use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -131,6 +132,7 @@ impl<'a> Outlet<'a> {
         Ok(self.with_queues(|queues| queues.sites.is_empty()))
     }
 
+    #[boxed_future]
     async fn drop_oldest(&self, site: SiteId, row: QueueRow, target_bytes: u64) -> Result<u64, Refusal> {
         self.leader.runtime.lead.confirmed().await?;
         let sink = self.sink;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use twin_cluster::FeatureError;
 use twin_cluster::rows::encode;
 use twin_cluster::rows::unreadable;
+use twin_consensus::boxed_future;
 use twin_core::content::names_in_value;
 use twin_core::fleet_change::FleetChangeAction;
 use twin_core::ids::{SiteId, TwinId};
@@ -153,6 +154,7 @@ impl Changes {
     }
 
     /// Finds the list's twins, types its columns by their values, and converts every row once.
+    #[boxed_future]
     async fn check_list(&self, list: PriceList) -> Result<CheckedList, Refusal> {
         let (list, mut sites) = (Arc::new(list), BTreeMap::new());
         let (fields, mut twins_of_rows) = (list.fields(), vec![0_u32; list.row_count()]);
