@@ -6,6 +6,7 @@ use anyhow::bail;
 use tokio::time::{Instant, sleep_until};
 use twin_automation::limits::SYNC_TWINS_MAX;
 use twin_automation::store::{BoxRequest, BoxResponse};
+use twin_backoff::Backoff;
 use twin_gateway::TwinId;
 
 use crate::agent::Agent;
@@ -29,7 +30,7 @@ pub(crate) async fn run(agent: Arc<Agent>) {
             followed.inspect_err(|error| tracing::debug!(%error, "failed to ask the node which twins are monitored"));
         cursor = followed.ok().and(page.get(SYNC_TWINS_MAX - 1).cloned());
         if cursor.is_none() {
-            between_passes = (between_passes * 2).min(MONITORED_PASS_EVERY_MAX);
+            between_passes = Backoff::new(MONITORED_PAGE_EVERY, MONITORED_PASS_EVERY_MAX).after(between_passes);
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::nodes::NodeSelector;
 use crate::options::Options;
 use crate::request::Request;
 use crate::response::{Response, Stream};
-use crate::retry::{Backoff, RetryDecision, RetryState, may_have_stopped_node, may_repeat};
+use crate::retry::{RetryDecision, RetryState, RetryTimer, may_have_stopped_node, may_repeat};
 use crate::transport::Transport;
 use crate::urls::Urls;
 
@@ -94,7 +94,7 @@ impl Client {
 
     /// Goes round the nodes until one answers, another try would be unsafe or useless, or the time is over.
     fn retry<T>(&self, request: &Request, send: impl Fn(&str, &Request) -> Result<T, Error>) -> Result<T, Error> {
-        let mut backoff = Backoff::begin(self.retry_for);
+        let mut backoff = RetryTimer::begin(self.retry_for);
         let mut tries = RetryState::new(request.safety.clone());
         let mut request = Cow::Borrowed(request);
         let reads = request.safety == RetrySafety::Reads;

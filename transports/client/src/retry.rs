@@ -3,6 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use twin_backoff::{Backoff, jitter_down};
+
 use crate::error::{Cause, Error};
 use crate::key::{RetrySafety, random};
 use crate::limits::{KEY_LIFE, RETRY_DELAY_FIRST, RETRY_DELAY_MAX};
@@ -101,13 +103,13 @@ pub(crate) fn may_have_stopped_node(error: &Error) -> bool {
 
 /// Pauses that double, within the time that a call has for its retries.
 #[derive(Debug)]
-pub(crate) struct Backoff {
+pub(crate) struct RetryTimer {
     begun: Instant,
     retry_for: Duration,
     delay: Duration,
 }
 
-impl Backoff {
+impl RetryTimer {
     #[allow(clippy::disallowed_methods, reason = "the caller waits in real time, and no node's decision rests on it")]
     pub(crate) fn begin(retry_for: Duration) -> Self {
         Self { begun: Instant::now(), retry_for, delay: RETRY_DELAY_FIRST }
@@ -123,9 +125,8 @@ impl Backoff {
     }
 
     fn next_pause(&mut self, asked: Duration, elapsed: Duration) -> Option<Duration> {
-        // Half of it by chance: clients that lost the same node do not come back together.
-        let pause = self.delay.mul_f64(0.5 + (random() % 1024) as f64 / 2048.0).max(asked);
-        self.delay = (self.delay * 2).min(RETRY_DELAY_MAX);
+        let pause = jitter_down(self.delay, random()).max(asked);
+        self.delay = Backoff::new(RETRY_DELAY_FIRST, RETRY_DELAY_MAX).after(self.delay);
         (elapsed.saturating_add(pause) < self.retry_for).then_some(pause)
     }
 }
@@ -191,12 +192,12 @@ mod tests {
     #[test]
     fn pauses_grow_are_as_long_as_asked_and_end_with_the_time_for_retries() {
         let minute = Duration::from_secs(60);
-        let mut backoff = Backoff::begin(minute);
+        let mut backoff = RetryTimer::begin(minute);
         let pauses: Vec<Duration> = (0..10).map(|_| backoff.next_pause(NOW, NOW).unwrap()).collect();
         assert!(pauses[0] <= RETRY_DELAY_FIRST && (RETRY_DELAY_MAX / 2..=RETRY_DELAY_MAX).contains(&pauses[9]));
         assert_eq!(backoff.next_pause(minute / 2, NOW), Some(minute / 2));
         assert_eq!(backoff.next_pause(minute / 2, minute / 2), None);
         assert_eq!(backoff.next_pause(Duration::MAX, minute), None);
-        assert_eq!(Backoff::begin(NOW).next_pause(NOW, NOW), None);
+        assert_eq!(RetryTimer::begin(NOW).next_pause(NOW, NOW), None);
     }
 }

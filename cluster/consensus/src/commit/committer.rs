@@ -26,6 +26,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
+use twin_backoff::Backoff;
 use twin_core::event::TwinEvent;
 use twin_core::grain::CommitTicket;
 use twin_storage::consensus::{CommittedLeaderId, Raft, TypeConfig};
@@ -190,7 +191,7 @@ impl<H: LeadershipHooks> Committer<H> {
                     }
                 }
                 tokio::time::sleep_until(tokio::time::Instant::now() + pause).await;
-                pause = (2 * pause).min(QUORUM_LOOK_INTERVAL);
+                pause = Backoff::new(BARRIER_PAUSE, QUORUM_LOOK_INTERVAL).after(pause);
                 continue;
             }
             self.host.lost();

@@ -172,9 +172,8 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
     /// Pauses grow while the replica is refused for what it has lost.
     fn backoff(&self) -> Option<Backoff> {
         let is_set_back = self.peers.as_ref().is_some_and(|peers| peers.acknowledged().is_set_back(self.target));
-        let pauses =
-            std::iter::successors(Some(SET_BACK_PAUSE_MIN), |pause| Some((2 * *pause).min(SET_BACK_PAUSE_MAX)));
-        is_set_back.then(|| Backoff::new(pauses))
+        let pauses = twin_backoff::Backoff::new(SET_BACK_PAUSE_MIN, SET_BACK_PAUSE_MAX);
+        is_set_back.then(|| Backoff::new((0..=u32::MAX).map(move |doublings| pauses.nth(doublings))))
     }
 
     async fn vote(

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::Instant;
+use twin_backoff::Backoff;
 
 use super::block::Reading;
 use super::frame::Failure;
@@ -114,7 +115,7 @@ impl Writes {
     /// Takes the response to a write. "Busy" and timeouts never count towards a rejection.
     pub(super) fn written(&mut self, register: &Register, result: &Result<(), Failure>, now: Instant) {
         let Some(write) = self.0.get_mut(&register.property) else { return };
-        write.backoff = (write.backoff * 2).clamp(TICK, MODBUS_BACKOFF_MAX);
+        write.backoff = Backoff::new(TICK, MODBUS_BACKOFF_MAX).after(write.backoff);
         write.retry_at = now + write.backoff;
         if let Ok(()) | Err(Failure::Refused(_)) = result {
             write.answered += 1;

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use twin_backoff::Backoff;
 use twin_core::limits::TAKEOVER_AFTER;
 use twin_core::numbers::AttachmentNo;
 
@@ -40,10 +41,6 @@ enum LastMessage {
     At(Duration),
     /// An outage ended long after it.
     Outdated,
-}
-
-fn doubled(pause: Duration, most: Duration) -> Duration {
-    (2 * pause).clamp(CONTEST_PAUSE_MIN, most)
 }
 
 impl DeviceContention {
@@ -94,7 +91,7 @@ impl DeviceContention {
         let was_overtaken = named.get() > 0 && named == self.newest;
         self.learn(last);
         if !self.is_in_reach(now) {
-            self.ask_pause = doubled(self.ask_pause, ASK_PAUSE_MAX);
+            self.ask_pause = Backoff::new(CONTEST_PAUSE_MIN, ASK_PAUSE_MAX).after(self.ask_pause);
             return now + self.ask_pause;
         }
         if was_overtaken { self.lost(now) } else { self.yields_until }
@@ -108,7 +105,7 @@ impl DeviceContention {
             if kept > CONTEST_SETTLED_PAUSES * self.loss_pause {
                 self.loss_pause = Duration::ZERO;
             }
-            self.loss_pause = doubled(self.loss_pause, CONTEST_PAUSE_MAX);
+            self.loss_pause = Backoff::new(CONTEST_PAUSE_MIN, CONTEST_PAUSE_MAX).after(self.loss_pause);
             self.yields_until = now + self.loss_pause;
             // The other heard it later.
             (self.heard_at, self.last_message) = (None, LastMessage::None);

@@ -23,7 +23,6 @@
 //!   and relays its neighbours' sessions; see [`Lan`].
 
 mod availability;
-mod backoff;
 mod contest;
 mod core;
 mod dead_letters;

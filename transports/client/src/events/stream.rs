@@ -3,6 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
+use twin_backoff::Backoff;
+
 use super::{EventConnection, EventFilter, Gap, Notice};
 use crate::api_path::ApiPath;
 use crate::client::Client;
@@ -89,7 +91,7 @@ impl Events {
     fn reconnect(&mut self, reason: String, problem: Option<Box<Problem>>) -> Notice {
         let after = self.delay.max(problem.as_deref().map_or(Duration::ZERO, Problem::retry_after));
         self.state = EventStreamState::Waiting(after);
-        self.delay = (self.delay * 2).min(RETRY_DELAY_MAX);
+        self.delay = Backoff::new(RETRY_DELAY_FIRST, RETRY_DELAY_MAX).after(self.delay);
         Notice::Reconnecting { reason, problem, after }
     }
 }

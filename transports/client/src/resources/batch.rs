@@ -18,7 +18,7 @@ use ureq::http::Method;
 use super::{Twin, Update};
 use crate::key::RetrySafety;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_LINE_BYTES_MAX, BATCH_READS_MAX, BATCH_UPDATES_MAX};
-use crate::retry::{Backoff, RetryDecision, RetryState};
+use crate::retry::{RetryDecision, RetryState, RetryTimer};
 use crate::transport::broken_off;
 use crate::{ApiPath, Client, Error, Problem, Request, Response, Stream};
 
@@ -124,7 +124,7 @@ impl<'a, T> Batch<'a, T> {
 
     /// Sends a slice, and again what failed and may be repeated, until each item has its outcome.
     fn finish(&self, slice: Vec<PendingBatchItem>) -> Vec<(String, Result<T, Error>)> {
-        let mut backoff = Backoff::begin(self.client.retry_for);
+        let mut backoff = RetryTimer::begin(self.client.retry_for);
         let mut outcomes = Vec::with_capacity(slice.len());
         let mut waiting: Vec<(usize, PendingBatchItem)> = slice.into_iter().enumerate().collect();
         while !waiting.is_empty() {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use twin_backoff::Backoff;
 use twin_core::ids::GatewayName;
 
 use crate::frames::uplink::{Neighbour, Uplink};
@@ -159,7 +160,7 @@ fn pause_after(claims: u32) -> Duration {
     if claims % 2 == 1 {
         return CLAIM_AGAIN_MIN;
     }
-    CLAIM_AGAIN_MIN.saturating_mul(2u32.saturating_pow(claims / 2)).min(CLAIM_AGAIN_MAX)
+    Backoff::new(CLAIM_AGAIN_MIN, CLAIM_AGAIN_MAX).nth(claims / 2)
 }
 
 #[cfg(test)]

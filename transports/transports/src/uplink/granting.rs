@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use twin_backoff::Backoff;
 use twin_core::ids::GatewayName;
 
 use crate::frames::uplink::{Claim, HolderAnswer, Uplink};
@@ -135,7 +136,7 @@ impl HolderChanges {
 
     fn pause(&self) -> Duration {
         let Some(beyond) = self.count.checked_sub(QUICK_CHANGES) else { return Duration::ZERO };
-        CALM_MIN.saturating_mul(2u32.saturating_pow(beyond)).min(CALM_MAX)
+        Backoff::new(CALM_MIN, CALM_MAX).nth(beyond)
     }
 }
 

@@ -3,6 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use twin_backoff::Backoff;
+
 use crate::failure::CommandError;
 use crate::limits::{BULK_PATIENCE, RECONNECT_DELAY_FIRST, RECONNECT_DELAY_MAX};
 
@@ -58,7 +60,7 @@ impl RetryBudget {
             return Err(self.given_up(failure));
         }
         let pause = self.delay.max(asked).min(left);
-        self.delay = (self.delay * 2).min(RECONNECT_DELAY_MAX);
+        self.delay = Backoff::new(RECONNECT_DELAY_FIRST, RECONNECT_DELAY_MAX).after(self.delay);
         Ok(pause)
     }
 

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use twin_backoff::jitter_up;
 use twin_core::command::StateBody;
 use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::refusal::Refusal;
 
-use crate::backoff::jittered;
 use crate::core::sending::InFlightMessage;
 use crate::core::{CLASSES, GatewayCore, TwinIndex, lane_of};
 use crate::limits::{
@@ -45,7 +45,7 @@ impl GatewayCore {
         if let Refusal::Gap { next } = refusal {
             self.gap(message.twin, class, stay, first, next, now);
         } else if let Some(after) = refusal.retry_after() {
-            let until = now + jittered(after.min(RETRY_AFTER_MAX), self.draw());
+            let until = now + jitter_up(after.min(RETRY_AFTER_MAX), self.draw());
             let twin = self.twin_mut(message.twin);
             twin.waits_for(&refusal, now);
             twin.not_before[lane_of(class)] = until;

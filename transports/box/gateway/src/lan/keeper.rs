@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
+use twin_backoff::Backoff;
 use twin_transports::auth::Credentials;
 use twin_transports::frames::uplink::{Claim, HolderAnswer, HolderAsked};
 use twin_transports::uplink::claiming::HolderStatus;
@@ -119,7 +120,7 @@ async fn remember(lan: &Neighbourhood, mut file: NeighboursFile) {
             let Ok(written) = written else { return std::future::pending().await };
             file = written;
             pause(again).await;
-            again = (again * 2).min(NEIGHBOURS_KEPT_AGAIN_MAX);
+            again = Backoff::new(NEIGHBOURS_KEPT_AGAIN_MIN, NEIGHBOURS_KEPT_AGAIN_MAX).after(again);
         }
         if changes.changed().await.is_err() {
             return;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::{Either, select};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use twin_backoff::Backoff;
 use twin_transports::auth::Credentials;
 use twin_transports::frames::uplink::Neighbour as Known;
 use twin_transports::uplink::claiming::{HOLDER_AWAY_MAX, WantedRoute};
@@ -92,7 +93,7 @@ pub(crate) async fn better<F: Future<Output = Option<FreshLink>>>(
             return reached;
         }
         let next = Instant::now() + again;
-        again = (again * 2).min(OTHER_WAY_AGAIN_MAX);
+        again = Backoff::new(OTHER_WAY_AGAIN_MIN, OTHER_WAY_AGAIN_MAX).after(again);
         while Instant::now() < next {
             if other_way(shared, lan, present) != wanted {
                 again = OTHER_WAY_AGAIN_MIN;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use twin_backoff::Backoff;
 
 use crate::limits::{NEIGHBOURS_AGAIN_MAX, NEIGHBOURS_AGAIN_MIN, NEIGHBOURS_ASKED_MAX};
 
@@ -36,7 +37,7 @@ impl NeighbourPolling {
         (self.next_at, self.openings) = (Some(now + self.pause), openings);
         if self.asked >= others.len() {
             self.asked = 0;
-            self.pause = (self.pause * 2).min(NEIGHBOURS_AGAIN_MAX);
+            self.pause = Backoff::new(NEIGHBOURS_AGAIN_MIN, NEIGHBOURS_AGAIN_MAX).after(self.pause);
         }
         asked
     }

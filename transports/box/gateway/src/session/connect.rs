@@ -6,18 +6,18 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use twin_backoff::{Backoff, jitter_up};
 use twin_core::numbers::OutboxId;
 use twin_transports::auth::Credentials;
 use twin_transports::entropy::random_array;
 use twin_transports::frames::session::Welcome;
 use twin_transports::refuse::RefusalCode;
 
-use crate::backoff::jittered;
 use crate::error::OpenError;
 use crate::lan::{better, carried_by_any, carried_by_holder, keep};
 use crate::limits::{
-    CONNECT_TIMEOUT, FAREWELL_TIMEOUT, OUTAGE_MIN, QUIC_AGAIN_MAX, SESSION_GOOD_AFTER, WELCOME_CONNECTS,
-    WELCOME_TIMEOUT_MIN,
+    CONNECT_TIMEOUT, FAREWELL_TIMEOUT, OUTAGE_MIN, QUIC_AGAIN_MAX, QUIC_AGAIN_MIN, SESSION_GOOD_AFTER,
+    WELCOME_CONNECTS, WELCOME_TIMEOUT_MIN,
 };
 use crate::nodes::NodeList;
 use crate::options::Options;
@@ -387,13 +387,13 @@ impl Connector {
         }
         let mut pause = self.ways.lock().pause();
         loop {
-            sleep_until(Instant::now() + jittered(pause, self.draw())).await;
+            sleep_until(Instant::now() + jitter_up(pause, self.draw())).await;
             if let Ok(Ok(reached)) = timeout(CONNECT_TIMEOUT, by_quic(present.address, &self.renewal.to_show())).await {
                 tracing::info!(address = %present.address, "QUIC connectivity restored");
                 self.ways.lock().returned(present.address, Instant::now());
                 return reached;
             }
-            pause = (pause * 2).min(QUIC_AGAIN_MAX);
+            pause = Backoff::new(QUIC_AGAIN_MIN, QUIC_AGAIN_MAX).after(pause);
         }
     }
 

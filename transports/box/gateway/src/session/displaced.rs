@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use twin_backoff::Backoff;
+
 use crate::limits::{DISPLACED_PAUSE_MAX, DISPLACED_SETTLED_PAUSES};
 
 /// The displacements so far.
@@ -24,7 +26,7 @@ impl DisplacementBackoff {
         if stayed > DISPLACED_SETTLED_PAUSES * self.pause {
             self.pause = Duration::ZERO;
         }
-        self.pause = (2 * self.pause).clamp(least.min(DISPLACED_PAUSE_MAX), DISPLACED_PAUSE_MAX);
+        self.pause = Backoff::new(least, DISPLACED_PAUSE_MAX).after(self.pause);
         self.back_at = now + self.pause;
         self.pause
     }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use twin_backoff::{Backoff, jitter_up};
 use twin_transports::refuse::RefusalCode;
 
-use crate::backoff::{Backoff, jittered};
 use crate::limits::{
-    HANDED_OVER_MAX, RECONNECT_BASE, RECONNECT_MAX, RECONNECT_REFUSED_MIN, RETRY_AFTER_MAX, SESSION_GOOD_AFTER,
-    STANDBY_PAUSE_MAX, STANDBY_PAUSE_MIN,
+    HANDED_OVER_MAX, RECONNECT_BASE, RECONNECT_CAP_MIN, RECONNECT_MAX, RECONNECT_REFUSED_MIN, RETRY_AFTER_MAX,
+    SESSION_GOOD_AFTER, STANDBY_PAUSE_MAX, STANDBY_PAUSE_MIN,
 };
 use crate::session::end::SessionEnd;
 
@@ -20,22 +20,31 @@ pub(crate) struct OutageDuration {
     pub(crate) handed_over: Option<Duration>,
 }
 
+/// The longest pause after an outage of this length: a quarter of it, so that a gateway is back soon after a node's restart.
+pub(crate) fn longest_after(outage: Duration) -> Duration {
+    (outage / 4).clamp(RECONNECT_CAP_MIN, RECONNECT_MAX)
+}
+
 /// The pause after an attempt, or a session that lived this long. `absence.longest` is for a node that does not answer; one that answers
-/// with a refusal is given more room.
+/// with a refusal is given more room. `backoff` holds the previous delay of the backoff, or zero.
 pub(crate) fn pause(
     end: &SessionEnd,
     lived: Duration,
     absence: OutageDuration,
-    backoff: &mut Backoff,
+    backoff: &mut Duration,
     random: u64,
 ) -> Duration {
     let longest = absence.longest;
     if lived >= SESSION_GOOD_AFTER {
-        backoff.reset();
+        *backoff = Duration::ZERO;
     }
+    let mut back_off = |max| {
+        *backoff = Backoff::new(RECONNECT_BASE, max).decorrelated(*backoff, random);
+        *backoff
+    };
     if end.is(RefusalCode::StaleBoot) {
         // It is not stale any more: worth trying soon.
-        return backoff.next(RECONNECT_MAX, random);
+        return back_off(RECONNECT_MAX);
     }
     match end.decisive() {
         // The node spreads those that it sends on. A session that was short says that nodes send them to and fro.
@@ -46,14 +55,14 @@ pub(crate) fn pause(
             // A node that cannot serve now is as good as away: another one will soon.
             let longest = if end.is(RefusalCode::Unavailable) { longest } else { RECONNECT_MAX };
             // What the node asks for at least; and not all at the same moment.
-            jittered((*after).min(RETRY_AFTER_MAX), random).max(backoff.next(longest, random))
+            jitter_up((*after).min(RETRY_AFTER_MAX), random).max(back_off(longest))
         }
         // Only a person can mend it, but then the gateway must come back by itself.
-        SessionEnd::Refused { retry_after: None, .. } => jittered(RECONNECT_REFUSED_MIN, random),
+        SessionEnd::Refused { retry_after: None, .. } => jitter_up(RECONNECT_REFUSED_MIN, random),
         SessionEnd::Standby(_) => standby_pause(absence, random),
         // It answers each time, so its absence says nothing. Another node may serve the later lineage.
-        SessionEnd::GivenUp(_) => backoff.next(RECONNECT_MAX, random),
-        SessionEnd::Failed(_) | SessionEnd::NoneServes { .. } | SessionEnd::Stopped => backoff.next(longest, random),
+        SessionEnd::GivenUp(_) => back_off(RECONNECT_MAX),
+        SessionEnd::Failed(_) | SessionEnd::NoneServes { .. } | SessionEnd::Stopped => back_off(longest),
     }
 }
 
@@ -62,7 +71,7 @@ pub(crate) fn pause(
 /// taken over within some round trips.
 pub(crate) fn standby_pause(absence: OutageDuration, random: u64) -> Duration {
     if let Some(since) = absence.handed_over.filter(|since| *since < HANDED_OVER_MAX) {
-        return jittered(RECONNECT_BASE.max(since / 2), random);
+        return jitter_up(RECONNECT_BASE.max(since / 2), random);
     }
     let spread = absence.longest.max(STANDBY_PAUSE_MAX).saturating_sub(STANDBY_PAUSE_MIN);
     STANDBY_PAUSE_MIN + Duration::from_millis(random % spread.as_millis() as u64)
@@ -71,7 +80,6 @@ pub(crate) fn standby_pause(absence: OutageDuration, random: u64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::RECONNECT_CAP_MIN;
 
     fn away(longest: Duration) -> OutageDuration {
         OutageDuration { longest, handed_over: None }
@@ -106,14 +114,14 @@ mod tests {
             retry_after: Some(turn),
             next: Some("n2:8443".into()),
         };
-        let pause_after = |lived| pause(&sent_on, lived, away(RECONNECT_CAP_MIN), &mut Backoff::default(), 7);
+        let pause_after = |lived| pause(&sent_on, lived, away(RECONNECT_CAP_MIN), &mut Duration::default(), 7);
         assert_eq!(pause_after(SESSION_GOOD_AFTER), turn);
         assert!(pause_after(SESSION_GOOD_AFTER / 2) >= RECONNECT_BASE);
     }
 
     #[test]
     fn the_nodes_retry_time_is_kept_but_not_believed_without_bound() {
-        let mut backoff = Backoff::default();
+        let mut backoff = Duration::default();
         let end = refused(RefusalCode::Busy, Some(Duration::from_secs(5)));
         assert!(pause(&end, Duration::ZERO, away(RECONNECT_MAX), &mut backoff, 7) >= Duration::from_secs(5));
         let end = refused(RefusalCode::Busy, Some(Duration::from_secs(1_000_000)));
@@ -122,7 +130,7 @@ mod tests {
 
     #[test]
     fn standbys_are_asked_again_soon_however_often_they_were() {
-        let mut backoff = Backoff::default();
+        let mut backoff = Duration::default();
         let standby = SessionEnd::NoneServes {
             decisive: Box::new(SessionEnd::Standby(String::new())),
             text: String::new(),
@@ -147,7 +155,7 @@ mod tests {
             &refused(RefusalCode::Revoked, None),
             Duration::ZERO,
             away(RECONNECT_MAX),
-            &mut Backoff::default(),
+            &mut Duration::default(),
             1,
         );
         assert!(delay >= RECONNECT_REFUSED_MIN && delay < RECONNECT_REFUSED_MIN * 2);
@@ -155,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_node_of_a_lineage_that_was_given_up_is_asked_ever_more_seldom() {
-        let (mut backoff, end) = (Backoff::default(), SessionEnd::GivenUp("it is older".into()));
+        let (mut backoff, end) = (Duration::default(), SessionEnd::GivenUp("it is older".into()));
         let mut next = |random| pause(&end, Duration::ZERO, away(RECONNECT_CAP_MIN), &mut backoff, random);
         let (first, last) = (next(7), (1..100_u64).map(|n| next(n.wrapping_mul(0x9E37_79B9_7F4A_7C15))).max());
         assert!(first < Duration::from_secs(1) && last > Some(RECONNECT_MAX / 2), "{first:?} {last:?}");
@@ -167,7 +175,7 @@ mod tests {
             &refused(RefusalCode::StaleBoot, None),
             Duration::ZERO,
             away(RECONNECT_MAX),
-            &mut Backoff::default(),
+            &mut Duration::default(),
             1,
         );
         assert!(delay < Duration::from_secs(1));
@@ -175,11 +183,18 @@ mod tests {
 
     #[test]
     fn sessions_that_end_at_once_make_the_pauses_grow() {
-        let mut backoff = Backoff::default();
+        let mut backoff = Duration::default();
         let failed = SessionEnd::Failed("cut".into());
-        let sum = |backoff: &mut Backoff, lived| {
+        let sum = |backoff: &mut Duration, lived| {
             (0..20).map(|n| pause(&failed, lived, away(RECONNECT_MAX), backoff, u64::MAX - n)).sum::<Duration>()
         };
-        assert!(sum(&mut backoff, Duration::ZERO) > sum(&mut Backoff::default(), SESSION_GOOD_AFTER));
+        assert!(sum(&mut backoff, Duration::ZERO) > sum(&mut Duration::default(), SESSION_GOOD_AFTER));
+    }
+
+    #[test]
+    fn the_longest_pause_grows_with_the_outage() {
+        assert_eq!(longest_after(Duration::ZERO), RECONNECT_CAP_MIN);
+        assert_eq!(longest_after(Duration::from_secs(20)), Duration::from_secs(5));
+        assert_eq!(longest_after(Duration::from_secs(3600)), RECONNECT_MAX);
     }
 }

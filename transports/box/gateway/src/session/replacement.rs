@@ -7,6 +7,7 @@ use std::future::Future;
 
 use std::time::Duration;
 
+use twin_backoff::Backoff;
 use twin_transports::link::Link;
 
 use crate::limits::{ASK_EVERY_MAX, SILENCE_TICK};
@@ -34,7 +35,11 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
             LivenessVerdict::Quiet => match due.look() {
                 (_, false) => due.something_sent().await,
                 (answers, true) => {
-                    patience = if answers == answered { (patience * 2).min(ASK_EVERY_MAX) } else { SILENCE_TICK };
+                    patience = if answers == answered {
+                        Backoff::new(SILENCE_TICK, ASK_EVERY_MAX).after(patience)
+                    } else {
+                        SILENCE_TICK
+                    };
                     answered = answers;
                     // What fails here fails the session, in its own loops.
                     drop(beat(shared, link));

@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
+use twin_backoff::{Backoff, jitter_up};
 use twin_transports::refuse::RefusalCode;
 
-use crate::backoff::{Backoff, jittered, longest_after};
 use crate::limits::{ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT};
 use crate::session::displaced::DisplacementBackoff;
 use crate::session::end::SessionEnd;
 use crate::session::order::AddressPreference;
-use crate::session::pause::{OutageDuration, pause, standby_pause};
+use crate::session::pause::{OutageDuration, longest_after, pause, standby_pause};
 
 /// State from earlier connection attempts that decides the next one.
 #[derive(Debug)]
 pub(crate) struct ReconnectState {
-    backoff: Backoff,
+    /// The previous delay of the reconnect backoff, or zero.
+    backoff: Duration,
     displaced: DisplacementBackoff,
     /// The time since which there is no node to talk to.
     away_since: Option<Duration>,
@@ -31,7 +32,7 @@ pub(crate) struct ReconnectState {
 impl ReconnectState {
     pub(crate) fn new() -> Self {
         Self {
-            backoff: Backoff::default(),
+            backoff: Duration::ZERO,
             displaced: DisplacementBackoff::default(),
             away_since: None,
             handed_over_at: None,
@@ -72,14 +73,14 @@ impl ReconnectState {
     /// The pause after an attempt that failed, or a session that lived so long and ended.
     pub(crate) fn pause(&mut self, end: &SessionEnd, lived: Duration, now: Duration, random: u64) -> Duration {
         self.lost(now);
-        self.patience = (self.patience * 2).min(CONNECT_TIMEOUT);
+        self.patience = Backoff::new(ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT).after(self.patience);
         if end.is(RefusalCode::Unavailable) && !lived.is_zero() {
             self.handed_over_at = Some(now);
         }
         if end.is(RefusalCode::Replaced)
             && let SessionEnd::Refused { retry_after: Some(least), .. } = end.decisive()
         {
-            return jittered(self.displaced.again(*least, now), random);
+            return jitter_up(self.displaced.again(*least, now), random);
         }
         pause(end, lived, self.absence(now), &mut self.backoff, random)
     }

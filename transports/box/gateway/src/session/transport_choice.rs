@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use twin_backoff::Backoff;
 
 use crate::limits::{ADDRESSES_MAX, QUIC_AGAIN_MAX, QUIC_AGAIN_MIN, QUIC_HEAD_START, QUIC_SILENCE_MAX};
 
@@ -59,7 +60,8 @@ impl TransportChoice {
     pub(crate) fn blocked(&mut self, now: Instant) {
         self.is_blocked = true;
         let came_and_went = self.returned_at.is_some_and(|at| now.saturating_duration_since(at) < QUIC_AGAIN_MAX);
-        self.pause = if came_and_went { (self.pause * 2).min(QUIC_AGAIN_MAX) } else { QUIC_AGAIN_MIN };
+        self.pause =
+            if came_and_went { Backoff::new(QUIC_AGAIN_MIN, QUIC_AGAIN_MAX).after(self.pause) } else { QUIC_AGAIN_MIN };
     }
 
     /// How long a session goes by TCP before QUIC is tried again.

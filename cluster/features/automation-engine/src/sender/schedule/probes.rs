@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use twin_backoff::Backoff;
+
 use crate::limits::{BACKOFF_MAX, BACKOFF_MIN, PROBES_AT_ONCE};
 
 /// The kinds of probes, most promising first. Each has its own pause, which the later kinds do not lengthen: so one site's failing items
@@ -63,5 +65,5 @@ impl Probes {
 
 /// The pause after so many repeated failures.
 pub(super) fn backoff(repeats: u32) -> Duration {
-    BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(repeats)).min(BACKOFF_MAX)
+    Backoff::new(BACKOFF_MIN, BACKOFF_MAX).nth(repeats)
 }
