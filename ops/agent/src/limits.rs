@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// Largest request body: a thousand reports of a kilobyte.
 pub(crate) const BODY_BYTES_MAX: usize = 1 << 20;
+/// Largest response that `twin-agent status` reads: far more than the status of a box with the most devices.
+pub(crate) const STATUS_BYTES_MAX: usize = 16 << 20;
 /// Longest wait for a request's head or body.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections of local programs. Further ones wait until one closes.

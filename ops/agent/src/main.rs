@@ -69,9 +69,9 @@ fn main() -> ExitCode {
                 match cli.command {
                     None => service::run(cli.run).await.map(|()| true),
                     Some(Command::Try(trial)) => trial::run(trial).await,
-                    Some(Command::Status(local)) => api::print_status(&local.socket_to_connect()),
-                    Some(Command::Token(TokenCommand::Block(args))) => api::block_token(&args, true),
-                    Some(Command::Token(TokenCommand::Unblock(args))) => api::block_token(&args, false),
+                    Some(Command::Status(local)) => api::print_status(&local.socket_to_connect()).await,
+                    Some(Command::Token(TokenCommand::Block(args))) => api::block_token(&args, true).await,
+                    Some(Command::Token(TokenCommand::Unblock(args))) => api::block_token(&args, false).await,
                 }
             })
         });

@@ -64,8 +64,6 @@ pub const WORKERS: usize = 2;
 pub const FORWARDED_QUEUE_MAX: usize = 64;
 /// How long a standby waits for a stream to the active node: opening one needs no round trip where the link is up and not used up.
 pub const FORWARD_OPEN_TIMEOUT: Duration = Duration::from_secs(3);
-/// Bytes of a body that a standby buffers in each direction while the other side does not read. Response headers must fit as well.
-pub const FORWARD_BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// How long a node that is not active looks for a token that its copy lacks: it learns about each second what it may lack.
 pub const COPY_PATIENCE: Duration = Duration::from_secs(4);
 /// Interval at which a node that is not active checks its copy again for a token that it lacks.

@@ -3,15 +3,15 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use rustls::CertificateError::{BadSignature, ExpiredContext, NotValidYetContext};
+use twin_blocking_http::{config, trusting};
 use twin_small_file::read_small_file;
+use ureq::Body;
 use ureq::http::Response;
-use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsConfigBuilder};
-use ureq::{Agent, Body};
+use ureq::tls::{Certificate, TlsConfig, TlsConfigBuilder};
 
 use crate::cli::HealthArgs;
 
@@ -27,7 +27,7 @@ const ANSWER_BYTES_MAX: u64 = 16 * 1024;
 pub(crate) fn run(args: &HealthArgs) -> anyhow::Result<()> {
     let url = format!("{}/readyz", base(args.http));
     let roots = if args.http.ip().is_loopback() { Vec::new() } else { vec![ca(&args.data_dir)?] };
-    let response = match get(&url, TlsConfig::builder().root_certs(RootCerts::new_with_certs(&roots))) {
+    let response = match get(&url, trusting(&roots)) {
         // The names and the issuer of `--tls-cert` are unknown here, and the request holds no secret.
         Err(error) if is_foreign_certificate(&error) => get(&url, TlsConfig::builder().disable_verification(true)),
         response => response,
@@ -45,10 +45,7 @@ pub(crate) fn run(args: &HealthArgs) -> anyhow::Result<()> {
 }
 
 fn get(url: &str, tls: TlsConfigBuilder) -> Result<Response<Body>, ureq::Error> {
-    let tls = tls.unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let config =
-        Agent::config_builder().tls_config(tls.build()).http_status_as_error(false).max_redirects(0).proxy(None);
-    config.timeout_global(Some(TIMEOUT)).build().new_agent().get(url).call()
+    config(tls).timeout_global(Some(TIMEOUT)).build().new_agent().get(url).call()
 }
 
 /// Has the server shown a current certificate that no node has issued? All nodes' CAs have one name, so another node's has a bad signature.

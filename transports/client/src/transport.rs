@@ -1,11 +1,10 @@
 //! A single attempt of a request at one node.
 
 use std::io::{self, Read as _};
-use std::sync::Arc;
 use std::time::Duration;
 
+use twin_blocking_http::{read_body, trusting};
 use ureq::http::{self, Method, StatusCode, header};
-use ureq::tls::{RootCerts, TlsConfig};
 use ureq::{Agent, AsSendBody, Body, SendBody};
 
 use crate::error::{Cause, Error};
@@ -26,15 +25,7 @@ impl Transport {
     /// Trusts the CA alone, and takes no proxy and no redirection: the token is for the given addresses only.
     pub(crate) fn new(options: Options) -> Self {
         let roots = options.ca.as_ref().map_or(&[][..], |ca| &ca.0);
-        let tls = TlsConfig::builder()
-            .root_certs(RootCerts::new_with_certs(roots))
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .build();
-        let agent = Agent::config_builder()
-            .tls_config(tls)
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .proxy(None)
+        let agent = twin_blocking_http::config(trusting(roots))
             .user_agent(&options.user_agent)
             .timeout_connect(Some(options.connect_timeout))
             .build()
@@ -45,9 +36,8 @@ impl Transport {
     /// Reads the whole answer, whatever its status.
     pub(crate) fn exchange(&self, base: &str, request: &Request) -> Result<Response, Error> {
         let Response { url, status, headers, body } = self.run(base, request, None)?;
-        let mut bytes = Vec::new();
-        match body.into_with_config().limit(self.options.answer_bytes_max).reader().read_to_end(&mut bytes) {
-            Ok(_) => Ok(Response { url, status, headers, body: bytes }),
+        match read_body(body, self.options.answer_bytes_max) {
+            Ok(body) => Ok(Response { url, status, headers, body }),
             Err(error) => Err(broken_off(url, error, unknown_outcome(request))),
         }
     }

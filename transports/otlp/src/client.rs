@@ -1,7 +1,6 @@
 //! The exporter's HTTP client: TLS by the certificates that the variables name or the system trusts, and a log line when exporting
 //! begins to fail.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -9,10 +8,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
+use twin_blocking_http::{certificates, config, read_body, trusting};
 use twin_small_file::{read_given_file, trusted_certificates};
 use ureq::Agent;
 use ureq::http::Uri;
-use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
+use ureq::tls::{ClientCert, PrivateKey, TlsConfigBuilder};
 
 use crate::limits::{ANSWER_BYTES_MAX, PEM_BYTES_MAX, TIMEOUT_DEFAULT};
 use crate::variables::of_exporter;
@@ -76,23 +76,16 @@ fn send(agent: &OnceLock<Agent>, request: Request<Bytes>) -> Result<Response<Byt
     };
     let (parts, body) = request.into_parts();
     let (parts, body) = agent.run(Request::from_parts(parts, body.as_ref()))?.into_parts();
-    let mut bytes = Vec::new();
-    body.into_with_config().limit(ANSWER_BYTES_MAX).reader().read_to_end(&mut bytes)?;
-    Ok(Response::from_parts(parts, bytes.into()))
+    Ok(Response::from_parts(parts, read_body(body, ANSWER_BYTES_MAX)?.into()))
 }
 
 fn make_agent(to: &Uri) -> Result<Agent, HttpError> {
     let timeout = of_exporter("TIMEOUT").and_then(|text| text.trim().parse().ok()).map(Duration::from_millis);
-    let config = Agent::config_builder()
-        .http_status_as_error(false)
-        .max_redirects(0)
-        .proxy(None)
-        .timeout_global(Some(timeout.unwrap_or(TIMEOUT_DEFAULT)));
-    let is_tls = to.scheme_str() == Some("https");
-    Ok(if is_tls { config.tls_config(tls()?) } else { config }.build().new_agent())
+    let tls = if to.scheme_str() == Some("https") { tls()? } else { trusting(&[]) };
+    Ok(config(tls).timeout_global(Some(timeout.unwrap_or(TIMEOUT_DEFAULT))).build().new_agent())
 }
 
-fn tls() -> Result<TlsConfig, HttpError> {
+fn tls() -> Result<TlsConfigBuilder, HttpError> {
     let (file, pem) = match of_exporter("CERTIFICATE") {
         Some(file) => (PathBuf::from(&file), read(&file)?),
         None => trusted_certificates(&["SSL_CERT_FILE"], PEM_BYTES_MAX)?,
@@ -107,20 +100,9 @@ fn tls() -> Result<TlsConfig, HttpError> {
         }
         _ => None,
     };
-    Ok(TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&roots))
-        .client_cert(own)
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .build())
+    Ok(trusting(&roots).client_cert(own))
 }
 
 fn read(file: &str) -> Result<Vec<u8>, HttpError> {
     read_given_file(Path::new(file), PEM_BYTES_MAX).map_err(|error| format!("{file}: {error}").into())
-}
-
-/// Systems' bundles have the odd entry that is no certificate.
-fn certificates(pem: &[u8]) -> Vec<Certificate<'static>> {
-    parse_pem(pem)
-        .filter_map(|item| if let Ok(PemItem::Certificate(certificate)) = item { Some(certificate) } else { None })
-        .collect()
 }

@@ -1,6 +1,5 @@
 //! The requests of an object store's client, sent by the HTTP client that the node is asked with.
 
-use std::io::Read as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,16 +9,16 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
+use twin_blocking_http::{certificates, config, read_body, trusting};
 use twin_small_file::trusted_certificates;
 use ureq::http::header::{self, HeaderValue};
 use ureq::http::request::Parts;
 use ureq::http::{Method, Request, Response, StatusCode};
-use ureq::tls::{PemItem, RootCerts, parse_pem};
-use ureq::{Agent, Body};
+use ureq::tls::Certificate;
+use ureq::{Agent, Body, Proxy};
 
-use super::agent;
 use crate::failure::CommandError;
-use crate::limits::{CA_BYTES_MAX, STORE_ANSWER_BYTES_MAX, STORE_ANSWER_TIMEOUT, STORE_SILENCE_MAX};
+use crate::limits::{CA_BYTES_MAX, CONNECT_TIMEOUT, STORE_ANSWER_BYTES_MAX, STORE_ANSWER_TIMEOUT, STORE_SILENCE_MAX};
 
 /// Makes clients of one agent.
 #[derive(Clone, Debug)]
@@ -31,8 +30,11 @@ pub(super) struct StoreHttpConnector {
 impl StoreHttpConnector {
     /// Trusts the certificates of the file that `AWS_CA_BUNDLE` or `SSL_CERT_FILE` names, or else those that the system trusts.
     pub(super) fn new(needs_tls: bool) -> Result<Self, CommandError> {
-        let roots = if needs_tls { roots()? } else { agent::nobody() };
-        let agent = agent::trusting(roots)
+        let roots = if needs_tls { roots()? } else { Vec::new() };
+        let agent = config(trusting(&roots))
+            .proxy(Proxy::try_from_env())
+            .user_agent(concat!("twinctl/", env!("CARGO_PKG_VERSION")))
+            .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_recv_response(Some(STORE_SILENCE_MAX))
             .timeout_global(Some(STORE_ANSWER_TIMEOUT))
             .build()
@@ -71,9 +73,7 @@ impl HttpService for StoreHttpConnector {
                 answer = send(&agent, parts, &body)?;
             }
             let (parts, body) = answer.into_parts();
-            let mut bytes = Vec::new();
-            body.into_with_config().limit(STORE_ANSWER_BYTES_MAX).reader().read_to_end(&mut bytes)?;
-            Ok::<_, ureq::Error>((parts, bytes))
+            Ok::<_, ureq::Error>((parts, read_body(body, STORE_ANSWER_BYTES_MAX)?))
         });
         let answered = answered.await.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         let answered = answered.map_err(|error| HttpError::new(kind_of(&error), error));
@@ -121,15 +121,12 @@ fn kind_of(error: &ureq::Error) -> HttpErrorKind {
     }
 }
 
-fn roots() -> Result<RootCerts, CommandError> {
+fn roots() -> Result<Vec<Certificate<'static>>, CommandError> {
     let trusted = trusted_certificates(&["AWS_CA_BUNDLE", "SSL_CERT_FILE"], CA_BYTES_MAX);
     let (file, pem) = trusted.map_err(|error| CommandError::Usage(error.to_string()))?;
-    // Systems' bundles have the odd entry that is none of a CA's certificate.
-    let certificates: Vec<_> = parse_pem(&pem)
-        .filter_map(|item| if let Ok(PemItem::Certificate(certificate)) = item { Some(certificate) } else { None })
-        .collect();
+    let certificates = certificates(&pem);
     if certificates.is_empty() {
         return Err(CommandError::Usage(format!("CA bundle {} contains no certificates", file.display())));
     }
-    Ok(RootCerts::new_with_certs(&certificates))
+    Ok(certificates)
 }

@@ -4,7 +4,6 @@
 //! [`download`] reads one in ranges, both in bounded memory; [`unfinished`] leaves no parts behind. The protocol (signing, credentials, retries, parts) is the `object_store`
 //! crate's; only the HTTP below it is this program's own, so that its TLS is the one that the node is asked with.
 
-mod agent;
 mod download;
 mod http;
 mod location;

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::header::{CACHE_CONTROL, HOST, RANGE};
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -80,20 +79,15 @@ async fn request(
     method: Method,
     id: ContentId,
     offset: u64,
-) -> Option<(Response<Incoming>, AbortOnDropHandle<hyper::Result<()>>)> {
+) -> Option<(Response<Incoming>, AbortOnDropHandle<()>)> {
     let request = Request::builder()
         .method(method)
         .uri(format!("/content/{id}"))
         .header(HOST, address.to_string())
         .header(CACHE_CONTROL, ONLY_IF_CACHED)
         .header(RANGE, format!("bytes={offset}-"))
-        .body(Empty::<Bytes>::new())
+        .body(String::new())
         .ok()?;
-    let exchange = async {
-        let stream = TcpStream::connect(address).await.ok()?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;
-        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        Some((sender.send_request(request).await.ok()?, connection))
-    };
+    let exchange = async { twin_http::client::send(TcpStream::connect(address).await.ok()?, request).await.ok() };
     timeout(NEIGHBOUR_TIMEOUT, exchange).await.ok()?
 }

@@ -2,8 +2,7 @@
 
 use std::net::SocketAddr;
 
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::http1::SendRequest;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use twin_cluster::membership::ClusterMember;
@@ -11,7 +10,7 @@ use twin_cluster::membership::ClusterMember;
 use super::bodies::ForwardedRequestBody;
 use super::nodes::ByteStream;
 use crate::RestState;
-use crate::limits::{FORWARD_BUFFER_BYTES_MAX, FORWARD_OPEN_TIMEOUT};
+use crate::limits::FORWARD_OPEN_TIMEOUT;
 
 /// Connects to a node, and returns the request sender and the task that carries both bodies. `is_download` marks a request for a backup or
 /// an export. The node received nothing if this fails.
@@ -29,9 +28,6 @@ pub(super) async fn connect(
 pub(super) async fn over(
     stream: Box<dyn ByteStream>,
 ) -> Result<(SendRequest<ForwardedRequestBody>, AbortOnDropHandle<()>), String> {
-    let connecting = http1::Builder::new().max_buf_size(FORWARD_BUFFER_BYTES_MAX).handshake(TokioIo::new(stream)).await;
-    let (sender, connection) = connecting.map_err(|error| error.to_string())?;
-    // Its end, early or not, shows in the answer.
-    let connection = actix_web::rt::spawn(async { drop(connection.await) });
-    Ok((sender, AbortOnDropHandle::new(connection)))
+    let (sender, connection) = twin_http::client::handshake(stream).await.map_err(|error| error.to_string())?;
+    Ok((sender, AbortOnDropHandle::new(actix_web::rt::spawn(connection))))
 }

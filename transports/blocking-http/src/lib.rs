@@ -1,0 +1,36 @@
+//! The setup of the blocking HTTP client, ureq. Callers add their timeouts.
+//!
+//! **Invariant:** by default a request, with its credentials, reaches only the server in its URL: no redirect is followed, and no proxy is used.
+
+use std::io::{self, Read as _};
+use std::sync::Arc;
+
+use ureq::config::ConfigBuilder;
+use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, TlsConfigBuilder, parse_pem};
+use ureq::typestate::AgentScope;
+use ureq::{Agent, Body};
+
+/// Starts the configuration of a client that returns a response for every status, including errors.
+pub fn config(tls: TlsConfigBuilder) -> ConfigBuilder<AgentScope> {
+    let tls = tls.unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    Agent::config_builder().tls_config(tls.build()).http_status_as_error(false).max_redirects(0).proxy(None)
+}
+
+/// Starts TLS settings that trust only `roots`. Without roots, only plain HTTP works.
+pub fn trusting(roots: &[Certificate<'static>]) -> TlsConfigBuilder {
+    TlsConfig::builder().root_certs(RootCerts::new_with_certs(roots))
+}
+
+/// The certificates of a PEM bundle. Other and malformed entries are skipped, since some systems' bundles have them.
+pub fn certificates(pem: &[u8]) -> Vec<Certificate<'static>> {
+    parse_pem(pem)
+        .filter_map(|item| if let Ok(PemItem::Certificate(certificate)) = item { Some(certificate) } else { None })
+        .collect()
+}
+
+/// Reads a whole body, and fails if it exceeds `bytes_max`.
+pub fn read_body(body: Body, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    body.into_with_config().limit(bytes_max).reader().read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
