@@ -6,8 +6,9 @@
 
 use actix_web::HttpRequest;
 use actix_web::http::StatusCode;
-use actix_web::http::header::{self, HeaderMap, HeaderName};
+use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use twin_core::command::Precondition;
+use twin_http::{EntityTag, EtagCondition};
 
 use super::problem::HttpProblem;
 
@@ -27,72 +28,14 @@ pub(crate) fn etag(steering: &str, representation: &[u8]) -> String {
     tag
 }
 
-#[derive(Debug, PartialEq, Eq)]
-struct EntityTag {
-    weak: bool,
-    opaque: String,
+fn condition<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<EtagCondition<'a>>, HttpProblem> {
+    EtagCondition::parse(headers.get_all(name).map(HeaderValue::as_bytes))
+        .map_err(|why| malformed(&format!("header {name}"), why))
 }
 
-#[derive(Debug, PartialEq, Eq)]
-enum EtagCondition {
-    Any,
-    Tags(Vec<EntityTag>),
-}
-
-fn condition(headers: &HeaderMap, name: &HeaderName) -> Result<Option<EtagCondition>, HttpProblem> {
-    let malformed = |why: &str| {
-        let detail =
-            format!("invalid header {name}: {why}; expected `*` or a list of entity tags such as \"abc\", \"def\"");
-        HttpProblem::bad_request("bad-condition", detail)
-    };
-    let mut any = false;
-    let mut tags = Vec::new();
-    let mut given = false;
-    for value in headers.get_all(name) {
-        given = true;
-        let text = value.to_str().map_err(|_| malformed("only visible ASCII characters are allowed"))?;
-        if text.trim() == "*" {
-            any = true;
-        } else {
-            parse_tags(text, &mut tags).map_err(malformed)?;
-        }
-    }
-    match (given, any, tags.is_empty()) {
-        (false, ..) => Ok(None),
-        (true, true, true) => Ok(Some(EtagCondition::Any)),
-        (true, false, false) => Ok(Some(EtagCondition::Tags(tags))),
-        (true, true, false) => Err(malformed("`*` cannot be combined with entity tags")),
-        (true, false, true) => Err(malformed("the value is empty")),
-    }
-}
-
-fn parse_tags(text: &str, tags: &mut Vec<EntityTag>) -> Result<(), &'static str> {
-    let mut rest = text.trim();
-    while !rest.is_empty() {
-        if let Some(after) = rest.strip_prefix(',') {
-            rest = after.trim_start();
-            continue;
-        }
-        let (weak, tag) = rest.strip_prefix("W/").map_or((false, rest), |tag| (true, tag));
-        let (opaque, after) = if let Some(quoted) = tag.strip_prefix('"') {
-            quoted.split_once('"').ok_or("missing closing quote")?
-        } else if weak {
-            return Err("W/ must be followed by a quoted tag");
-        } else {
-            // Not of the RFC, but what the body shows as `etag` is often sent back as it is.
-            let end = tag.find([',', ' ', '\t']).unwrap_or(tag.len());
-            tag.split_at(end)
-        };
-        if opaque == "*" || opaque.contains('"') || opaque.chars().any(|c| !c.is_ascii_graphic()) {
-            return Err("a tag contains invalid characters");
-        }
-        tags.push(EntityTag { weak, opaque: opaque.to_owned() });
-        rest = after.trim_start();
-        if !rest.is_empty() && !rest.starts_with(',') {
-            return Err("tags must be separated by commas");
-        }
-    }
-    Ok(())
+fn malformed(what: &str, why: &str) -> HttpProblem {
+    let detail = format!("invalid {what}: {why}; expected `*` or a list of entity tags such as \"abc\", \"def\"");
+    HttpProblem::bad_request("bad-condition", detail)
 }
 
 /// The steering part of a tag, in either form.
@@ -105,22 +48,16 @@ fn steering_part(opaque: &str) -> &str {
 
 /// `If-Match` as it stands in a body.
 pub(crate) fn precondition_of_text(text: &str) -> Result<Precondition, HttpProblem> {
-    if text.trim() == "*" {
-        return Ok(Precondition::Exists);
+    match EtagCondition::parse([text.as_bytes()]).map_err(|why| malformed("ifMatch", why))? {
+        Some(EtagCondition::Tags(tags)) => Ok(any_of(&tags)),
+        _ => Ok(Precondition::Exists),
     }
-    let malformed = |why: &str| {
-        let detail = format!("invalid ifMatch: {why}; expected `*` or a list of entity tags such as \"abc\", \"def\"");
-        HttpProblem::bad_request("bad-condition", detail)
-    };
-    let mut tags = Vec::new();
-    parse_tags(text, &mut tags).map_err(malformed)?;
-    if tags.is_empty() { Err(malformed("the value is empty")) } else { Ok(any_of(&tags)) }
 }
 
 /// Comparison is strong: a weak tag matches nothing (RFC 9110 section 13.1.1).
-fn any_of(tags: &[EntityTag]) -> Precondition {
-    let strong = tags.iter().filter(|tag| !tag.weak);
-    Precondition::AnyOf(strong.map(|tag| steering_part(&tag.opaque).to_owned()).collect())
+fn any_of(tags: &[EntityTag<'_>]) -> Precondition {
+    let strong = tags.iter().filter(|tag| !tag.is_weak);
+    Precondition::AnyOf(strong.map(|tag| steering_part(tag.opaque).to_owned()).collect())
 }
 
 /// The condition of a write.
@@ -165,18 +102,13 @@ pub(crate) enum ConditionalRead {
 pub(crate) fn read_condition(request: &HttpRequest, etag: &str) -> Result<ConditionalRead, HttpProblem> {
     let current = etag.trim_matches('"');
     if let Some(EtagCondition::Tags(tags)) = condition(request.headers(), &header::IF_MATCH)?
-        && !tags.iter().any(|tag| !tag.weak && steering_part(&tag.opaque) == steering_part(current))
+        && !tags.iter().any(|tag| !tag.is_weak && steering_part(tag.opaque) == steering_part(current))
     {
         let detail = format!("If-Match does not match the current etag {etag}");
         return Err(HttpProblem::new(StatusCode::PRECONDITION_FAILED, "precondition-failed", detail));
     }
-    // Comparison is weak here (RFC 9110 section 13.1.2).
-    let has_it = match condition(request.headers(), &header::IF_NONE_MATCH)? {
-        None => false,
-        Some(EtagCondition::Any) => true,
-        Some(EtagCondition::Tags(tags)) => tags.iter().any(|tag| tag.opaque == current),
-    };
-    Ok(if has_it { ConditionalRead::NotModified } else { ConditionalRead::Full })
+    let is_cached = condition(request.headers(), &header::IF_NONE_MATCH)?.is_some_and(|tags| tags.matches_weakly(etag));
+    Ok(if is_cached { ConditionalRead::NotModified } else { ConditionalRead::Full })
 }
 
 #[cfg(test)]

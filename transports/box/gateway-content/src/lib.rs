@@ -3,13 +3,12 @@
 //! - `state` knows which contents are wanted and which may be evicted, each in a `ranking`, and `stored` keeps one of them on disk;
 //! - `admission` gets a content's index and reserves its room;
 //! - `transfers` asks the node for sources, then fetches over the `line` within a `window`, or copies from a `neighbour`;
-//! - `server` and `response` serve neighbours and devices, under their `conditions`.
+//! - `server` and `response` serve neighbours and devices.
 //!
 //! **Invariant:** a byte is written to the cache, and read from it, only after its chunk has matched the index from the node.
 
 mod admission;
 mod cache;
-mod conditions;
 mod error;
 mod file;
 mod host_limit;

@@ -9,11 +9,11 @@ use http::request::Parts;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Empty, StreamBody};
 use hyper::body::Frame;
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Response, StatusCode};
 use twin_core::content::chunk_offset;
+use twin_http::{ByteRange, EtagCondition, media_type};
 
-use crate::conditions::{allows_range, failed_precondition};
 use crate::error::ContentError;
 use crate::limits::READ_BYTES;
 use crate::shared::CacheShared;
@@ -48,16 +48,16 @@ pub(crate) fn respond(
         *response.status_mut() = status;
         return response;
     }
-    let asked = request.headers.get(header::RANGE).filter(|_| allows_range(&request.headers, &etag));
-    let asked = asked.and_then(|range| parse_range(range.to_str().ok()?, size));
-    let (status, range, content_range) = match asked {
-        None => (StatusCode::OK, 0..size, None),
-        Some(range) if range.is_empty() => (StatusCode::RANGE_NOT_SATISFIABLE, 0..0, Some(format!("bytes */{size}"))),
-        Some(range) => {
-            let content_range = format!("bytes {}-{}/{size}", range.start, range.end - 1);
-            (StatusCode::PARTIAL_CONTENT, range, Some(content_range))
-        }
-    };
+    let range = lines(&request.headers, header::RANGE).next();
+    let (status, range, content_range) =
+        match ByteRange::requested(range, lines(&request.headers, header::IF_RANGE), &etag, size) {
+            None => (StatusCode::OK, 0..size, None),
+            Some(ByteRange { bytes, content_range }) => {
+                let status =
+                    if bytes.is_empty() { StatusCode::RANGE_NOT_SATISFIABLE } else { StatusCode::PARTIAL_CONTENT };
+                (status, bytes, Some(content_range))
+            }
+        };
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_LENGTH, (range.end - range.start).into());
@@ -82,6 +82,19 @@ pub(crate) fn respond(
         *response.body_mut() = StreamBody::new(frames).boxed_unsync();
     }
     response
+}
+
+/// The status with which `If-Match` or `If-None-Match` ends a request, if one does. A malformed condition matches nothing.
+fn failed_precondition(headers: &HeaderMap, etag: &str) -> Option<StatusCode> {
+    let condition = |name| EtagCondition::parse(lines(headers, name));
+    if !condition(header::IF_MATCH).is_ok_and(|tags| tags.is_none_or(|tags| tags.matches_strongly(etag))) {
+        return Some(StatusCode::PRECONDITION_FAILED);
+    }
+    condition(header::IF_NONE_MATCH).ok()??.matches_weakly(etag).then_some(StatusCode::NOT_MODIFIED)
+}
+
+fn lines(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+    headers.get_all(name).into_iter().map(HeaderValue::as_bytes)
 }
 
 struct BodyReader {
@@ -110,55 +123,5 @@ impl BodyReader {
             stored.read(start, (end - start) as usize)
         };
         self.stored.blocking(read).await.map(Some)
-    }
-}
-
-/// Parses a single byte range; it is empty if it cannot be satisfied. `None`: the header is ignored, as RFC 9110 allows.
-fn parse_range(header: &str, size: u64) -> Option<Range<u64>> {
-    let number = |text: &str| text.parse::<u64>().ok().filter(|_| !text.starts_with('+'));
-    Some(match header.strip_prefix("bytes=")?.trim().split_once('-')? {
-        ("", suffix) => size.saturating_sub(number(suffix)?)..size,
-        (first, "") => number(first)?..size,
-        (first, last) => {
-            let first = number(first)?;
-            first..number(last).filter(|last| *last >= first)?.saturating_add(1).min(size)
-        }
-    })
-}
-
-/// The media type by the extension of the name behind the hash. Players need it, since sniffing is forbidden.
-fn media_type(path: &str) -> &'static str {
-    match path.rsplit_once('.').map_or_else(String::new, |(_, extension)| extension.to_ascii_lowercase()).as_str() {
-        "mp4" => "video/mp4",
-        "webm" => "video/webm",
-        "mp3" => "audio/mpeg",
-        "png" => "image/png",
-        "jpg" | "jpeg" => "image/jpeg",
-        "gif" => "image/gif",
-        "webp" => "image/webp",
-        "svg" => "image/svg+xml",
-        "html" => "text/html",
-        "json" => "application/json",
-        "pdf" => "application/pdf",
-        _ => "application/octet-stream",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ranges_are_clamped_unsatisfiable_or_ignored() {
-        for (header, range) in [("bytes=2-4", 2..5), ("bytes=2-", 2..10), ("bytes=-3", 7..10), ("bytes=-30", 0..10)] {
-            assert_eq!(parse_range(header, 10), Some(range), "{header}");
-        }
-        assert_eq!(parse_range("bytes=9-18446744073709551615", 10), Some(9..10));
-        for header in ["bytes=10-", "bytes=11-12", "bytes=-0"] {
-            assert!(parse_range(header, 10).unwrap().is_empty(), "{header}");
-        }
-        for header in ["bytes=4-2", "bytes=0-1,3-4", "bytes=-", "bytes=+1-2", "lines=1-2"] {
-            assert_eq!(parse_range(header, 10), None, "{header}");
-        }
     }
 }

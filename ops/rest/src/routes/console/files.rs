@@ -11,6 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{Context, SHA256};
 
+use crate::request::conditional::{ConditionalRead, read_condition};
 use crate::request::problem::HttpProblem;
 use crate::route::routes;
 
@@ -131,7 +132,7 @@ fn file(request: &HttpRequest, name: &str) -> Result<HttpResponse, HttpProblem> 
             format!("console file {name:?} not found"),
         ));
     };
-    let is_known = request.headers().get(header::IF_NONE_MATCH).is_some_and(|known| known == ETAG.as_str());
+    let is_known = read_condition(request, &ETAG)? == ConditionalRead::NotModified;
     let mut response = HttpResponse::build(if is_known { StatusCode::NOT_MODIFIED } else { StatusCode::OK });
     response
         .insert_header((header::ETAG, ETAG.as_str()))

@@ -1,10 +1,10 @@
 //! Downloads of contents, whole or by range.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use actix_web::body::SizedStream;
-use actix_web::http::{Method, StatusCode, header};
+use actix_web::http::header::{self, HeaderValue};
+use actix_web::http::{Method, StatusCode};
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt as _;
@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use twin_content::limits::RETRY_AFTER_MS;
 use twin_content::{ContentError, ContentStream, Contents};
 use twin_core::refusal::Refusal;
+use twin_http::{ByteRange, media_type};
 
 use super::{OCTET_STREAM, content_id, contents, segment};
 use crate::RestState;
@@ -110,7 +111,6 @@ async fn respond(
     let id = content_id(request)?;
     let reader = contents.open(id).await?;
     let (size, etag) = (reader.info().size_bytes, format!("\"{id}\""));
-    let text = |name: header::HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok());
     let mut response = HttpResponse::Ok();
     response
         .insert_header((header::ETAG, etag.as_str()))
@@ -122,21 +122,21 @@ async fn respond(
     if read_condition(request, &etag)? == ConditionalRead::NotModified {
         return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
     }
-    let is_current = request.headers().get_all(header::IF_RANGE).all(|tag| *tag == *etag);
-    let range = match text(header::RANGE).filter(|_| is_current).and_then(|range| parse_range(range, size)) {
+    let range = request.headers().get(header::RANGE).map(HeaderValue::as_bytes);
+    let if_range = request.headers().get_all(header::IF_RANGE).map(HeaderValue::as_bytes);
+    let range = match ByteRange::requested(range, if_range, &etag, size) {
         None => 0..size,
-        Some(range) if range.is_empty() => {
+        Some(range) if range.bytes.is_empty() => {
             let detail = format!("the requested range is outside the content, which has {size} bytes");
             let mut refusal = HttpProblem::new(StatusCode::RANGE_NOT_SATISFIABLE, "bad-range", detail).response();
-            if let Ok(value) = header::HeaderValue::from_str(&format!("bytes */{size}")) {
+            if let Ok(value) = HeaderValue::try_from(range.content_range) {
                 refusal.headers_mut().insert(header::CONTENT_RANGE, value);
             }
             return Ok(refusal);
         }
         Some(range) => {
-            let described = format!("bytes {}-{}/{size}", range.start, range.end - 1);
-            response.status(StatusCode::PARTIAL_CONTENT).insert_header((header::CONTENT_RANGE, described));
-            range
+            response.status(StatusCode::PARTIAL_CONTENT).insert_header((header::CONTENT_RANGE, range.content_range));
+            range.bytes
         }
     };
     response.content_type(media_type(segment(request, 1).or(reader.info().name.as_deref()).unwrap_or_default()));
@@ -163,33 +163,4 @@ fn holding(stream: ContentStream, permit: OwnedSemaphorePermit) -> ContentStream
     })
     .fuse()
     .boxed()
-}
-
-/// Parses one range of bytes, which is empty if it cannot be satisfied. `None`: the header is ignored, as RFC 9110 allows.
-fn parse_range(header: &str, size: u64) -> Option<Range<u64>> {
-    let number = |text: &str| text.parse::<u64>().ok();
-    Some(match header.strip_prefix("bytes=")?.trim().split_once('-')? {
-        ("", suffix) => size.saturating_sub(number(suffix)?)..size,
-        (first, "") => number(first)?..size,
-        (first, last) => number(first)?..number(last)?.saturating_add(1).min(size),
-    })
-}
-
-fn media_type(name: &str) -> &'static str {
-    match name.rsplit_once('.').unwrap_or_default().1.to_ascii_lowercase().as_str() {
-        "mp4" => "video/mp4",
-        "webm" => "video/webm",
-        "mp3" => "audio/mpeg",
-        "png" => "image/png",
-        "jpg" | "jpeg" => "image/jpeg",
-        "gif" => "image/gif",
-        "webp" => "image/webp",
-        "svg" => "image/svg+xml",
-        "pdf" => "application/pdf",
-        "json" => "application/json",
-        "html" => "text/html",
-        "txt" => "text/plain",
-        // Scripts and styles get no type of their own: the console's content policy trusts those of its origin.
-        _ => OCTET_STREAM,
-    }
 }
