@@ -9,7 +9,6 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{AlgorithmIdentifier, CertificateDer, alg_id};
 use twin_core::numbers::WallTime;
 
-use super::der;
 use crate::limits::{CERTIFICATE_BYTES_MAX, CERTIFICATE_CHAIN_BYTES_MAX, CERTIFICATE_CHAIN_MAX, RSA_KEY_BYTES_MIN};
 
 /// Length of a SHA-256.
@@ -125,18 +124,17 @@ pub fn read_certificate(certificate: &CertificateDer<'_>) -> Result<CertificateK
     }
     let parsed = ParsedCertificate::try_from(certificate).map_err(|error| unreadable(error.to_string()))?;
     let spki = parsed.subject_public_key_info();
-    let (algorithm, key) = der::public_key(&spki).ok_or_else(|| unreadable("cannot parse the public key".into()))?;
+    let (algorithm, key) =
+        twin_x509::public_key(&spki).ok_or_else(|| unreadable("cannot parse the public key".into()))?;
     let known: [AlgorithmIdentifier; 4] =
         [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ED25519, alg_id::RSA_ENCRYPTION];
     let is_rsa = algorithm == &*alg_id::RSA_ENCRYPTION;
     if !known.iter().any(|known| algorithm == &**known) || (is_rsa && key.len() < RSA_KEY_BYTES_MIN) {
         return Err(CertificateError::KeyKind);
     }
-    let ends_at = match der::not_after(certificate) {
-        Some(der::CertificateExpiry::At(ends_at)) => Some(ends_at),
-        Some(der::CertificateExpiry::Never) => None,
-        None => return Err(unreadable("cannot parse the validity period".into())),
-    };
+    let expiry =
+        twin_x509::not_after(certificate).ok_or_else(|| unreadable("cannot parse the validity period".into()))?;
+    let ends_at = (expiry != twin_x509::NO_EXPIRY).then_some(expiry);
     Ok(CertificateKey { sha256: sha256(&spki), ends_at, thumbprints: Thumbprints::of(certificate) })
 }
 

@@ -15,7 +15,6 @@ mod client_certificate;
 mod credentials;
 mod credentials_file;
 mod credentials_format;
-mod der;
 mod identity;
 mod proof;
 mod secret;

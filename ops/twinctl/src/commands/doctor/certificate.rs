@@ -38,7 +38,7 @@ pub(super) fn look(
     let own_roots = roots.iter().filter(|_| ca.is_some());
     let ends =
         leaf.iter().map(|der| ("the node's certificate", der)).chain(own_roots.map(|der| ("the CA certificate", der)));
-    let first = ends.filter_map(|(whose, der)| Some((not_after(der)?, whose))).min_by_key(|(end, _)| *end);
+    let first = ends.filter_map(|(whose, der)| Some((twin_x509::not_after(der)?, whose))).min_by_key(|(end, _)| *end);
     let Some((end, whose)) = first else {
         let remedy = "inspect the certificate with `openssl s_client`";
         return findings.add(
@@ -48,7 +48,7 @@ pub(super) fn look(
             remedy,
         );
     };
-    let days = end.since(here) / DAY_S;
+    let days = UnixSeconds(end.get() / 1000).since(here) / DAY_S;
     if days >= CERTIFICATE_DAYS_MIN {
         return findings.fine("certificate", &format!("{whose} is the next to expire, in {days} days"));
     }
@@ -78,77 +78,4 @@ fn served(base: &str, roots: &[CertificateDer<'static>]) -> Option<CertificateDe
     // Whether the node hears of the end makes no difference.
     let _ = connection.write_tls(&mut stream).and_then(|_| stream.flush());
     connection.peer_certificates()?.first().map(|der| der.clone().into_owned())
-}
-
-/// The end of a certificate's validity. Takes apart no more of X.509 than leads there.
-fn not_after(certificate: &[u8]) -> Option<UnixSeconds> {
-    const SEQUENCE: u8 = 0x30;
-    const VERSION: u8 = 0xa0;
-    let (_, certificate, _) = element(certificate).filter(|(tag, ..)| *tag == SEQUENCE)?;
-    let (_, mut rest, _) = element(certificate).filter(|(tag, ..)| *tag == SEQUENCE)?;
-    if let (VERSION, _, after) = element(rest)? {
-        rest = after;
-    }
-    // Serial number, signature, issuer.
-    for _ in 0..3 {
-        (_, _, rest) = element(rest)?;
-    }
-    let (_, validity, _) = element(rest).filter(|(tag, ..)| *tag == SEQUENCE)?;
-    let (_, _, rest) = element(validity)?;
-    let (tag, end, _) = element(rest)?;
-    time(tag, std::str::from_utf8(end).ok()?)
-}
-
-/// The first element: its tag, what is in it, what follows.
-fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&tag, rest) = der.split_first()?;
-    let (&first, mut rest) = rest.split_first()?;
-    let mut length = usize::from(first);
-    if first >= 0x80 {
-        let bytes = usize::from(first & 0x7f);
-        if bytes == 0 || bytes > 4 || bytes > rest.len() {
-            return None;
-        }
-        let (coded, after) = rest.split_at(bytes);
-        length = coded.iter().fold(0, |length, byte| (length << 8) | usize::from(*byte));
-        rest = after;
-    }
-    (length <= rest.len()).then(|| (tag, &rest[..length], &rest[length..]))
-}
-
-/// `YYMMDDHHMMSSZ` (of 1950 to 2049) or `YYYYMMDDHHMMSSZ`.
-fn time(tag: u8, text: &str) -> Option<UnixSeconds> {
-    const UTC_TIME: u8 = 0x17;
-    const GENERALIZED_TIME: u8 = 0x18;
-    let digits = text.strip_suffix('Z').filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
-    let (year, rest) = match (tag, digits.len()) {
-        (UTC_TIME, 12) => {
-            let year: i64 = digits[..2].parse().ok()?;
-            (if year < 50 { 2000 + year } else { 1900 + year }, &digits[2..])
-        }
-        (GENERALIZED_TIME, 14) => (digits[..4].parse().ok()?, &digits[4..]),
-        _ => return None,
-    };
-    let part = |at: usize| rest[at..at + 2].parse::<i64>().ok();
-    UnixSeconds::of(year, part(0)?, part(2)?, part(4)?, part(6)?, part(8)?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_end_of_a_certificate_is_read() {
-        for (year, end) in [(2030, UnixSeconds::of(2030, 5, 6, 0, 0, 0)), (9999, UnixSeconds::of(9999, 5, 6, 0, 0, 0))]
-        {
-            let mut params = rcgen::CertificateParams::new(vec!["node".to_owned()]).unwrap();
-            params.not_after = rcgen::date_time_ymd(year, 5, 6);
-            let der = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der().to_vec();
-            assert_eq!(not_after(&der), end);
-            // Cut anywhere it is no certificate, and no panic.
-            for cut in 0..der.len() {
-                assert_eq!(not_after(&der[..cut]), None);
-            }
-        }
-    }
 }

@@ -21,7 +21,7 @@ impl UnixSeconds {
     }
 
     /// Of a date and time in UTC; `None` if there is no such day or time.
-    pub(crate) fn of(year: i64, month: i64, day: i64, hour: i64, minute: i64, second: i64) -> Option<Self> {
+    fn of(year: i64, month: i64, day: i64, hour: i64, minute: i64, second: i64) -> Option<Self> {
         let fits = (1..=9999).contains(&year)
             && (1..=12).contains(&month)
             && (1..=31).contains(&day)

@@ -1,17 +1,18 @@
-//! Parses enough of DER and X.509 to find a certificate's key and expiry. What a certificate is was checked by webpki
-//! before.
+//! Reads the public key and the expiry of an X.509 certificate in DER, which webpki does not expose. Nothing is verified here.
 
 use twin_core::numbers::WallTime;
+use twin_core::time_text::parse_time;
+
+/// `99991231235959Z`: the expiry of a certificate that never expires (RFC 5280, section 4.1.2.5).
+pub const NO_EXPIRY: WallTime = WallTime::new(253_402_300_799_000);
 
 const SEQUENCE: u8 = 0x30;
 const BIT_STRING: u8 = 0x03;
 const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
-/// RFC 5280 section 4.1.2.5: a certificate that has no well-defined end.
-const NO_END: &[u8] = b"99991231235959Z";
 
-/// The first element: its tag, what is in it, what follows.
+/// The first element: its tag, its contents, and the remaining bytes.
 fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = der.split_first()?;
     let (&first, mut rest) = rest.split_first()?;
@@ -32,8 +33,8 @@ fn inside(tag: u8, der: &[u8]) -> Option<(&[u8], &[u8])> {
     element(der).filter(|(found, ..)| *found == tag).map(|(_, content, rest)| (content, rest))
 }
 
-/// A SubjectPublicKeyInfo: what its algorithm identifier holds, and the key's bytes.
-pub(super) fn public_key(spki: &[u8]) -> Option<(&[u8], &[u8])> {
+/// Splits a SubjectPublicKeyInfo into the contents of its algorithm identifier and the key's bytes. Returns `None` if it is malformed.
+pub fn public_key(spki: &[u8]) -> Option<(&[u8], &[u8])> {
     let (spki, _) = inside(SEQUENCE, spki)?;
     let (algorithm, rest) = inside(SEQUENCE, spki)?;
     // The first byte of a bit string says how many bits of the last are unused.
@@ -41,17 +42,8 @@ pub(super) fn public_key(spki: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((algorithm, key))
 }
 
-/// When a certificate ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CertificateExpiry {
-    /// The certificate expires at this time.
-    At(WallTime),
-    /// The certificate declares that it never expires.
-    Never,
-}
-
-/// When a certificate ends; `None`: it cannot be read.
-pub(super) fn not_after(certificate: &[u8]) -> Option<CertificateExpiry> {
+/// The end of a certificate's validity, which may be [`NO_EXPIRY`]. Returns `None` if the certificate is malformed.
+pub fn not_after(certificate: &[u8]) -> Option<WallTime> {
     let (certificate, _) = inside(SEQUENCE, certificate)?;
     let (mut rest, _) = inside(SEQUENCE, certificate)?;
     if let (VERSION, _, after) = element(rest)? {
@@ -64,38 +56,22 @@ pub(super) fn not_after(certificate: &[u8]) -> Option<CertificateExpiry> {
     let (validity, _) = inside(SEQUENCE, rest)?;
     let (_, _, rest) = element(validity)?;
     let (tag, end, _) = element(rest)?;
-    if tag == GENERALIZED_TIME && end == NO_END {
-        return Some(CertificateExpiry::Never);
-    }
-    time(tag, end).map(CertificateExpiry::At)
+    time(tag, end)
 }
 
 /// `YYMMDDHHMMSSZ` (of 1950 to 2049) or `YYYYMMDDHHMMSSZ`.
 fn time(tag: u8, text: &[u8]) -> Option<WallTime> {
-    let (b'Z', digits) = text.split_last()? else { return None };
-    if !digits.iter().all(u8::is_ascii_digit) {
-        return None;
-    }
-    let number = |digits: &[u8]| digits.iter().fold(0, |number, digit| number * 10 + i64::from(digit - b'0'));
-    let (year, rest) = match (tag, digits.len()) {
-        (UTC_TIME, 12) => {
-            let year = number(&digits[..2]);
-            (if year < 50 { 2000 + year } else { 1900 + year }, &digits[2..])
-        }
-        (GENERALIZED_TIME, 14) => (number(&digits[..4]), &digits[4..]),
+    let digits = str::from_utf8(text).ok()?.strip_suffix('Z')?;
+    let (century, rest) = match (tag, digits.len()) {
+        (UTC_TIME, 12) => (if digits < "50" { "20" } else { "19" }, digits),
+        (GENERALIZED_TIME, 14) => digits.split_at_checked(2)?,
         _ => return None,
     };
-    let part = |at: usize| number(&rest[at..at + 2]);
-    let (month, day, hour, minute, second) = (part(0), part(2), part(4), part(6), part(8));
-    let fits =
-        (1..=12).contains(&month) && (1..=31).contains(&day) && hour < 24 && minute < 60 && second <= 60 && year >= 1;
-    if !fits {
+    if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    // Years begin in March, so that the day that comes and goes is the last one.
-    let (year, month) = if month <= 2 { (year - 1, month + 9) } else { (year, month - 3) };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1 - 719_468;
-    Some(WallTime::new((((days * 24 + hour) * 60 + minute) * 60 + second) * 1000))
+    let [year, month, day, hour, minute, second] = [0, 2, 4, 6, 8, 10].map(|at| &rest[at..at + 2]);
+    parse_time(&format!("{century}{year}-{month}-{day}T{hour}:{minute}:{second}Z"))
 }
 
 #[cfg(test)]
@@ -108,6 +84,8 @@ mod tests {
         assert_eq!(ms(UTC_TIME, "700101000000Z"), Some(0));
         assert_eq!(ms(GENERALIZED_TIME, "20000229000000Z"), Some(951_782_400_000));
         assert_eq!(ms(UTC_TIME, "261121142938Z"), Some(1_795_271_378_000));
+        assert_eq!(ms(UTC_TIME, "500101000000Z"), Some(-631_152_000_000));
+        assert_eq!(time(GENERALIZED_TIME, b"99991231235959Z"), Some(NO_EXPIRY));
         for text in ["", "Z", "261121142938", "26112114293Z", "261321142938Z", "2611211429380Z", "26112x142938Z"] {
             assert_eq!(ms(UTC_TIME, text), None, "{text}");
         }
@@ -119,7 +97,7 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(2030, 5, 6);
         let key = rcgen::KeyPair::generate().unwrap();
         let der = params.self_signed(&key).unwrap().der().to_vec();
-        assert_eq!(not_after(&der), Some(CertificateExpiry::At(WallTime::new(1_904_256_000_000))));
+        assert_eq!(not_after(&der), Some(WallTime::new(1_904_256_000_000)));
         for cut in 0..der.len() {
             assert_eq!(not_after(&der[..cut]), None);
         }
