@@ -12,7 +12,7 @@ use crate::cli::FleetArgs;
 use crate::health::shortened;
 use crate::limits::{ENROL_PAUSE_MAX, SERIAL_FILE_BYTES_MAX, TICK};
 use crate::own_twin::check_space;
-use crate::systemd;
+use crate::watchdog::SYSTEMD;
 
 /// A box with an invitation.
 pub(crate) struct InvitedBox {
@@ -44,13 +44,13 @@ impl InvitedBox {
             return Ok((credentials, None));
         }
         // Waiting may take weeks, which is no failure to start.
-        systemd::notify("READY=1");
+        SYSTEMD.notify("READY=1");
         let mut waiting = std::pin::pin!(self.until_accepted(None));
         let mut ticks = interval(TICK);
         loop {
             tokio::select! {
                 enrolled = &mut waiting => return Ok((enrolled.credentials, Some(enrolled.devices))),
-                _ = ticks.tick() => systemd::notify("WATCHDOG=1"),
+                _ = ticks.tick() => SYSTEMD.notify("WATCHDOG=1"),
             }
         }
     }

@@ -36,7 +36,6 @@ mod remote;
 mod service;
 mod settled;
 mod subscriptions;
-mod systemd;
 mod trial;
 mod tunnels;
 mod twin_file;

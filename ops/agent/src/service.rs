@@ -21,7 +21,8 @@ use crate::own_twin::{Drivers, report_health};
 use crate::twin_file::TwinFile;
 use crate::twin_reader::TwinReader;
 use crate::twins::ReportPatch;
-use crate::{api, availability, behaviours, cell_link, deletions, edits, remote, systemd, tunnels};
+use crate::watchdog::SYSTEMD;
+use crate::{api, availability, behaviours, cell_link, deletions, edits, remote, tunnels};
 
 pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     let RunArgs {
@@ -113,7 +114,7 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
         "{}",
         serde_json::json!({"event": "ready", "socket": socket.to_string_lossy(), "twin": agent.own_id.as_str()})
     );
-    systemd::notify("READY=1");
+    SYSTEMD.notify("READY=1");
 
     let mut ticks = tokio::time::interval(TICK);
     let outcome = loop {
@@ -132,12 +133,12 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
                     agent.health.set("watchdog", Err(format!("{operation} has made no progress for {} s", HUNG_AFTER.as_secs())));
                 } else {
                     agent.health.forget("watchdog");
-                    systemd::notify("WATCHDOG=1");
+                    SYSTEMD.notify("WATCHDOG=1");
                 }
             }
         }
     };
-    systemd::notify("STOPPING=1");
+    SYSTEMD.notify("STOPPING=1");
     tasks.shutdown().await;
     drop(std::fs::remove_file(socket));
     let saved = agent.save(true).await;

@@ -3,12 +3,17 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use twin_systemd::NotifySocket;
 
 use crate::limits::HUNG_AFTER;
+
+/// The socket for notifications to systemd. Sends never block.
+pub(crate) static SYSTEMD: LazyLock<NotifySocket> = LazyLock::new(|| NotifySocket::from_environment(Duration::ZERO));
 
 /// The operations that are in progress.
 #[derive(Clone, Default)]

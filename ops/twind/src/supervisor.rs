@@ -1,14 +1,9 @@
-//! Notifies a supervisor by systemd's protocol: datagrams to the socket that `NOTIFY_SOCKET` names.
-//!
-//! Without that variable nothing is sent and nothing is different.
+//! Reports the node's start, progress and stop to systemd. Without `NOTIFY_SOCKET`, nothing is sent.
 
-use std::io;
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::path::Path;
 use std::time::Duration;
 
 use twin_node::Node;
+use twin_systemd::NotifySocket;
 
 /// How long a supervisor that reads nothing may hold a message up. It is sent again, or it is as if it had not been sent.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,32 +16,22 @@ const START_PING: Duration = Duration::from_secs(10);
 /// The supervisor, if there is one.
 #[derive(Debug)]
 pub(crate) struct SystemdNotifier {
-    socket: Option<(UnixDatagram, SocketAddr)>,
+    socket: NotifySocket,
     ping_every: Option<Duration>,
 }
 
 impl SystemdNotifier {
     /// As the environment says. One that cannot be reached is worth a warning, not a refusal to start.
     pub(crate) fn from_environment() -> Self {
-        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-        let socket = variable("NOTIFY_SOCKET").and_then(|name| {
-            let opened = address(name.as_bytes()).and_then(|address| {
-                let socket = UnixDatagram::unbound()?;
-                socket.set_write_timeout(Some(SEND_TIMEOUT))?;
-                Ok((socket, address))
-            });
-            opened
-                .inspect_err(|error| tracing::warn!(?name, %error, "cannot use NOTIFY_SOCKET; systemd notifications are disabled"))
-                .ok()
-        });
-        let text = |name| variable(name).and_then(|value| value.into_string().ok());
+        let socket = NotifySocket::from_environment(SEND_TIMEOUT);
+        let text = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let every = ping_every(text("WATCHDOG_USEC").as_deref(), text("WATCHDOG_PID").as_deref(), std::process::id());
-        Self { ping_every: every.filter(|_| socket.is_some()), socket }
+        Self { ping_every: every.filter(|_| socket.is_enabled()), socket }
     }
 
     /// The node serves and would commit a write.
     pub(crate) fn ready(&self, node: &Node) {
-        self.tell(&format!("READY=1\nSTATUS=REST at {}, gateways at {}", node.http_url(), node.quic_addr()));
+        self.socket.notify(&format!("READY=1\nSTATUS=REST at {}, gateways at {}", node.http_url(), node.quic_addr()));
     }
 
     /// Asks for patience for as long as it is polled: a start that applies a long log again, or waits for room on the disk, is not stuck,
@@ -58,7 +43,7 @@ impl SystemdNotifier {
         loop {
             tick.tick().await;
             let more_us = (START_PING * PINGS_PER_TIMEOUT).as_micros();
-            self.tell(&format!("EXTEND_TIMEOUT_USEC={more_us}\nSTATUS=starting"));
+            self.socket.notify(&format!("EXTEND_TIMEOUT_USEC={more_us}\nSTATUS=starting"));
         }
     }
 
@@ -68,13 +53,13 @@ impl SystemdNotifier {
         let mut tick = tokio::time::interval(every);
         loop {
             tick.tick().await;
-            self.tell(&format!("WATCHDOG=1\nSTATUS={what}"));
+            self.socket.notify(&format!("WATCHDOG=1\nSTATUS={what}"));
         }
     }
 
     /// The node stops.
     pub(crate) fn stopping(&self) {
-        self.tell("STOPPING=1\nSTATUS=stopping");
+        self.socket.notify("STOPPING=1\nSTATUS=stopping");
     }
 
     /// Pings for as long as it is polled and the node gets on: a runtime that does not poll, or a commit that does not end, is a
@@ -102,30 +87,8 @@ impl SystemdNotifier {
                     }
                 }
             }
-            self.tell("WATCHDOG=1");
+            self.socket.notify("WATCHDOG=1");
         }
-    }
-
-    fn tell(&self, state: &str) {
-        let Some((socket, address)) = &self.socket else { return };
-        if let Err(error) = socket.send_to_addr(state.as_bytes(), address) {
-            tracing::warn!(%error, state, "failed to notify systemd");
-        }
-    }
-}
-
-/// Parses the socket's address: a path, or after an `@` a name in Linux's abstract namespace.
-fn address(name: &[u8]) -> io::Result<SocketAddr> {
-    match name {
-        [b'/', ..] => SocketAddr::from_pathname(Path::new(std::ffi::OsStr::from_bytes(name))),
-        #[cfg(target_os = "linux")]
-        [b'@', rest @ ..] if !rest.is_empty() => {
-            <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(rest)
-        }
-        _ => Err(io::Error::new(
-            io::ErrorKind::Unsupported,
-            "expected an absolute path or an abstract socket name starting with @",
-        )),
     }
 }
 
@@ -150,14 +113,5 @@ mod tests {
             assert_eq!(ping_every(Some(usec), None, 7), None, "{usec:?}");
         }
         assert_eq!(ping_every(None, None, 7), None);
-    }
-
-    #[test]
-    fn a_socket_has_a_path_or_an_abstract_name() {
-        assert!(address(b"/run/systemd/notify").is_ok());
-        assert!(address(b"@name").is_ok());
-        for name in [&b""[..], b"@", b"run/notify", b"vsock:2:1234", b"/a\0b"] {
-            assert!(address(name).is_err(), "{name:?}");
-        }
     }
 }
