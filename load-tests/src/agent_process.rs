@@ -1,14 +1,15 @@
 //! `twin-agent` in a process of its own, and its local API. The program must be built beside this one.
 
 use std::fs::OpenOptions;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::os::unix::net::UnixStream;
+use std::io::BufRead as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
+use twin_node_harness::Process;
+use twin_node_harness::http::{Request, unix};
 
 use crate::peers::process::ending_with_us;
 use crate::rest::NodeRestClient;
@@ -74,7 +75,7 @@ impl AgentSpec {
         // By default every agent would serve contents on the same port of all interfaces.
         command.args(["--nodes", self.nodes.as_str(), "--content-listen="]).envs(environment.iter().copied());
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
-        let mut process = AgentProcess { child: command.spawn().context("cannot start twin-agent")?, log };
+        let mut process = AgentProcess { child: Process::spawn(&mut command).context("cannot start twin-agent")?, log };
         let api = self.api();
         wait_for(&format!("the start of the agent in {}", self.state_dir.display()), || {
             if process.child.try_wait()?.is_none() {
@@ -89,7 +90,7 @@ impl AgentSpec {
 
 /// A running agent, which gets SIGKILL when dropped.
 pub(crate) struct AgentProcess {
-    child: Child,
+    child: Process,
     log: PathBuf,
 }
 
@@ -104,14 +105,6 @@ impl AgentProcess {
     /// The process id.
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
-    }
-}
-
-impl Drop for AgentProcess {
-    fn drop(&mut self) {
-        // It may be dead already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -134,18 +127,14 @@ pub(crate) struct AgentApi {
 impl AgentApi {
     /// Sends a request such as `PUT /v1/twins/a`, and returns the response whatever its status. `key`: sent as `Idempotency-Key`.
     pub(crate) fn send(&self, request: &str, body: Option<&Value>, key: Option<&str>) -> anyhow::Result<AgentResponse> {
-        let mut stream = UnixStream::connect(&self.socket).with_context(|| self.socket.display().to_string())?;
-        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-        let body = body.map(Value::to_string).unwrap_or_default();
-        let key = key.map(|key| format!("Idempotency-Key: {key}\r\n")).unwrap_or_default();
-        stream
-            .write_all(format!("{request} HTTP/1.0\r\n{key}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).with_context(|| format!("the response to {request}"))?;
-        let (head, body) = response.split_once("\r\n\r\n").with_context(|| format!("no response to {request}"))?;
-        let status = head.split(' ').nth(1).context("a response without a status")?.parse()?;
-        let body = if body.is_empty() { Value::Null } else { serde_json::from_str(body)? };
-        Ok(AgentResponse { status, head: head.to_owned(), body })
+        let stream = unix(&self.socket, REQUEST_TIMEOUT).with_context(|| self.socket.display().to_string())?;
+        let mut message = Request::http_1_0(request).body(body.map(Value::to_string).unwrap_or_default());
+        if let Some(key) = key {
+            message = message.header("Idempotency-Key", key);
+        }
+        let response = message.send(stream).with_context(|| format!("the response to {request}"))?;
+        let body = if response.body.is_empty() { Value::Null } else { serde_json::from_slice(&response.body)? };
+        Ok(AgentResponse { status: response.status, head: response.head, body })
     }
 
     /// Sends a request that must succeed, and returns the response's body.
@@ -167,11 +156,9 @@ impl AgentApi {
 
     /// Reads the event stream until it has sent `desired` this many times.
     pub(crate) fn read_desired(&self, twins: usize) -> anyhow::Result<()> {
-        let mut stream = UnixStream::connect(&self.socket)?;
-        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-        stream.write_all(b"GET /v1/events HTTP/1.0\r\n\r\n")?;
+        let events = Request::http_1_0("GET /v1/events").open(unix(&self.socket, REQUEST_TIMEOUT)?)?;
         // The agent sends a comment once it has nothing else to send.
-        let lines = BufReader::new(stream).lines().map_while(Result::ok).take_while(|line| line != ":");
+        let lines = events.lines().map_while(Result::ok).take_while(|line| line != ":");
         let sent = lines.filter(|line| line.starts_with("data: ")).take(twins).count();
         ensure!(sent == twins, "the agent sent {sent} of {twins} twins");
         Ok(())

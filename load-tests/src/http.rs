@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use anyhow::{Context as _, bail};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use twin_node_harness::http::Request;
 
 use crate::measure::ClosedLoopClient;
 
@@ -19,7 +20,7 @@ pub(crate) struct HttpGetClient {
 
 /// A GET request.
 pub(crate) fn get_request(addr: SocketAddr, path: &str, token: &str) -> Vec<u8> {
-    format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {token}\r\n\r\n").into_bytes()
+    Request::to_host(addr, format_args!("GET {path}")).bearer(token).keep_alive().to_bytes()
 }
 
 impl HttpGetClient {

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use anyhow::{Context as _, bail};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use twin_node_harness::http::{LAST_CHUNK, Request};
 
 /// Bytes of lines that are sent as one chunk.
 const CHUNK_BYTES: usize = 32 * 1024;
@@ -29,12 +30,10 @@ pub(crate) async fn batch(
     let mut stream = TcpStream::connect(addr).await?;
     stream.set_nodelay(true)?;
     let (mut recv, mut send) = stream.split();
-    let head = format!(
-        "POST {path} HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {token}\r\n\
-         Content-Type: application/x-ndjson\r\nTransfer-Encoding: chunked\r\n\r\n"
-    );
+    let head = Request::to_host(addr, format_args!("POST {path}")).bearer(token).chunked("application/x-ndjson");
+    let head = head.keep_alive().to_bytes();
     let write = async {
-        send.write_all(head.as_bytes()).await?;
+        send.write_all(&head).await?;
         let mut chunk = String::with_capacity(CHUNK_BYTES * 2);
         let mut lines = lines.peekable();
         while let Some(line) = lines.next() {
@@ -45,7 +44,7 @@ pub(crate) async fn batch(
                 chunk.clear();
             }
         }
-        send.write_all(b"0\r\n\r\n").await?;
+        send.write_all(LAST_CHUNK).await?;
         anyhow::Ok(())
     };
     let read = async {

@@ -1,18 +1,18 @@
 //! A node in a process of its own: started, timed, killed and started again on the same directory and ports.
 
 use std::fs::{File, OpenOptions};
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::{Child, ChildStderr, Command, Stdio};
+use std::process::{ChildStderr, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
 use rustix::process::{Pid, Signal, kill_process};
+use twin_node_harness::Process;
 
 use crate::cli::PlantedBugArg;
 use crate::member::ClusterMemberArgs;
@@ -115,34 +115,22 @@ impl NodeSpec {
             command.process_group(0);
         }
         let spawned_at = Instant::now();
-        let mut child = command.spawn().with_context(|| format!("cannot start {}", command.get_program().display()))?;
-        let stdout = child.stdout.take().context("the node's stdout")?;
-        let (sender, receiver) = mpsc::channel();
-        std::thread::spawn(move || {
-            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                // Nothing receives after the first line.
-                let _ = sender.send((line, Instant::now()));
-            }
-        });
+        let mut child = Process::spawn(&mut command)
+            .with_context(|| format!("cannot start {}", command.get_program().display()))?;
         let is_unread = Arc::<AtomicBool>::default();
         if let Some(stderr) = child.stderr.take() {
             let is_unread = Arc::clone(&is_unread);
             std::thread::spawn(move || keep_log(stderr, log, &is_unread));
         }
-        // Dropping it on the way out kills the child.
-        let mut node = NodeProcess { child, ready_after: Duration::ZERO, is_unread };
-        let (line, ready_at) = receiver.recv_timeout(READY_TIMEOUT).map_err(|error| {
-            let what = match error {
-                RecvTimeoutError::Timeout => format!("is not ready after {READY_TIMEOUT:?}"),
-                RecvTimeoutError::Disconnected => "ended before it was ready".to_owned(),
-            };
+        child.ready_line(READY_TIMEOUT).map_err(|error| {
             // The log itself may be gone with the run's directory.
             let log = std::fs::read_to_string(&self.log).unwrap_or_default();
-            anyhow!("the node {what}; the end of its log: {:?}", log.lines().last().unwrap_or("(nothing)"))
+            anyhow!(
+                "the node did not start: {error}; the end of its log: {:?}",
+                log.lines().last().unwrap_or("(nothing)")
+            )
         })?;
-        serde_json::from_str::<serde_json::Value>(&line).with_context(|| format!("not a ready line: {line}"))?;
-        node.ready_after = ready_at - spawned_at;
-        Ok(node)
+        Ok(NodeProcess { child, ready_after: spawned_at.elapsed(), is_unread })
     }
 
     /// The REST of the node that was started.
@@ -155,7 +143,7 @@ impl NodeSpec {
 /// A running node; killed when dropped.
 #[derive(Debug)]
 pub(crate) struct NodeProcess {
-    child: Child,
+    child: Process,
     ready_after: Duration,
     /// The node's log has no reader.
     is_unread: Arc<AtomicBool>,
@@ -215,9 +203,7 @@ impl NodeProcess {
 
     /// kill -9, and waits until it is gone.
     pub(crate) fn kill(mut self) -> anyhow::Result<()> {
-        self.child.kill().context("kill the node")?;
-        self.child.wait().context("wait for the killed node")?;
-        Ok(())
+        self.child.kill_and_wait().context("kill the node")
     }
 }
 
@@ -234,13 +220,5 @@ fn keep_log(mut stderr: ChildStderr, mut log: File, is_unread: &AtomicBool) {
             Ok(len) if len > 0 => drop(log.write_all(&bytes[..len])),
             _ => return,
         }
-    }
-}
-
-impl Drop for NodeProcess {
-    fn drop(&mut self) {
-        // It may be dead already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -1,15 +1,16 @@
 //! A baseline in a process of its own, as the node is.
 
 use std::ffi::OsStr;
-use std::io::{BufRead as _, BufReader};
-use std::net::{Ipv4Addr, SocketAddr};
-use std::process::{Child, Command, Stdio};
+use std::io::BufRead as _;
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
+use twin_node_harness::Process;
 
 /// A hidden subcommand that serves and says where in its first line; killed when dropped.
 pub(crate) struct BaselineProcess {
-    child: Child,
+    child: Process,
     pub(crate) addr: SocketAddr,
 }
 
@@ -18,25 +19,14 @@ impl BaselineProcess {
     pub(crate) fn start(subcommand: &str, argument: impl AsRef<OsStr>) -> anyhow::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg(subcommand).arg(argument).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().with_context(|| subcommand.to_owned())?;
-        let stdout = child.stdout.take().context("its stdout")?;
-        // Dropping it on the way out kills the child.
-        let mut process = Self { child, addr: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)) };
+        let mut child = Process::spawn(&mut command).with_context(|| subcommand.to_owned())?;
         let mut line = String::new();
-        BufReader::new(stdout).read_line(&mut line)?;
-        process.addr = line.trim().parse().with_context(|| format!("{subcommand} said {line:?}"))?;
-        Ok(process)
+        child.output().read_line(&mut line)?;
+        let addr = line.trim().parse().with_context(|| format!("{subcommand} said {line:?}"))?;
+        Ok(Self { child, addr })
     }
 
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
-    }
-}
-
-impl Drop for BaselineProcess {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

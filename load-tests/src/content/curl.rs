@@ -2,17 +2,18 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use twin_node_harness::Process;
 
 use super::file::SourceFile;
 use super::wait::until;
 
 /// Running curls, which are killed when this is dropped.
 pub(super) struct Curls {
-    children: Vec<Child>,
+    children: Vec<Process>,
     begun: Instant,
     timeout: Duration,
 }
@@ -31,7 +32,9 @@ impl Curls {
             // Neither the user's .curlrc nor a proxy of the environment applies.
             command.args(["--disable", "--noproxy", "*", "--silent", "--show-error", "--fail", "--fail-early"]);
             command.args(files.iter().map(|file| format!("http://{server}/{}", file.name)));
-            curls.children.push(command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().context("starting curl")?);
+            curls
+                .children
+                .push(Process::spawn(command.stdin(Stdio::null()).stdout(Stdio::null())).context("starting curl")?);
         }
         Ok(curls)
     }
@@ -44,15 +47,5 @@ impl Curls {
             ensure!(status.success(), "curl ended with {status}");
         }
         Ok(self.begun.elapsed())
-    }
-}
-
-impl Drop for Curls {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            // It may have ended already.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }

@@ -1,12 +1,13 @@
 //! Devices that download files from their gateways over HTTP, and compare every byte with the original.
 
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::Read as _;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::FileExt as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use twin_node_harness::http::{Incoming, Request, tcp};
 
 use super::file::SourceFile;
 use super::wait::{join, until};
@@ -78,23 +79,12 @@ impl Download<'_> {
     }
 
     /// Requests the rest of the file, and reads the response's head. With `only-if-cached`, only the twins cause a fetch.
-    fn request(&self) -> anyhow::Result<BufReader<TcpStream>> {
-        let mut stream = TcpStream::connect_timeout(&self.gateway, READ_TIMEOUT)?;
-        stream.set_read_timeout(Some(READ_TIMEOUT))?;
-        let request = format!(
-            "GET /{} HTTP/1.1\r\nHost: {}\r\nCache-Control: only-if-cached\r\nRange: bytes={}-\r\nConnection: close\r\n\r\n",
-            self.file.reference(),
-            self.gateway,
-            self.offset
-        );
-        stream.write_all(request.as_bytes())?;
-        let (mut response, mut line) = (BufReader::new(stream), String::new());
-        response.read_line(&mut line)?;
-        ensure!(line.starts_with("HTTP/1.1 206"), "the gateway responded with {:?}", line.trim());
-        while line != "\r\n" {
-            line.clear();
-            ensure!(response.read_line(&mut line)? > 0, "the response ended within its head");
-        }
+    fn request(&self) -> anyhow::Result<Incoming<TcpStream>> {
+        let response = Request::to_host(self.gateway, format_args!("GET /{}", self.file.reference()))
+            .header("Cache-Control", "only-if-cached")
+            .header("Range", format_args!("bytes={}-", self.offset))
+            .open(tcp(self.gateway, READ_TIMEOUT)?)?;
+        ensure!(response.status == 206, "the gateway responded with {response:?}");
         Ok(response)
     }
 }

@@ -3,11 +3,12 @@
 use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use tokio::net::TcpStream;
+use twin_node_harness::Process;
 
 use crate::peers::PeerServiceKind;
 
@@ -19,7 +20,7 @@ const MORE_PATHS: [&str; 3] = ["/usr/sbin", "/usr/local/sbin", "/sbin"];
 /// A child that does not outlive us, also where we are killed.
 #[derive(Debug)]
 pub(crate) struct PeerProcess {
-    child: Child,
+    child: Process,
 }
 
 impl PeerProcess {
@@ -29,7 +30,8 @@ impl PeerProcess {
         let file = File::create(&log)?;
         let mut command = ending_with_us(command);
         command.current_dir(dir).stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
-        let child = command.spawn().with_context(|| format!("cannot start {}", command.get_program().display()))?;
+        let child = Process::spawn(&mut command)
+            .with_context(|| format!("cannot start {}", command.get_program().display()))?;
         let mut process = Self { child };
         let begun = Instant::now();
         while TcpStream::connect(addr).await.is_err() {
@@ -62,14 +64,6 @@ pub(crate) fn ending_with_us(command: &Command) -> Command {
     };
     ending.args(command.get_args());
     ending
-}
-
-impl Drop for PeerProcess {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 /// The path of a program, if it is installed.

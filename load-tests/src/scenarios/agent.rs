@@ -2,17 +2,18 @@
 //!
 //! HTTP batches are compared with the SDK alone, and MQTT with `mosquitto_sub` on the same broker. One caller waits for each batch.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufRead as _, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use twin_gateway::{Credentials, Gateway, Options, Report, TwinId};
+use twin_node_harness::Process;
 
 use crate::bench::BenchmarkContext;
 use crate::measure::{procfs, quantile};
@@ -173,7 +174,7 @@ fn publish(broker: SocketAddr, topic: &str, numbers: std::ops::Range<u64>) -> an
 
 /// The agent's process, which is killed when dropped.
 struct Agent {
-    child: Child,
+    child: Process,
     socket: PathBuf,
 }
 
@@ -186,10 +187,10 @@ impl Agent {
             .args(broker.map(|broker| format!("--broker=mqtt://{broker}")))
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
-        let child = command.current_dir(dir).spawn().context("twin-agent is not built beside this program")?;
-        let mut agent = Self { child, socket: dir.join("state/agent.sock") };
-        BufReader::new(agent.child.stdout.as_mut().context("no standard output")?).read_line(&mut String::new())?;
-        Ok(agent)
+        let mut child =
+            Process::spawn(command.current_dir(dir)).context("twin-agent is not built beside this program")?;
+        child.output().read_line(&mut String::new())?;
+        Ok(Self { child, socket: dir.join("state/agent.sock") })
     }
 
     fn resident_mb(&self) -> anyhow::Result<f64> {
@@ -239,11 +240,5 @@ impl Agent {
             self.ask("POST /v1/reports", &(first..first + BATCH).map(report).collect::<Value>().to_string()).map(drop)
         };
         Ok((twins * rounds) as f64 / timed(|| (0..twins * rounds).step_by(BATCH as usize).try_for_each(send))?)
-    }
-}
-
-impl Drop for Agent {
-    fn drop(&mut self) {
-        drop((self.child.kill(), self.child.wait()));
     }
 }

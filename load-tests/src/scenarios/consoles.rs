@@ -4,7 +4,7 @@
 //! what the console's screens ask, as often as those do by themselves, and hold their streams open. No browser runs: its work would be on
 //! another machine.
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -13,10 +13,10 @@ use anyhow::{Context as _, bail, ensure};
 use http::Method;
 use serde_json::Value;
 use twin_cluster::limits::RESUMABLE_FOR;
+use twin_node_harness::http::Request;
 
 use crate::bench::BenchmarkContext;
 use crate::document::ReportDocuments;
-use crate::http::get_request;
 use crate::measure::{ArrivalSchedule, CpuTimeMeter, OpenLoopMeasurement, open_loop};
 use crate::output::figure::ratios;
 use crate::output::{FigureTarget, MeasuredFigure};
@@ -151,10 +151,9 @@ fn look(
 
 /// Opens a stream of events that can be read without waiting.
 fn observe(http: SocketAddr, token: &str, path: &str) -> anyhow::Result<TcpStream> {
-    let (mut stream, mut head) = (TcpStream::connect(http)?, [0; 12]);
-    stream.write_all(&get_request(http, &format!("/api/v1{path}"), token))?;
-    stream.read_exact(&mut head)?;
-    ensure!(&head == b"HTTP/1.1 200", "GET {path}: {}", String::from_utf8_lossy(&head));
+    let stream = TcpStream::connect(http)?;
+    let status = Request::to_host(http, format!("GET /api/v1{path}")).bearer(token).keep_alive().open(&stream)?.status;
+    ensure!(status == 200, "GET {path}: {status}");
     stream.set_nonblocking(true)?;
     Ok(stream)
 }

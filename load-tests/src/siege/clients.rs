@@ -9,6 +9,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, Options};
+use twin_node_harness::http::Request;
 
 use super::PATIENCE;
 use super::node::BesiegedNode;
@@ -69,9 +70,10 @@ impl LegitimateClients {
     pub(super) fn begin(node: &BesiegedNode) -> anyhow::Result<Self> {
         report_once(node, READ)?;
         let door = node.door.clone();
+        let request = Request::api("GET", &format!("twins/{READ}"), &node.token);
         let read = move || {
-            let (status, answer) = door.ask("GET", &format!("twins/{READ}"), None)?;
-            ensure!(status == 200, "{status}: {answer}");
+            let response = request.send(door.connect(PATIENCE)?)?;
+            ensure!(response.status == 200, "{response:?}");
             Ok(())
         };
         Self::begin_with(node, "REST client", read)

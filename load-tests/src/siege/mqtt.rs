@@ -29,9 +29,8 @@ const OTHER_FILES: usize = 50;
 fn begin(bench: &mut BenchmarkContext) -> anyhow::Result<(BesiegedNode, BrokerEndpoint, LegitimateClients)> {
     let node = BesiegedNode::start_with_mqtt(bench)?;
     let broker = trusted(node.mqtt.context("the node speaks no MQTT")?, &node.ca_pem)?;
-    let (status, made) =
-        node.door.ask("POST", &format!("sites/{SITE}/mqtt-devices"), Some(&json!({ "id": DEVICE })))?;
-    let made: Value = serde_json::from_str(&made).with_context(|| format!("{status}: {made}"))?;
+    let made = node.send("POST", &format!("sites/{SITE}/mqtt-devices"), &json!({ "id": DEVICE }))?;
+    let made: Value = serde_json::from_slice(&made.body).with_context(|| format!("{made:?}"))?;
     let key = made["key"].as_str().context("a device without a key")?.to_owned();
     let signs_in = broker.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -4,18 +4,19 @@ use std::io;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use twin_node_harness::http::Endpoint;
 
 use super::SiegeSize;
 use super::clients::LegitimateClients;
 use super::crowd::{AttackerConnectCounter, besieged_by};
-use super::node::{BesiegedNode, RestEndpoint};
+use super::node::BesiegedNode;
 use super::one_host::besieged_by_one_host;
 use super::rest::{kept, tell};
 use super::usage::SiegeResourceMonitor;
 use crate::bench::BenchmarkContext;
 
 /// Plays an unauthenticated client on a connection, until the node closes it.
-async fn behave(number: usize, door: RestEndpoint, arrival: AttackerConnectCounter) -> io::Result<()> {
+async fn behave(number: usize, door: Endpoint, arrival: AttackerConnectCounter) -> io::Result<()> {
     let mut stream = TcpStream::connect(door.addr).await?;
     arrival.connected();
     let mut tls = door.tls()?;

@@ -8,6 +8,7 @@ use rand::RngExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
+use twin_node_harness::http::Request;
 
 use super::shared_state::{SoakContext, SoakCounters, between_ms};
 use crate::stage::SITE;
@@ -63,10 +64,11 @@ async fn follow(
     lasting: Duration,
 ) -> anyhow::Result<Option<String>> {
     let mut stream = TcpStream::connect(scene.http).await?;
-    let resume = last.map(|id| format!("Last-Event-ID: {id}\r\n")).unwrap_or_default();
-    let (host, token) = (scene.http, scene.rest.token());
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\n{resume}\r\n");
-    stream.write_all(request.as_bytes()).await?;
+    let mut request = Request::to_host(scene.http, format!("GET {path}")).bearer(scene.rest.token()).keep_alive();
+    if let Some(id) = last {
+        request = request.header("Last-Event-ID", id);
+    }
+    stream.write_all(&request.to_bytes()).await?;
     SoakCounters::add(&scene.tally.streams, 1);
     if rand::rng().random_range(0..READS_NOTHING_OF) == 0 {
         scene.pause(lasting).await;

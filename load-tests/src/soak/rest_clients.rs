@@ -10,6 +10,7 @@ use http::Method;
 use rand::RngExt as _;
 use serde_json::json;
 use tokio::task::JoinSet;
+use twin_node_harness::http::Request;
 
 use super::shared_state::{SoakContext, SoakCounters, between_ms};
 use crate::rest::NodeRestClient;
@@ -129,14 +130,10 @@ impl BackOfficeClient<'_> {
 
     /// A request that ends in its middle, with its connection.
     fn break_off(&self) {
-        let head = format!(
-            "PUT /api/v1/twins/broken-off HTTP/1.1\r\nHost: {}\r\nAuthorization: Bearer {}\r\n\
-             Content-Type: application/json\r\nContent-Length: 4000\r\n\r\n{{\"tags\": {{",
-            self.scene.http,
-            self.scene.rest.token()
-        );
+        let request = Request::to_host(self.scene.http, "PUT /api/v1/twins/broken-off").bearer(self.scene.rest.token());
+        let request = request.header("Content-Type", "application/json").header("Content-Length", 4000).keep_alive();
         if let Ok(mut stream) = TcpStream::connect_timeout(&self.scene.http, Duration::from_secs(5))
-            && stream.write_all(head.as_bytes()).is_ok()
+            && stream.write_all(&[&request.to_bytes()[..], br#"{"tags": {"#].concat()).is_ok()
         {
             SoakCounters::add(&self.scene.tally.broken_off, 1);
         }

@@ -156,7 +156,7 @@ fn corrected_maps_count_as_applied_and_a_refused_report_is_named() {
     }
     store.until_reported(BOX, |reported| reported["unreadable"].to_string().contains("fat: refused"));
 
-    std::fs::write(store.dir.path().join("bs-2.json"), store.client().add_gateway("s1", "bs-2").unwrap()).unwrap();
+    store.add_gateway("bs-2");
     let mut second = std::process::Command::new(AGENT);
     second.args(["--nodes", &store.quic.to_string(), "--credentials", "bs-1.json", "--state-dir", "state"]);
     let second = second.current_dir(store.dir.path()).output().unwrap();

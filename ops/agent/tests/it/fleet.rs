@@ -2,34 +2,29 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
-use twin_node::{Node, NodeOptions};
+use twin_node::NodeOptions;
+use twin_node_harness::BlockingNode;
 use twin_testkit::blocking::{until, wait_for};
 
-use crate::store::{AGENT, BOX, Process, TIMEOUT};
+use crate::store::{AGENT, BOX, Process, TIMEOUT, ask_agent};
 
 const MAPS: &str = r#"{"desired":{"modbus":{"models":{"fridge":{"temperature":"input\u0020256\u0020i16"}}}}}"#;
 
 /// A node with the sites `s1` and `s2`, and an invitation for three boxes.
 struct Chain {
-    node: Option<Node>,
-    runtime: Runtime,
+    node: BlockingNode,
     dir: TempDir,
 }
 
 impl Chain {
     fn start() -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let node = runtime.block_on(Node::start(NodeOptions::local(dir.path().join("data")))).unwrap();
-        runtime.block_on(node.ready());
-        let chain = Self { node: Some(node), runtime, dir };
+        let chain = Self { node: BlockingNode::start(NodeOptions::local(dir.path().join("data"))), dir };
         for command in ["site set s1", "site set s2", "gateway invite --count 3 --out invite.json"] {
             chain.run(command);
         }
@@ -42,9 +37,7 @@ impl Chain {
         assert!(program.exists(), "run `cargo build` first");
         let mut command = Command::new(program);
         command.args(arguments.split(' ')).current_dir(self.dir.path()).env_clear();
-        command
-            .env("TWINMESH_URL", self.node.as_ref().unwrap().http_url())
-            .env("TWINMESH_TOKEN_FILE", "data/admin.token");
+        command.env("TWINMESH_URL", self.node.http_url()).env("TWINMESH_TOKEN_FILE", "data/admin.token");
         command
     }
 
@@ -69,7 +62,7 @@ impl Chain {
     }
 
     fn boot(&self, serial: &str, state_dir: &str, tunnels: &str) -> Process {
-        let nodes = self.node.as_ref().unwrap().quic_addr().to_string();
+        let nodes = self.node.quic_addr().to_string();
         let mut agent = Command::new(AGENT);
         agent.args(["--invitation", "invite.json", "--serial", serial, "--state-dir", state_dir, "--nodes", &nodes]);
         agent.args(["--content-listen", "127.0.0.1:0"]);
@@ -84,13 +77,7 @@ impl Chain {
     }
 
     fn local_with_body(&self, state_dir: &str, request: &str, body: &str) -> Value {
-        let mut stream = UnixStream::connect(self.dir.path().join(state_dir).join("agent.sock")).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        stream
-            .write_all(format!("{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())
-            .unwrap();
-        let response = std::io::read_to_string(stream).unwrap();
-        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap_or_default()
+        ask_agent(&self.dir.path().join(state_dir), request, body).1
     }
 
     #[track_caller]
@@ -100,12 +87,6 @@ impl Chain {
             || self.local(state_dir, "GET /v1/twins/label-7"),
             |twin| twin["desired"]["price"] == price,
         );
-    }
-}
-
-impl Drop for Chain {
-    fn drop(&mut self) {
-        self.runtime.block_on(self.node.take().unwrap().shutdown());
     }
 }
 

@@ -1,6 +1,5 @@
 //! Wills, broken probes and a dead broker, from mosquitto to the node's twins.
 
-use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -10,25 +9,15 @@ use twin_testkit::blocking::{until, wait_for};
 use twin_testkit::ports::free_port;
 use twin_visible_skip::skipped;
 
-use crate::store::{BOX, Process, Store, TIMEOUT};
+use crate::store::{BOX, Process, Store};
 
 const MOSQUITTO: &str = "/usr/sbin/mosquitto";
 
 /// Waits until a twin's `availability` is accepted, and returns the twin.
 #[track_caller]
 fn until_availability(store: &Store, id: &str, accept: impl Fn(&Value) -> bool) -> Value {
-    let (address, token) = store.rest_access();
-    let path = id.replace('%', "%25");
-    let twin = || {
-        let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let request =
-            format!("GET /api/v1/twins/{path} HTTP/1.0\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n\r\n");
-        stream.write_all(request.as_bytes()).unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).unwrap();
-        serde_json::from_str::<Value>(response.split_once("\r\n\r\n").unwrap().1).unwrap()
-    };
+    let path = format!("twins/{}", id.replace('%', "%25"));
+    let twin = || store.rest().get(&path).json();
     wait_for(id, twin, |twin| accept(&twin["availability"]))
 }
 

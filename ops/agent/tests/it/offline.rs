@@ -1,8 +1,6 @@
 //! Edits, handhelds, store rules and store behaviours, across a cut line and a killed agent.
 
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
-use std::os::unix::net::UnixStream;
+use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -11,10 +9,11 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::{Value, json};
 use twin_client::{AlarmFilter, ApiPath, Client, Method, Options, Request, SiteSettings};
+use twin_node_harness::http;
 use twin_testkit::blocking::{until, wait_for};
 use twin_testkit::ports::free_local;
 
-use crate::store::{AGENT, BOX, Process, Store, TIMEOUT};
+use crate::store::{AGENT, BOX, Store, TIMEOUT};
 
 /// Sends a request to the node. Null stands for no body.
 fn rest(store: &Store, method: Method, path: &str, body: Value) -> Value {
@@ -33,16 +32,9 @@ fn handheld(store: &Store, (address, token): (SocketAddr, &str), request: &str, 
     let config =
         config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
     let tls = ClientConnection::new(Arc::new(config), ServerName::try_from("twin-agent").unwrap()).unwrap();
-    let tcp = TcpStream::connect(address).unwrap();
-    tcp.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let (mut stream, mut response) = (StreamOwned::new(tls, tcp), String::new());
-    let head = format!("{request} HTTP/1.0\r\nAuthorization: bearer {token}\r\nContent-Length: {}", body.len());
-    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
-    stream.read_to_string(&mut response).unwrap();
-    (
-        response[9..12].parse().unwrap(),
-        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap_or_default(),
-    )
+    let stream = StreamOwned::new(tls, http::tcp(address, TIMEOUT).unwrap());
+    let request = http::Request::http_1_0(request).header("Authorization", format!("bearer {token}"));
+    request.body(body).send(stream).unwrap().status_and_json()
 }
 
 fn until_local(store: &Store, id: &str, accept: impl FnMut(&Value) -> bool) -> Value {
@@ -130,15 +122,9 @@ fn a_handheld_at_the_wrong_box_is_told_the_right_one() {
     let token = rest(&store, Method::POST, "tokens", json!({"name": "manager", "scope": "edit", "site": "s1"}));
     let manager = (address, token["token"].as_str().unwrap());
     rest(&store, Method::PATCH, "sites/s1/edit-policy", json!({"editable": ["/price"]}));
-    std::fs::write(store.dir.path().join("bs-2.json"), store.client().add_gateway("s1", "bs-2").unwrap()).unwrap();
-    let mut command = Command::new(AGENT);
-    command.args(["--credentials", "bs-2.json", "--state-dir", "other", "--nodes", &store.quic.to_string()]);
-    command.args(["--content-listen", "127.0.0.1:0"]).current_dir(store.dir.path()).env("RUST_LOG", "error");
-    let mut other = Process::start(&mut command);
-    assert!(other.line().contains(r#""event":"ready""#));
-    let mut socket = UnixStream::connect(store.dir.path().join("other/agent.sock")).unwrap();
-    socket.write_all(b"PUT /v1/twins/label-9 HTTP/1.0\r\n\r\n").unwrap();
-    assert!(std::io::read_to_string(socket).unwrap().contains(" 204 "));
+    let _other = store.add_box("bs-2", "127.0.0.1:0");
+    let socket = http::unix(store.dir.path().join("bs-2/agent.sock"), TIMEOUT).unwrap();
+    http::Request::http_1_0("PUT /v1/twins/label-9").send(socket).unwrap().expect(204);
 
     for (request, body) in [("GET /v1/twins/label-9", ""), ("PATCH /v1/twins/label-9/desired", r#"{"price": 1.49}"#)] {
         let ask = || handheld(&store, manager, request, body);

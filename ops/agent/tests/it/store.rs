@@ -1,17 +1,19 @@
 //! A node with the site `s1`, and the agent of its box `bs-1`.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::BufReader;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
 use twin_client::{Client, ConvergenceState, Enrolment, Options, SiteSettings, Twin, Update};
-use twin_node::{Node, NodeOptions, RunnerCommand};
+use twin_node::{NodeOptions, RunnerCommand};
+pub(crate) use twin_node_harness::Process;
+use twin_node_harness::http::{self, Request, unix};
+use twin_node_harness::{BlockingNode, client_of};
 use twin_testkit::blocking::{until, wait_for};
 use twin_testkit::ports::free_local;
 
@@ -19,32 +21,16 @@ pub(crate) const AGENT: &str = env!("CARGO_BIN_EXE_twin-agent");
 pub(crate) const BOX: &str = "bs-1@s1";
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A child process that is killed when dropped.
-pub(crate) struct Process(pub Child);
-
-impl Process {
-    pub(crate) fn start(command: &mut Command) -> Self {
-        Self(command.stdout(Stdio::piped()).spawn().unwrap())
-    }
-
-    /// Reads the next line of its output, and nothing beyond it.
-    pub(crate) fn line(&mut self) -> String {
-        let mut line = String::new();
-        BufReader::with_capacity(1, self.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        line.trim_end().to_owned()
-    }
+/// Sends a request to the local API of the agent with this state directory. Returns the status and the JSON body.
+pub(crate) fn ask_agent(state_dir: &Path, request: &str, body: &str) -> (u16, Value) {
+    let stream = unix(state_dir.join("agent.sock"), TIMEOUT).unwrap();
+    Request::http_1_0(request).body(body).send(stream).unwrap().status_and_json()
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        drop((self.0.kill(), self.0.wait()));
-    }
-}
-
+/// The fields are dropped in order: the agent, the node, and then their directory.
 pub(crate) struct Store {
     agent: Option<Process>,
-    node: Option<Node>,
-    runtime: Runtime,
+    node: Option<BlockingNode>,
     pub(crate) quic: SocketAddr,
     flags: Vec<String>,
     pub(crate) dir: TempDir,
@@ -53,13 +39,12 @@ pub(crate) struct Store {
 impl Store {
     /// Returns once the box's twin has its first self-test.
     pub(crate) fn start(flags: &[&str]) -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let (flags, dir) = (flags.iter().map(ToString::to_string).collect(), tempfile::tempdir().unwrap());
-        let mut store = Self { agent: None, node: None, runtime, quic: free_local(), flags, dir };
+        let mut store = Self { agent: None, node: None, quic: free_local(), flags, dir };
         store.start_node();
         let open = SiteSettings { enrolment: Some(Enrolment::Open), ..SiteSettings::default() };
         store.client().put_site("s1", &open).unwrap();
-        std::fs::write(store.dir.path().join("bs-1.json"), store.client().add_gateway("s1", "bs-1").unwrap()).unwrap();
+        store.add_gateway("bs-1");
         store.restart_agent();
         store.until_reported(BOX, |reported| reported["selfTest"].is_object());
         store
@@ -69,13 +54,11 @@ impl Store {
         // The agent has the runner's subcommand too.
         let runner = RunnerCommand::new(AGENT);
         let options = NodeOptions { quic: self.quic, runner, ..NodeOptions::local(self.dir.path().join("data")) };
-        let node = self.runtime.block_on(Node::start(options)).unwrap();
-        self.runtime.block_on(node.ready());
-        self.node = Some(node);
+        self.node = Some(BlockingNode::start(options));
     }
 
     pub(crate) fn stop_node(&mut self) {
-        self.runtime.block_on(self.node.take().unwrap().shutdown());
+        self.node = None;
     }
 
     /// Kills the agent, if it runs.
@@ -85,12 +68,28 @@ impl Store {
 
     pub(crate) fn restart_agent(&mut self) {
         self.stop_agent();
+        self.agent = Some(self.start_agent("bs-1", "state", "127.0.0.1:0", &self.flags));
+    }
+
+    /// Adds a gateway to the site, and starts its agent with a state directory of the same name.
+    pub(crate) fn add_box(&self, name: &str, content_listen: &str) -> Process {
+        self.add_gateway(name);
+        self.start_agent(name, name, content_listen, &[])
+    }
+
+    /// Adds a gateway to the site, and writes its credentials to `NAME.json`.
+    pub(crate) fn add_gateway(&self, name: &str) {
+        let credentials = self.client().add_gateway("s1", name).unwrap();
+        std::fs::write(self.dir.path().join(format!("{name}.json")), credentials).unwrap();
+    }
+
+    fn start_agent(&self, name: &str, state_dir: &str, content_listen: &str, flags: &[String]) -> Process {
         let mut command = Command::new(AGENT);
-        command.args(["--credentials", "bs-1.json", "--state-dir", "state", "--nodes", &self.quic.to_string()]);
-        command.args(["--content-listen", "127.0.0.1:0"]);
-        let mut agent = Process::start(command.args(&self.flags).current_dir(self.dir.path()).env("RUST_LOG", "error"));
+        command.args(["--credentials", &format!("{name}.json"), "--state-dir", state_dir]);
+        command.args(["--nodes", &self.quic.to_string(), "--content-listen", content_listen]);
+        let mut agent = Process::start(command.args(flags).current_dir(self.dir.path()).env("RUST_LOG", "error"));
         assert!(agent.line().contains(r#""event":"ready""#));
-        self.agent = Some(agent);
+        agent
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -100,13 +99,9 @@ impl Store {
             .unwrap()
     }
 
-    /// The address of the node's REST API, and a token.
-    pub(crate) fn rest_access(&self) -> (SocketAddr, String) {
-        let node = self.node.as_ref().unwrap();
-        (
-            node.http_url().trim_start_matches("http://").trim_end_matches('/').parse().unwrap(),
-            node.admin_token().into(),
-        )
+    /// A client of the node's REST API that sends requests as they are written.
+    pub(crate) fn rest(&self) -> http::Client {
+        client_of(self.node.as_ref().unwrap())
     }
 
     pub(crate) fn socket(&self) -> PathBuf {
@@ -115,20 +110,12 @@ impl Store {
 
     /// Sends a request such as `GET /v1/status` to the local API.
     pub(crate) fn send(&self, request: &str, body: &str) -> BufReader<UnixStream> {
-        let mut stream = UnixStream::connect(self.socket()).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        stream
-            .write_all(format!("{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())
-            .unwrap();
-        BufReader::new(stream)
+        BufReader::new(Request::http_1_0(request).body(body).write(unix(self.socket(), TIMEOUT).unwrap()).unwrap())
     }
 
     /// The status and the JSON body of a response.
     pub(crate) fn ask(&self, request: &str, body: &str) -> (u16, Value) {
-        let mut response = String::new();
-        self.send(request, body).read_to_string(&mut response).unwrap();
-        let body = response.split_once("\r\n\r\n").unwrap().1;
-        (response[9..12].parse().unwrap(), serde_json::from_str(body).unwrap_or_default())
+        ask_agent(&self.dir.path().join("state"), request, body)
     }
 
     /// Patches `desired`, once the twin exists.
@@ -159,14 +146,5 @@ impl Store {
             found.map(|(_, found)| found.reason.clone().unwrap_or_default())
         };
         reason(&self.until_twin(id, |twin| reason(twin).is_some())).unwrap()
-    }
-}
-
-impl Drop for Store {
-    fn drop(&mut self) {
-        self.agent = None;
-        if self.node.is_some() {
-            self.stop_node();
-        }
     }
 }

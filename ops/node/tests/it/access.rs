@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use twin_node::{Node, NodeError, NodeOptions};
 
+use crate::http::{Endpoint, Request};
 use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,29 +86,7 @@ async fn beyond_loopback_the_rest_is_tls() {
     let node = Node::start(options).await.unwrap();
     assert!(node.http_url().starts_with("https://0.0.0.0:"), "{}", node.http_url());
     assert_eq!(std::fs::read_to_string(dir.path().join("ca.pem")).unwrap(), node.ca_pem());
-    let port: u16 = node.http_url().rsplit_once(':').unwrap().1.parse().unwrap();
-    let config = std::sync::Arc::new(
-        twin_transports::tls::client_config(&node.ca_pem())
-            .map(|mut config| {
-                config.alpn_protocols = vec![b"http/1.1".to_vec()];
-                config
-            })
-            .unwrap(),
-    );
-    let token = node.admin_token().to_owned();
-    let answer = tokio::task::spawn_blocking(move || {
-        use std::io::{Read as _, Write as _};
-        let mut connection = rustls::ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap();
-        let mut socket = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
-        let mut stream = rustls::Stream::new(&mut connection, &mut socket);
-        let request = format!(
-            "GET /api/v1/nodes HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: Bearer {token}\r\n\r\n"
-        );
-        stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = vec![0; 12];
-        stream.read_exact(&mut answer).unwrap();
-        String::from_utf8(answer).unwrap()
-    });
-    assert_eq!(answer.await.unwrap(), "HTTP/1.1 200");
+    let stream = Endpoint::new(node.http_url(), &node.ca_pem()).unwrap().handshake("localhost").unwrap();
+    assert_eq!(Request::api("GET", "nodes", node.admin_token()).open(stream).unwrap().status, 200);
     node.shutdown().await;
 }

@@ -10,6 +10,7 @@ use twin_core::value::Value;
 use twin_gateway::limits::OUTBOX_BYTES_MIN;
 use twin_gateway::{Credentials, Gateway, Options, Report, ReportError, Severity};
 use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 
 use crate::http::Client;
 use crate::looks::until;
@@ -31,8 +32,7 @@ impl Full {
         let dir = tempfile::tempdir().unwrap();
         let mut options = NodeOptions::local(dir.path().join("data"));
         options.cluster.admitted_bytes_max = TINY_BUDGET_BYTES;
-        let node = Node::start(options).await.unwrap();
-        node.ready().await;
+        let node = start_node(options).await;
         let client = client_of(&node);
         client.put("sites/store", json!({"enrolment": "open"})).expect(201);
         let made = client.post("sites/store/gateways", json!({"name": "g1"})).expect(201);
@@ -151,8 +151,7 @@ async fn alarms_survive_a_restart_of_the_node_and_are_gone_with_the_twin() {
     let door = TwinId::new("door").unwrap();
     full.gateway.alarm(&door, "open", Severity::Warning, &json!({"s": 30})).await.unwrap().acked().await.unwrap();
     full.node.shutdown().await;
-    full.node = Node::start(NodeOptions::local(full.dir.path().join("data"))).await.unwrap();
-    full.node.ready().await;
+    full.node = start_node(NodeOptions::local(full.dir.path().join("data"))).await;
     full.client = client_of(&full.node);
     let alarms = full.client.get("twins/door/alarms").expect(200).json();
     assert_eq!((&alarms["alarms"][0]["name"], &alarms["alarms"][0]["payload"]["s"]), (&json!("open"), &json!(30)));

@@ -1,8 +1,9 @@
 //! Lists, questions and exports of several cells, at any node: the same answers as of one cell.
 
 use serde_json::{Value, json};
+use twin_node::NodeOptions;
 use twin_node::restore::{RestoreOptions, restore};
-use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 
 use crate::cells::{answered, put, three};
 use crate::http::Client;
@@ -134,8 +135,7 @@ async fn lists_questions_and_exports_cover_all_cells_at_any_node() {
     let options =
         RestoreOptions { from: file, data_dir: restored.clone(), lineage: None, key: None, encrypt_state: false };
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
-    let alone = Node::start(NodeOptions::local(restored)).await.unwrap();
-    alone.ready().await;
+    let alone = start_node(NodeOptions::local(restored)).await;
     let client = client_of(&alone);
     assert_eq!(pages(&client, "twins?limit=100", "twins"), by_site);
     assert_eq!(pages(&client, "sites?limit=100", "sites"), ["a", "b", "c", "d", "default"]);

@@ -121,7 +121,7 @@ async fn who_was_turned_away_is_logged_once_a_while_and_counted_each_time() {
     assert_eq!((&logged[0]["what"], &logged[0]["who"]), (&json!("scope-refused"), &json!("reader")));
     assert_eq!(logged[0]["target"], "PUT /api/v1/sites/s");
     assert!(!logged[1].to_string().contains("a-guess"));
-    let metrics = String::from_utf8(client.get("/metrics").expect(200).body).unwrap();
+    let metrics = client.metrics();
     assert!(metrics.contains("twinmesh_security_events_total{event=\"token-refused\"} 50\n"), "{metrics}");
     assert!(metrics.contains("twinmesh_audit_lost_total 0\n"), "{metrics}");
     world.node.shutdown().await;

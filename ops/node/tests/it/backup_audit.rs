@@ -9,11 +9,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use twin_backup::BackupReader;
 use twin_node::restore::{RestoreOptions, restore};
-use twin_node::{Node, NodeOptions, RunnerCommand};
+use twin_node::{NodeOptions, RunnerCommand};
+use twin_node_harness::start_node;
 
 use crate::cells::{answered, put, three_with};
 use crate::cells_moves::move_to;
-use crate::http::{Client, read_chunk};
+use crate::http::Client;
 use crate::looks::until;
 use crate::world::client_of;
 
@@ -98,9 +99,9 @@ fn close_post_offices(client: &Client) -> [u64; 2] {
 fn back_up(client: &Client, path: &Path, meanwhile: impl Fn()) {
     let mut failures = Vec::new();
     loop {
-        let (_, _, mut body) = until(|| client.open("POST", "backup"), |(status, ..)| *status == 200);
+        let response = until(|| client.open("POST", "backup"), |response| response.status == 200);
         meanwhile();
-        let backup: Vec<u8> = std::iter::from_fn(|| read_chunk(&mut body)).flatten().collect();
+        let backup = response.finish().unwrap().body;
         let (mut reader, _) = BackupReader::begin(&backup[..]).unwrap();
         let Some(error) = std::iter::from_fn(|| reader.next_frame().transpose()).find_map(Result::err) else {
             return std::fs::write(path, &backup).unwrap();
@@ -120,8 +121,7 @@ async fn check_restored(from: PathBuf) -> (u64, u64) {
     let warnings = tokio::task::block_in_place(|| restore(&options, |_, _| {})).unwrap().warnings;
     assert!(warnings.iter().all(|warning| warning.contains("is unfinished")), "{warnings:?}");
     let options = NodeOptions { runner: RunnerCommand::beside_test_binary(), ..NodeOptions::local(data_dir) };
-    let node = Node::start(options).await.unwrap();
-    node.ready().await;
+    let node = start_node(options).await;
     let client = client_of(&node);
     let carts = || {
         let query = "SELECT deviceId, site, tags.cart AS cart FROM devices WHERE properties.desired.price = 2";

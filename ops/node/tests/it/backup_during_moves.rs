@@ -4,10 +4,11 @@ use serde_json::{Value, json};
 use twin_cluster::MoveBreakpoint;
 use twin_node::restore::{RestoreError, RestoreOptions, restore};
 use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 
 use crate::cells::{answered, put, three};
 use crate::cells_moves::move_to;
-use crate::http::{Client, read_chunk};
+use crate::http::Client;
 use crate::looks::until;
 use crate::world::client_of;
 
@@ -42,8 +43,7 @@ async fn check_restored(backup: Vec<u8>) -> Result<(), String> {
         Err(error @ RestoreError::Backup { .. }) => return Err(error.to_string()),
         Err(error) => panic!("{error}"),
     }
-    let alone = Node::start(NodeOptions::local(data_dir)).await.unwrap();
-    alone.ready().await;
+    let alone = start_node(NodeOptions::local(data_dir)).await;
     let client = client_of(&alone);
     for label in LABELS {
         let twin = answered(|| client.get(label), &[200, 404]);
@@ -95,14 +95,13 @@ async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
     for number in 0..BULKY_TWINS {
         put(n1, &format!("twins/bulky-{number}"), &bulky);
     }
-    let (_, _, mut body) = until(|| n1.open("POST", "backup"), |(status, ..)| *status == 200);
+    let response = until(|| n1.open("POST", "backup"), |response| response.status == 200);
     move_to(n1, "berlin");
-    let backup = std::iter::from_fn(|| read_chunk(&mut body)).flatten().collect();
+    let backup = response.finish().unwrap().body;
     // The node gives it up, unless the machine's buffers took all of it before the move.
     if let Err(why) = check_restored(backup).await {
         println!("{why}");
     }
-    drop(body);
     for node in nodes {
         node.shutdown().await;
     }

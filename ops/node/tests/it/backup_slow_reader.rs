@@ -1,12 +1,10 @@
 //! A client may read a backup as slowly as it can upload it elsewhere.
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use serde_json::json;
-use socket2::{Domain, Socket, Type};
 
-use crate::http::read_response;
+use crate::http::Incoming;
 use crate::world::{SHORT_TIMEOUT, World};
 
 /// Twins of 28 KB: more than the buffers of both ends hold.
@@ -20,19 +18,10 @@ async fn a_backup_waits_longer_than_other_answers_for_a_client_that_sends_it_on(
     for twin in 0..TWINS {
         client.put(&format!("twins/t{twin}"), json!({"desired": texts})).expect(201);
     }
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-    socket.set_recv_buffer_size(16 * 1024).unwrap();
-    socket.connect(&client.addr.into()).unwrap();
-    let mut stream = std::net::TcpStream::from(socket);
-    write!(
-        stream,
-        "POST /api/v1/backup HTTP/1.1\r\nHost: {}\r\nAuthorization: Bearer {}\r\nConnection: close\r\n\r\n",
-        client.addr, client.token
-    )
-    .unwrap();
+    let stream = client.request("POST", "backup").write(client.connect_with_buffer(16 * 1024)).unwrap();
     // Its part of the object store's upload takes that long.
     tokio::time::sleep(SHORT_TIMEOUT + Duration::from_secs(5)).await;
-    let backup = tokio::task::block_in_place(|| read_response(stream)).expect(200).body;
+    let backup = tokio::task::block_in_place(|| Incoming::new(stream)?.finish()).unwrap().expect(200).body;
     assert!(backup.len() > TWINS * 28_000, "{} bytes", backup.len());
     assert!(backup.starts_with(b"TWINBKUP"));
     world.node.shutdown().await;

@@ -24,7 +24,7 @@ async fn ten_thousand_items_are_answered_one_by_one_and_in_order() {
         assert_eq!(twin["properties"]["desired"]["n"], n);
         assert_eq!((&twin["etag"], &twin["version"]), (&results[n]["etag"], &results[n]["version"]));
     }
-    let metrics = String::from_utf8(client.get("/metrics").expect(200).body).unwrap();
+    let metrics = client.metrics();
     for line in [
         "twinmesh_batch_update_items_total{outcome=\"ok\"} 10000",
         "twinmesh_batch_update_items_in_flight 0",
@@ -168,7 +168,7 @@ async fn where_the_node_has_no_room_a_batch_waits_and_its_client_never_needs_to(
     for (n, result) in results.iter().enumerate() {
         assert_eq!((&result["status"], &result["desiredVersion"]), (&json!(200), &json!(n / 300 + 2)), "{n}: {result}");
     }
-    let metrics = String::from_utf8(client.get("/metrics").expect(200).body).unwrap();
+    let metrics = client.metrics();
     let stalls = metrics.lines().find_map(|line| line.strip_prefix("twinmesh_batch_update_stalls_total ")).unwrap();
     assert!(stalls.parse::<u64>().unwrap() > 0, "it was never busy");
     node.shutdown().await;

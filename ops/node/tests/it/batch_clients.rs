@@ -7,7 +7,8 @@ use serde_json::json;
 use twin_node::{Node, NodeOptions};
 use twin_testkit::blocking::until;
 
-use crate::batch_stream::{Batch, Results, head, register, setting};
+use crate::batch_stream::{Batch, NDJSON, PATH, Results, register, setting};
+use crate::http::{Endpoint, LAST_CHUNK, Request, write_chunk};
 use crate::world::{NO_TIMEOUT, SHORT_TIMEOUT, World};
 
 /// Longer than a node waits for a client that takes nothing, and the system for one that acknowledges nothing.
@@ -175,18 +176,13 @@ async fn over_tls_it_is_the_same() {
     options.http = ([0, 0, 0, 0], 0).into();
     let node = Node::start(options).await.unwrap();
     register(&node, "t", 500).await;
-    let port: u16 = node.http_url().rsplit_once(':').unwrap().1.parse().unwrap();
-    let mut config = twin_transports::tls::client_config(&node.ca_pem()).unwrap();
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let token = node.admin_token().to_owned();
+    let endpoint = Endpoint::new(node.http_url(), &node.ca_pem()).unwrap();
+    let request = Request::api("POST", PATH, node.admin_token()).chunked(NDJSON);
     let exchange = tokio::task::spawn_blocking(move || {
-        let connection =
-            rustls::ClientConnection::new(std::sync::Arc::new(config), "localhost".try_into().unwrap()).unwrap();
-        let socket = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
-        let mut stream = rustls::StreamOwned::new(connection, socket);
-        stream.write_all(head(&token, "Transfer-Encoding: chunked").as_bytes()).unwrap();
+        let mut stream = request.write(endpoint.handshake("localhost").unwrap()).unwrap();
         let text: String = (0..500).map(|n| setting(&format!("t-{n}"), n)).collect();
-        write!(stream, "{:x}\r\n{text}\r\n0\r\n\r\n", text.len()).unwrap();
+        write_chunk(&mut stream, text).unwrap();
+        stream.write_all(LAST_CHUNK).unwrap();
         let mut results = Results::new(stream);
         std::iter::from_fn(|| results.next()).filter(|result| result["status"] == 200).count()
     });

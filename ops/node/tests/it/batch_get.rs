@@ -15,9 +15,7 @@ fn asking(id: &str) -> String {
 }
 
 fn in_flight(client: &Client) -> u64 {
-    let text = String::from_utf8(client.get("/metrics").expect(200).body).unwrap();
-    let name = "twinmesh_batch_update_items_in_flight ";
-    text.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap()
+    client.metric("twinmesh_batch_update_items_in_flight")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,7 +50,7 @@ async fn each_id_is_answered_in_order_with_what_get_shows() {
         assert_eq!((&result["id"], &result["status"]), (&json!(format!("t-{n}")), &json!(200)));
         assert_eq!((&twin["deviceId"], &twin["properties"]["desired"]["n"]), (&result["id"], &json!(n)));
     }
-    let metrics = String::from_utf8(client.get("/metrics").expect(200).body).unwrap();
+    let metrics = client.metrics();
     for line in [
         "twinmesh_batch_get_items_total{outcome=\"ok\"} 3002",
         "twinmesh_batch_get_items_total{outcome=\"twin-not-found\"} 1",

@@ -1,7 +1,6 @@
 //! A client of `POST /api/v1/twins:batchUpdate`, and of all that speaks like it, that sends and reads as a test says.
 
-use std::collections::VecDeque;
-use std::io::{BufReader, Read, Write as _};
+use std::io::{BufRead as _, Read, Write as _};
 use std::net::{Shutdown, TcpStream};
 
 use serde_json::{Value, json};
@@ -10,9 +9,10 @@ use twin_core::ids::TwinId;
 use twin_core::value::Value as TwinValue;
 use twin_node::Node;
 
-use crate::http::{Client, read_chunk, read_head};
+use crate::http::{Client, Incoming, LAST_CHUNK, write_chunk};
 
 pub const PATH: &str = "twins:batchUpdate";
+pub const NDJSON: &str = "application/x-ndjson";
 
 /// Registers `prefix-0`, `prefix-1`, ...
 pub async fn register(node: &Node, prefix: &str, twins: usize) {
@@ -52,23 +52,23 @@ impl Batch {
         Self::open_on(to, client, PATH)
     }
 
-    fn open_on(mut to: TcpStream, client: &Client, path: &str) -> Self {
-        to.write_all(head_at(path, &client.token, "Transfer-Encoding: chunked").as_bytes()).unwrap();
-        let results = Results::new(to.try_clone().unwrap());
-        Self { to, results }
+    fn open_on(to: TcpStream, client: &Client, path: &str) -> Self {
+        Self::new(client.request("POST", path).chunked(NDJSON).write(to).unwrap())
+    }
+
+    fn new(to: TcpStream) -> Self {
+        Self { results: Results::new(to.try_clone().unwrap()), to }
     }
 
     /// Of a body that is longer than what will be sent.
     pub fn open_with_length(client: &Client, length: usize) -> Self {
-        let mut to = client.connect();
-        to.write_all(head(&client.token, &format!("Content-Length: {length}")).as_bytes()).unwrap();
-        let results = Results::new(to.try_clone().unwrap());
-        Self { to, results }
+        let request = client.request("POST", PATH).header("Content-Type", NDJSON).header("Content-Length", length);
+        Self::new(request.write(client.connect()).unwrap())
     }
 
     /// Sends the text as one HTTP chunk.
     pub fn send(&mut self, text: &str) {
-        write!(self.to, "{:x}\r\n{text}\r\n", text.len()).unwrap();
+        write_chunk(&mut self.to, text).unwrap();
     }
 
     pub fn send_raw(&mut self, text: &[u8]) -> std::io::Result<()> {
@@ -76,7 +76,7 @@ impl Batch {
     }
 
     pub fn end(&mut self) {
-        self.to.write_all(b"0\r\n\r\n").unwrap();
+        self.to.write_all(LAST_CHUNK).unwrap();
     }
 
     /// Sends nothing more, but goes on reading.
@@ -98,11 +98,9 @@ impl Batch {
         let mut to = self.to.try_clone().unwrap();
         let sender = std::thread::spawn(move || {
             for part in body.as_bytes().chunks(10_000) {
-                write!(to, "{:x}\r\n", part.len()).unwrap();
-                to.write_all(part).unwrap();
-                to.write_all(b"\r\n").unwrap();
+                write_chunk(&mut to, part).unwrap();
             }
-            to.write_all(b"0\r\n\r\n").unwrap();
+            to.write_all(LAST_CHUNK).unwrap();
         });
         let results = std::iter::from_fn(|| self.next()).collect();
         sender.join().unwrap();
@@ -110,50 +108,33 @@ impl Batch {
     }
 }
 
-pub fn head(token: &str, framing: &str) -> String {
-    head_at(PATH, token, framing)
-}
-
-fn head_at(path: &str, token: &str, framing: &str) -> String {
-    format!(
-        "POST /api/v1/{path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: Bearer {token}\r\n\
-         Content-Type: application/x-ndjson\r\n{framing}\r\n\r\n"
-    )
-}
-
-/// The lines of a chunked answer.
-pub struct Results<R: Read> {
-    reader: BufReader<R>,
-    is_begun: bool,
-    lines: VecDeque<Value>,
-    rest: Vec<u8>,
+/// The lines of a batch's response, whose head is read with the first line.
+pub struct Results<R> {
+    unread: Option<R>,
+    body: Option<Incoming<R>>,
 }
 
 impl<R: Read> Results<R> {
     pub fn new(from: R) -> Self {
-        Self { reader: BufReader::new(from), is_begun: false, lines: VecDeque::new(), rest: Vec::new() }
+        Self { unread: Some(from), body: None }
     }
 
     pub fn next(&mut self) -> Option<Value> {
-        if !self.is_begun {
-            self.is_begun = true;
-            let (status, headers) = read_head(&mut self.reader);
-            assert_eq!(status, 200, "{headers:?}");
-            let kind = headers.iter().find(|(name, _)| name == "content-type").map(|(_, value)| value.as_str());
-            assert_eq!(kind, Some("application/x-ndjson"));
-        }
-        while self.lines.is_empty() {
-            let Some(chunk) = read_chunk(&mut self.reader) else {
-                assert!(self.rest.is_empty(), "{}", String::from_utf8_lossy(&self.rest));
+        let body = self.body.get_or_insert_with(|| {
+            let response = Incoming::new(self.unread.take().unwrap()).unwrap();
+            assert_eq!(response.status, 200, "{response:?}");
+            assert_eq!(response.header("content-type"), Some(NDJSON));
+            response
+        });
+        let mut line = String::new();
+        while line.is_empty() || line == "\n" {
+            line.clear();
+            if body.read_line(&mut line).unwrap() == 0 {
                 return None;
-            };
-            self.rest.extend(chunk);
-            let end = self.rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            let whole: Vec<u8> = self.rest.drain(..end).collect();
-            let lines = whole.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-            self.lines.extend(lines.map(|line| serde_json::from_slice::<Value>(line).unwrap()));
+            }
         }
-        self.lines.pop_front()
+        assert!(line.ends_with('\n'), "{line}");
+        Some(serde_json::from_str(&line).unwrap())
     }
 }
 

@@ -1,62 +1,33 @@
 //! New certificates without a restart.
 
-use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::sync::Arc;
 
+use rustls::{ClientConnection, StreamOwned};
 use twin_node::{CertificateFiles, Node, NodeOptions};
-use twin_transports::tls::{NodeCertificates, client_config};
+use twin_node_harness::start_node;
+use twin_transports::tls::NodeCertificates;
 
+use crate::http::{Endpoint, Request};
 use crate::world::client_of;
 
-/// A connection to the REST that trusts this CA, and the certificate that it was shown.
-struct Tls {
-    connection: rustls::ClientConnection,
-    socket: TcpStream,
-}
+/// A TLS connection to the REST API that is kept alive.
+struct Tls(StreamOwned<ClientConnection, TcpStream>);
 
 impl Tls {
-    fn open(port: u16, ca: &str) -> Result<Self, String> {
-        let mut config = client_config(ca).unwrap();
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        let mut connection = rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
-        let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        connection.complete_io(&mut socket).map_err(|error| error.to_string())?;
-        Ok(Self { connection, socket })
+    fn open(node: &Node, ca: &str) -> Self {
+        Self(Endpoint::new(node.http_url(), ca).unwrap().handshake("localhost").unwrap())
     }
 
+    /// The certificate that the node presented.
     fn shown(&self) -> Vec<u8> {
-        self.connection.peer_certificates().unwrap()[0].to_vec()
+        self.0.conn.peer_certificates().unwrap()[0].to_vec()
     }
 
     /// Sends a request on this connection, and returns status and body.
     fn ask(&mut self, method: &str, path: &str, token: &str) -> (u16, String) {
-        let request = format!(
-            "{method} {path} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}\r\nContent-Length: 0\r\n\r\n"
-        );
-        let mut stream = rustls::Stream::new(&mut self.connection, &mut self.socket);
-        stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = Vec::new();
-        let mut byte = [0];
-        while !answer.ends_with(b"\r\n\r\n") {
-            stream.read_exact(&mut byte).unwrap();
-            answer.push(byte[0]);
-        }
-        let head = String::from_utf8(answer).unwrap();
-        let length =
-            head.lines().find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
-        let mut body = vec![0; length.unwrap_or(0)];
-        stream.read_exact(&mut body).unwrap();
-        (head.split(' ').nth(1).unwrap().parse().unwrap(), String::from_utf8(body).unwrap())
+        let response = Request::api(method, path, token).body("").keep_alive().send(&mut self.0).unwrap();
+        (response.status, response.text().into_owned())
     }
-}
-
-async fn start(options: NodeOptions) -> (Node, u16, String) {
-    let node = Node::start(options).await.unwrap();
-    node.ready().await;
-    let port = node.http_url().rsplit_once(':').unwrap().1.parse().unwrap();
-    let token = node.admin_token().to_owned();
-    (node, port, token)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,15 +35,16 @@ async fn new_connections_see_the_new_certificate_and_open_ones_go_on() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path());
     options.http = ([0, 0, 0, 0], 0).into();
-    let (node, port, token) = start(options).await;
+    let node = start_node(options).await;
+    let token = node.admin_token().to_owned();
     let ca = node.ca_pem();
-    let mut open = Tls::open(port, &ca).unwrap();
-    assert_eq!(open.ask("GET", "/api/v1/nodes", &token).0, 200);
-    let (status, body) = open.ask("POST", "/api/v1/certificates:reload", &token);
+    let mut open = Tls::open(&node, &ca);
+    assert_eq!(open.ask("GET", "nodes", &token).0, 200);
+    let (status, body) = open.ask("POST", "certificates:reload", &token);
     assert_eq!(status, 200, "{body}");
     assert!(body.contains("\"caChanged\":false"), "{body}");
-    assert_eq!(open.ask("GET", "/api/v1/nodes", &token).0, 200, "the open connection goes on");
-    let mut new = Tls::open(port, &ca).unwrap();
+    assert_eq!(open.ask("GET", "nodes", &token).0, 200, "the open connection goes on");
+    let mut new = Tls::open(&node, &ca);
     assert_eq!(new.shown(), open.shown(), "nothing changed, so whoever pins it sees the same");
     // Another CA, and the first again.
     let other = tempfile::tempdir().unwrap();
@@ -85,32 +57,32 @@ async fn new_connections_see_the_new_certificate_and_open_ones_go_on() {
     };
     swap(dir.path(), own.path());
     swap(other.path(), dir.path());
-    let (status, body) = new.ask("POST", "/api/v1/certificates:reload", &token);
+    let (status, body) = new.ask("POST", "certificates:reload", &token);
     assert_eq!((status, body.contains("\"caChanged\":true")), (200, true), "{body}");
     let others_ca = std::fs::read_to_string(other.path().join("ca.pem")).unwrap();
-    assert_ne!(Tls::open(port, &others_ca).unwrap().shown(), open.shown());
-    assert_eq!(open.ask("GET", "/api/v1/nodes", &token).0, 200, "the open connection goes on");
+    assert_ne!(Tls::open(&node, &others_ca).shown(), open.shown());
+    assert_eq!(open.ask("GET", "nodes", &token).0, 200, "the open connection goes on");
     swap(own.path(), dir.path());
-    assert_eq!(new.ask("POST", "/api/v1/certificates:reload", &token).0, 200);
-    let mut new = Tls::open(port, &ca).unwrap();
+    assert_eq!(new.ask("POST", "certificates:reload", &token).0, 200);
+    let mut new = Tls::open(&node, &ca);
 
     // What is bad is refused, and what was there stays.
     let key = dir.path().join("ca.key");
     let kept = std::fs::read(&key).unwrap();
     std::fs::write(&key, "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n").unwrap();
-    let (status, body) = new.ask("POST", "/api/v1/certificates:reload", &token);
+    let (status, body) = new.ask("POST", "certificates:reload", &token);
     assert_eq!((status, body.contains("bad-certificate")), (409, true), "{body}");
-    assert_eq!(Tls::open(port, &ca).unwrap().shown(), new.shown());
+    assert_eq!(Tls::open(&node, &ca).shown(), new.shown());
     std::fs::remove_file(&key).unwrap();
-    assert_eq!(new.ask("POST", "/api/v1/certificates:reload", &token).0, 409);
+    assert_eq!(new.ask("POST", "certificates:reload", &token).0, 409);
     std::fs::rename(dir.path().join("ca.pem"), dir.path().join("away")).unwrap();
-    let (status, body) = new.ask("POST", "/api/v1/certificates:reload", &token);
+    let (status, body) = new.ask("POST", "certificates:reload", &token);
     assert_eq!((status, body.contains("missing")), (409, true), "{body}");
     assert!(!key.exists(), "no new CA is made");
     std::fs::write(&key, kept).unwrap();
     std::fs::rename(dir.path().join("away"), dir.path().join("ca.pem")).unwrap();
-    assert_eq!(new.ask("POST", "/api/v1/certificates:reload", &token).0, 200);
-    let logged = new.ask("GET", "/api/v1/audit?kind=changes", &token).1;
+    assert_eq!(new.ask("POST", "certificates:reload", &token).0, 200);
+    let logged = new.ask("GET", "audit?kind=changes", &token).1;
     assert_eq!(logged.matches("bad-certificate").count(), 3, "{logged}");
     // With the reason that the client got.
     assert_eq!(logged.matches("ca.pem is missing").count(), 1, "{logged}");
@@ -120,7 +92,7 @@ async fn new_connections_see_the_new_certificate_and_open_ones_go_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ca_that_was_replaced_by_a_reload_is_the_directorys_own_from_then_on() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (node, ..) = start(NodeOptions::local(dir.path())).await;
+    let node = start_node(NodeOptions::local(dir.path())).await;
     NodeCertificates::load_or_create(other.path(), "localhost", &[]).unwrap();
     for file in ["ca.pem", "ca.key"] {
         std::fs::copy(other.path().join(file), dir.path().join(file)).unwrap();
@@ -131,10 +103,10 @@ async fn a_ca_that_was_replaced_by_a_reload_is_the_directorys_own_from_then_on()
     let detail = refused.json()["detail"].to_string();
     assert!(detail.contains("ca.key do not match the CA that this node uses"), "{detail}");
     assert!(node.reload_certificates("signal").await.unwrap().ca_changed);
-    assert_eq!(client_of(&node).open("POST", "backup").0, 200);
+    assert_eq!(client_of(&node).open("POST", "backup").status, 200);
     let ca = node.ca_pem();
     node.shutdown().await;
-    let (node, ..) = start(NodeOptions::local(dir.path())).await;
+    let node = start_node(NodeOptions::local(dir.path())).await;
     assert_eq!(node.ca_pem(), ca);
     node.shutdown().await;
 }
@@ -160,7 +132,7 @@ async fn a_certificate_from_elsewhere_is_read_again_and_one_that_does_not_fit_it
     let mut options = NodeOptions::local(dir.path());
     options.http = ([0, 0, 0, 0], 0).into();
     options.rest_certificate = Some(files.clone());
-    let (node, ..) = start(options.clone()).await;
+    let node = start_node(options.clone()).await;
     let shown = node.reload_certificates("signal").await.unwrap();
     write(&second.0, &second.1);
     let changed = node.reload_certificates("signal").await.unwrap();

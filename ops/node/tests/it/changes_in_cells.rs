@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 use twin_changes::Changes;
 use twin_changes::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, WaveAdvanceRule};
 use twin_core::ids::ChangeId;
+use twin_node::NodeOptions;
 use twin_node::restore::{RestoreOptions, restore};
-use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 
 use crate::all_cells::furnish;
 use crate::cells::{PATIENCE, answered, three};
@@ -68,8 +69,7 @@ async fn a_list_covers_all_cells_at_any_node_and_is_reverted_from_a_backup() {
     }
     let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
-    let alone = Node::start(NodeOptions::local(data_dir)).await.unwrap();
-    alone.ready().await;
+    let alone = start_node(NodeOptions::local(data_dir)).await;
     let client = client_of(&alone);
     steer(&client, "list/revert", &[200, 201]);
     assert_eq!(completed(&client, "list-revert")["twins"], 3);

@@ -48,9 +48,7 @@ impl Store {
     }
 
     fn counted(&self, event: &str) -> u64 {
-        let text = String::from_utf8(self.client.get("/metrics").expect(200).body).unwrap();
-        let sample = format!("twinmesh_security_events_total{{event=\"{event}\"}} ");
-        text.lines().find_map(|line| line.strip_prefix(sample.as_str())).unwrap().parse().unwrap()
+        self.client.metric(&format!("twinmesh_security_events_total{{event=\"{event}\"}}"))
     }
 }
 

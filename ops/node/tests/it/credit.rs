@@ -7,7 +7,8 @@ use std::time::Duration;
 use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, Options, Report};
-use twin_node::{Node, NodeOptions};
+use twin_node::NodeOptions;
+use twin_node_harness::start_node;
 
 use crate::world::client_of;
 
@@ -21,8 +22,7 @@ async fn gateways_with_backlogs_fill_a_small_budget_and_are_hardly_ever_refused(
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path().join("data"));
     options.cluster.admitted_bytes_max = BUDGET_BYTES;
-    let node = Node::start(options).await.unwrap();
-    node.ready().await;
+    let node = start_node(options).await;
     let client = client_of(&node);
     client.put("sites/store", json!({"enrolment": "open"})).expect(201);
     let gateways: Vec<Gateway> = (0..GATEWAYS)

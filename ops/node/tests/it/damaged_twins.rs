@@ -1,8 +1,9 @@
 //! A twin that lacks a row affects no other twin, is a problem of its site, and is left out by a restore.
 
 use serde_json::{Value, json};
+use twin_node::NodeOptions;
 use twin_node::restore::{RestoreOptions, restore};
-use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 use twin_storage::{Family, RowChange};
 
 use crate::http::Client;
@@ -66,8 +67,7 @@ async fn half_a_twin_fails_no_query_shows_as_a_problem_and_is_restored_as_a_warn
     assert_eq!(warnings[..5], expected);
     assert_eq!(warnings[5..], ["twin whole was in sites default and store: it stays in the latter"]);
 
-    let node = Node::start(NodeOptions::local(data_dir)).await.unwrap();
-    node.ready().await;
+    let node = start_node(NodeOptions::local(data_dir)).await;
     let client = client_of(&node);
     for query in ["SELECT deviceId FROM devices", "SELECT * FROM devices WHERE site = 'store'"] {
         assert_eq!(ids(&client, query), ["unlisted", "whole"]);

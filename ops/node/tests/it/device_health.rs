@@ -70,7 +70,7 @@ async fn a_dead_unit_and_a_broken_probe_show_wherever_the_twins_do() {
             "1 device has a sensor fault, probe: temperature is unknown (reads 0x8000)"
         ]
     );
-    let metrics = String::from_utf8(store.client.get("/metrics").expect(200).body).unwrap();
+    let metrics = store.client.metrics();
     assert!(metrics.contains("twinmesh_sites_with_problem{kind=\"devices-offline\"} 1\n"), "{metrics}");
 
     store.gateway.declare(&id("dead"), Availability::polled(LEASE)).unwrap();

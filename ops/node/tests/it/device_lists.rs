@@ -1,12 +1,11 @@
 //! Long lists of a site's devices: taken whole, or not at all.
 
-use std::io::Write as _;
 use std::ops::Range;
 use std::time::Duration;
 
 use serde_json::json;
 
-use crate::http::{Client, Response, read_response};
+use crate::http::{Client, Response, tcp};
 use crate::world::World;
 
 const DEVICES: &str = "sites/default/devices";
@@ -22,14 +21,8 @@ fn lines(member: &str, numbers: Range<u32>) -> String {
 
 /// Sends lines, and waits for the answer as long as `twinctl` does.
 fn send(client: &Client, lines: &str) -> Response {
-    let (mut stream, token, bytes) = (client.connect(), &client.token, lines.len());
-    stream.set_read_timeout(Some(Duration::from_secs(600))).unwrap();
-    let request = format!(
-        "POST /api/v1/{DEVICES} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: Bearer {token}\r\n\
-         Content-Type: application/x-ndjson\r\nContent-Length: {bytes}\r\n\r\n{lines}"
-    );
-    stream.write_all(request.as_bytes()).unwrap();
-    read_response(stream)
+    let stream = tcp(client.addr, Duration::from_secs(600)).unwrap();
+    client.request("POST", DEVICES).typed_body("application/x-ndjson", lines).send(stream).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -123,9 +123,9 @@ async fn who_asks_for_the_head_takes_no_place() {
     for path in ["events", "twins/t/events"] {
         // The connections stay open.
         let heads: Vec<_> = (0..3).map(|_| client.open("HEAD", path)).collect();
-        for (status, headers, _) in &heads {
-            assert_eq!(*status, 200);
-            assert!(headers.contains(&("content-type".to_owned(), "text/event-stream".to_owned())), "{headers:?}");
+        for head in &heads {
+            assert_eq!(head.status, 200);
+            assert_eq!(head.header("content-type"), Some("text/event-stream"), "{head:?}");
         }
         open.push(client.observe(path));
         drop(heads);

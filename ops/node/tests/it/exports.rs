@@ -84,7 +84,7 @@ async fn an_export_has_every_twin_once_in_order_and_says_when_it_is_whole() {
     client.get("exports?limit=3").problem(400);
     let head = client.send("HEAD", "exports", &[], None);
     assert_eq!((head.status, head.body.len()), (200, 0));
-    let metrics = String::from_utf8(client.get("/metrics").expect(200).body).unwrap();
+    let metrics = client.metrics();
     assert!(metrics.lines().any(|line| line == "twinmesh_exports_open 0"), "{metrics}");
     world.node.shutdown().await;
 }
@@ -137,17 +137,14 @@ async fn an_export_that_nobody_reads_holds_little_and_ends() {
     let large: serde_json::Map<String, Value> = (0..8).map(|n| (format!("k{n}"), json!("x".repeat(4_000)))).collect();
     let body = (0..TWINS).map(|n| json!({"id": format!("t-{n:03}"), "desired": large}).to_string() + "\n").collect();
     assert_eq!(Batch::open_at(&client, "imports").exchange(body).len(), TWINS);
-    let metric = |name: &str| -> usize {
-        let text = String::from_utf8(client.get("/metrics").expect(200).body).unwrap();
-        text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap()
-    };
+    let metric = |name: &str| client.metric::<usize>(name);
     // 19 MB, of which the sockets hold some.
-    let (status, _, reader) = client.open("GET", "exports");
-    assert_eq!((status, metric("twinmesh_exports_open")), (200, 1));
+    let unread = client.open("GET", "exports");
+    assert_eq!((unread.status, metric("twinmesh_exports_open")), (200, 1));
     until("the export ends", || metric("twinmesh_exports_open") != 1);
     let sent = metric("twinmesh_exported_twins_total");
     assert!(sent < TWINS, "{sent}: what nobody takes is not made ready");
-    drop(reader);
+    drop(unread);
     assert_eq!(export(&client, "").len(), TWINS, "and there is room for another one");
     world.node.shutdown().await;
 }

@@ -1,6 +1,5 @@
 //! The whole way: a gateway's SDK on one side, the REST on the other.
 
-use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -77,7 +76,7 @@ async fn a_report_is_read_back_and_a_desired_price_comes_back_as_applied() {
 
     let site = store.until("sites/store", |site| site["gateways"][0]["connected"] == true);
     assert!(site["gateways"][0]["lastSeen"].is_string());
-    let metrics = String::from_utf8(store.client.get("/metrics").expect(200).body).unwrap();
+    let metrics = store.client.metrics();
     assert!(metrics.contains("\ntwinmesh_gateway_sessions 1\n"), "{metrics}");
     store.gateway.shutdown().await;
     store.until("twins/label%231", |twin| twin["connectionState"] == "Disconnected");
@@ -189,13 +188,8 @@ async fn a_call_with_a_key_goes_on_when_its_caller_goes() {
         }
     });
     store.gateway.report(&label, &json!({"a": 1})).await.unwrap().acked().await.unwrap();
-    let mut first = store.client.connect();
-    let request = format!(
-        "POST /api/v1/twins/label/methods/slow HTTP/1.1\r\nHost: node\r\nAuthorization: Bearer {}\r\nIdempotency-Key: k\r\n\
-         Content-Type: application/json\r\nContent-Length: 2\r\n\r\n{{}}",
-        store.client.token
-    );
-    first.write_all(request.as_bytes()).unwrap();
+    let request = store.client.request("POST", "twins/label/methods/slow").header("Idempotency-Key", "k");
+    let first = request.json(&json!({})).keep_alive().write(store.client.connect()).unwrap();
     was_asked.recv().await.unwrap();
     drop(first);
     go.notify_one();

@@ -1,9 +1,8 @@
 //! Starting and stopping.
 
-use std::io::{Read as _, Write as _};
-
 use twin_node::{Node, NodeError, NodeOptions};
 
+use crate::http::Request;
 use crate::world::{World, client_of, start_in};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,11 +31,8 @@ async fn a_directory_and_an_address_are_one_nodes() {
 async fn a_stop_closes_idle_connections_and_the_ports() {
     let world = World::start().await;
     let client = world.client();
-    let mut idle = client.connect();
-    idle.write_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
-    let mut seen = [0; 12];
-    idle.read_exact(&mut seen).unwrap();
-    assert_eq!(&seen, b"HTTP/1.1 200");
+    let idle = Request::new("GET /healthz").keep_alive().open(client.connect()).unwrap();
+    assert_eq!(idle.status, 200);
     // Less than an idle connection is kept.
     tokio::time::timeout(twin_node::limits::KEEP_ALIVE / 2, world.node.shutdown())
         .await

@@ -48,7 +48,6 @@ mod gateway_removal;
 mod handover;
 mod health;
 mod history;
-mod http;
 mod idempotency_keys;
 mod lifecycle;
 mod looks;
@@ -75,3 +74,5 @@ mod waits;
 mod wave_gates;
 mod wills;
 mod world;
+
+use twin_node_harness::http;

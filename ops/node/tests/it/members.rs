@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::numbers::WallTime;
 use twin_node::{JoinOptions, Node, NodeOptions, PeerOptions, StateKey};
+use twin_node_harness::start_node;
 
 use crate::http::Client;
 use crate::looks::until;
@@ -77,8 +78,7 @@ async fn a_node_that_listens_everywhere_has_to_say_where_others_reach_it() {
 
 /// A cluster's first node, and what operators see of it.
 async fn first(options: NodeOptions) -> (Node, Client) {
-    let node = Node::start(NodeOptions { peer: Some(among_others(LOCAL, None)), ..options }).await.unwrap();
-    node.ready().await;
+    let node = start_node(NodeOptions { peer: Some(among_others(LOCAL, None)), ..options }).await;
     let client = client_of(&node);
     (node, client)
 }

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::http::{Incoming, LAST_CHUNK, write_chunk};
 use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -142,19 +143,12 @@ async fn a_chunked_body_is_bounded_too() {
     use std::io::Write as _;
     let world = World::start().await;
     let client = world.client();
-    let mut stream = client.connect();
-    let head = format!(
-        "PUT /api/v1/twins/t HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: Bearer {}\r\n\
-         Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n",
-        client.token
-    );
-    stream.write_all(head.as_bytes()).unwrap();
-    let chunk = format!("10000\r\n{}\r\n", " ".repeat(0x10000)).into_bytes();
+    let mut stream = client.request("PUT", "twins/t").chunked("application/json").write(client.connect()).unwrap();
     for _ in 0..20 {
-        stream.write_all(&chunk).unwrap();
+        write_chunk(&mut stream, " ".repeat(0x10000)).unwrap();
     }
-    stream.write_all(b"0\r\n\r\n").unwrap();
-    let refused = crate::http::read_response(stream);
+    stream.write_all(LAST_CHUNK).unwrap();
+    let refused = Incoming::new(stream).unwrap().finish().unwrap();
     assert_eq!(refused.problem(413), "too-large");
     world.node.shutdown().await;
 }

@@ -1,6 +1,5 @@
 //! Answers are bounded as JSON too, one by one and all together.
 
-use std::io::{BufReader, Write as _};
 use std::net::TcpStream;
 
 use serde_json::{Value, json};
@@ -8,7 +7,7 @@ use twin_node::limits::ANSWERS_UNSENT_BYTES_MAX;
 use twin_query::limits::ANSWER_BYTES_MAX;
 
 use crate::cells::{answered, leader, put, three};
-use crate::http::{Client, read_head};
+use crate::http::{Client, Incoming};
 use crate::looks::until;
 use crate::world::{NO_TIMEOUT, World};
 
@@ -108,14 +107,8 @@ async fn the_bounds_hold_for_the_twins_of_all_cells_together() {
 }
 
 /// Sends a query, and reads no more than the head of its answer.
-fn unread(client: &Client, text: &str) -> (u16, BufReader<TcpStream>) {
-    let (mut stream, token, body) = (client.connect(), &client.token, json!({"query": text}).to_string());
-    let head = format!(
-        "POST /api/v1/query HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}\r\nContent-Type: application/json"
-    );
-    stream.write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes()).unwrap();
-    let mut reader = BufReader::new(stream);
-    (read_head(&mut reader).0, reader)
+fn unread(client: &Client, text: &str) -> Incoming<TcpStream> {
+    client.request("POST", "query").json(&json!({"query": text})).keep_alive().open(client.connect()).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,11 +123,11 @@ async fn unread_answers_of_a_store_fill_only_its_share() {
     // About 15 MiB, which no socket's buffers hold.
     let text = format!("SELECT TOP 5 {} FROM devices ORDER BY deviceId", aliases("tags.note", 390));
     let held: Vec<_> = (0..ANSWERS_UNSENT_BYTES_MAX / 2 / ANSWER_BYTES_MAX).map(|_| unread(&store, &text)).collect();
-    assert!(held.iter().all(|(status, _)| *status == 200));
-    assert_eq!(unread(&store, &text).0, 429);
-    assert_eq!(unread(&admin, &text).0, 200);
+    assert!(held.iter().all(|response| response.status == 200));
+    assert_eq!(unread(&store, &text).status, 429);
+    assert_eq!(unread(&admin, &text).status, 200);
     store.post("query", json!({"query": "SELECT COUNT() FROM devices"})).expect(200);
     drop(held);
-    until(|| unread(&store, &text).0, |status| *status == 200);
+    until(|| unread(&store, &text).status, |status| *status == 200);
     world.node.shutdown().await;
 }

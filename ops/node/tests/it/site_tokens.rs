@@ -12,7 +12,7 @@ use twin_gateway::{Gateway, Options, Severity};
 
 use crate::cells::{add_gateway, answered, leader, put, refused, report, three};
 use crate::cells_events::press;
-use crate::http::{Client, Response, read_chunk};
+use crate::http::{Client, Response};
 use crate::looks::{PATIENCE, until};
 use crate::world::World;
 
@@ -215,12 +215,12 @@ async fn one_site_cannot_take_the_event_streams_of_the_others() {
     let open: Vec<_> = (0..twin_node::limits::SITE_OBSERVERS_MAX).map(|_| manager.observe("events")).collect();
     let colleague = token_of(&admin, "kassel", "read");
     for path in ["events", "twins/ours/events"] {
-        assert_eq!(colleague.open("GET", path).0, 429, "{path}");
+        assert_eq!(colleague.open("GET", path).status, 429, "{path}");
     }
     colleague.get("exports").expect(200);
     token_of(&admin, "lyon", "read").observe("events");
     drop(open);
-    until(|| colleague.open("GET", "events").0, |status| *status == 200);
+    until(|| colleague.open("GET", "events").status, |status| *status == 200);
     world.node.shutdown().await;
 }
 
@@ -322,7 +322,7 @@ async fn with_several_cells_any_node_shows_it_its_site_alone() {
             assert_eq!(asked["items"], json!([{ "site": site, "n": 2 }]));
             assert_eq!(answered(|| manager.get("twins"), &[200])["twins"].as_array().unwrap().len(), 2);
             assert_eq!(answered(|| manager.get("sites:summary"), &[200])["sites"].as_array().unwrap().len(), 1);
-            until(|| manager.open("GET", "events").0, |status| *status == 200);
+            until(|| manager.open("GET", "events").status, |status| *status == 200);
             for path in ["sites", "cells", "sites/potsdam"] {
                 assert_eq!(refused(|| manager.get(path), 403), "outside-site", "{path}");
             }
@@ -337,12 +337,12 @@ async fn with_several_cells_any_node_shows_it_its_site_alone() {
     }
 
     let manager = token_of(admin, "kassel", "read");
-    let opened = || Some(manager.open("GET", "events")).filter(|(status, ..)| *status == 200);
-    let (.., mut events) = until(opened, Option::is_some).unwrap();
+    let opened = || Some(manager.open("GET", "events")).filter(|response| response.status == 200);
+    let mut events = until(opened, Option::is_some).unwrap();
     let moved = || put(admin, "sites/kassel", &json!({ "place": { "cell": "first" } }))["place"].take();
     until(moved, |place| place["cell"] == "first");
     let begun = Instant::now();
-    while read_chunk(&mut events).is_some() {
+    while events.chunk().is_some() {
         assert!(begun.elapsed() < PATIENCE, "the stream goes on in a cell where nothing happens to the site");
     }
     answered(|| manager.get("twins/of-kassel"), &[200]);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 use twin_testkit::blocking::until;
 
 use crate::http::Client;
@@ -93,7 +94,7 @@ async fn a_wrong_token_is_answered_like_any_other_and_counted() {
         assert_eq!(answer(wrong), unknown, "{wrong}");
     }
     ci.get("twins/t").problem(404);
-    let metrics = String::from_utf8(admin.get("/metrics").expect(200).body).unwrap();
+    let metrics = admin.metrics();
     assert!(metrics.contains("twinmesh_security_events_total{event=\"token-refused\"} 7\n"), "{metrics}");
     world.node.shutdown().await;
 }
@@ -152,9 +153,7 @@ async fn the_last_token_that_can_make_tokens_is_not_revoked() {
 }
 
 async fn started(dir: &std::path::Path) -> Node {
-    let node = Node::start(NodeOptions::local(dir)).await.unwrap();
-    node.ready().await;
-    node
+    start_node(NodeOptions::local(dir)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

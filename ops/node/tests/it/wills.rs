@@ -13,6 +13,7 @@ use twin_core::clock::ManualClock;
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 use twin_testkit::until;
 
 use crate::world::client_of;
@@ -65,9 +66,7 @@ impl Device {
 async fn start(dir: &std::path::Path, clock: &Arc<ManualClock>) -> Node {
     let mut options = NodeOptions { clock: clock.clone(), ..NodeOptions::local(dir) };
     options.mqtt = Some("127.0.0.1:0".parse().unwrap());
-    let node = Node::start(options).await.unwrap();
-    node.ready().await;
-    node
+    start_node(options).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,6 +9,8 @@ use tempfile::TempDir;
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::numbers::WallTime;
 use twin_node::{Node, NodeOptions};
+pub use twin_node_harness::client_of;
+use twin_node_harness::start_node;
 
 use crate::http::Client;
 
@@ -69,8 +71,7 @@ impl World {
     pub async fn start_with(change: impl FnOnce(NodeOptions) -> NodeOptions) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let options = change(NodeOptions::local(data_dir(dir.path())));
-        let node = Node::start(options).await.unwrap();
-        node.ready().await;
+        let node = start_node(options).await;
         Self { dir, node }
     }
 
@@ -96,12 +97,5 @@ fn data_dir(dir: &Path) -> PathBuf {
 }
 
 pub async fn start_in(dir: &Path) -> Node {
-    let node = Node::start(NodeOptions::local(data_dir(dir))).await.unwrap();
-    node.ready().await;
-    node
-}
-
-pub fn client_of(node: &Node) -> Client {
-    let addr = node.http_url().strip_prefix("http://").unwrap().parse().unwrap();
-    Client { addr, token: node.admin_token().to_owned() }
+    start_node(NodeOptions::local(data_dir(dir))).await
 }

@@ -1,12 +1,14 @@
 //! `twinctl backup`, against a real node and against one that breaks off.
 
 use std::fs;
-use std::io::{Read, Write};
+use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use twin_node::{Node, NodeOptions};
+use twin_node::NodeOptions;
+use twin_node_harness::http::{Received, response_text};
+use twin_node_harness::start_node;
 
 use crate::twinctl::{Operator, Ran};
 
@@ -19,8 +21,7 @@ fn files(operator: &Operator) -> Vec<PathBuf> {
 /// A backup of a real node, as it went to the disk.
 async fn of_a_node(operator: &Operator, more: &[&str]) -> Ran {
     let data = tempfile::tempdir().unwrap();
-    let node = Node::start(NodeOptions::local(data.path())).await.unwrap();
-    node.ready().await;
+    let node = start_node(NodeOptions::local(data.path())).await;
     fs::write(operator.path("admin.token"), node.admin_token()).unwrap();
     let (url, arguments) = (node.http_url().to_owned(), [&["backup", "backups"], more].concat());
     let ran = tokio::task::block_in_place(|| operator.run(&url, &arguments));
@@ -39,8 +40,8 @@ pub(crate) fn node_that_ends_by(body: Vec<u8>, end: impl FnOnce(TcpStream) + Sen
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        let _ = stream.read(&mut [0; 4096]).unwrap();
-        let head = "HTTP/1.1 200 OK\r\nContent-Type: application/vnd.twinmesh.backup\r\nConnection: close\r\n\r\n";
+        Received::read(&stream).unwrap();
+        let head = response_text("200 OK", "Content-Type: application/vnd.twinmesh.backup\r\n", None);
         stream.write_all(head.as_bytes()).unwrap();
         // A client that is interrupted reads no further.
         let _ = stream.write_all(&body);

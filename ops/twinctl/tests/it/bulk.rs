@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 use twin_testkit::ports::free_local;
 
 use crate::server::{Server, answer, lines, problem};
@@ -350,9 +351,7 @@ async fn start(dir: &std::path::Path, http: Option<&str>) -> Node {
     let mut options = NodeOptions::local(dir.join("data"));
     options.http = http
         .map_or_else(twin_testkit::ports::free_local, |http| http.strip_prefix("http://").unwrap().parse().unwrap());
-    let node = Node::start(options).await.unwrap();
-    node.ready().await;
-    node
+    start_node(options).await
 }
 
 fn twinctl(url: &str, dir: &std::path::Path, arguments: &[&str]) -> Command {

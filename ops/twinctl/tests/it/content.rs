@@ -1,37 +1,25 @@
 //! `twinctl content`, and contents in backups, against real nodes.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use twin_node::restore::recover::{RecoverOptions, recover};
 use twin_node::restore::{RestoreOptions, restore};
 use twin_node::{Node, NodeOptions, StateKey};
+use twin_node_harness::{client_of, start_node};
 
 use crate::object_store::Moto;
 use crate::twinctl::{Operator, Ran};
 
 async fn start(operator: &Operator, options: NodeOptions) -> Node {
-    let node = Node::start(options).await.unwrap();
-    node.ready().await;
+    let node = start_node(options).await;
     fs::write(operator.path("admin.token"), node.admin_token()).unwrap();
     node
 }
 
 fn run(operator: &Operator, node: &Node, arguments: &[&str]) -> Ran {
     tokio::task::block_in_place(|| operator.run(node.http_url(), arguments))
-}
-
-/// Sends a request line with further headers and a body, and returns the whole response.
-fn exchange(node: &Node, line: &str, headers: &str, body: &str) -> String {
-    let mut stream = TcpStream::connect(node.http_url().trim_start_matches("http://")).unwrap();
-    let request = format!("{line} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n{headers}\r\n{body}");
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut response = String::new();
-    tokio::task::block_in_place(|| stream.read_to_string(&mut response)).unwrap();
-    response
 }
 
 /// Backs up to an object store, and returns the fetched backup. `None`: there is no S3 server here.
@@ -72,26 +60,26 @@ async fn a_sealed_content_is_uploaded_served_backed_up_once_restored_and_recover
     assert!(succeed(&node, &["content", "ls"]).contains("signed"));
 
     // The range crosses the end of the first chunk.
+    let client = client_of(&node);
     let ask = |method: &str, range: &str| {
-        exchange(&node, &format!("{method} /{name}"), &format!("Range: bytes={range}\r\n"), "")
+        client.send_bare(method, &format!("/{name}"), &[("Range", &format!("bytes={range}"))], None)
     };
-    assert!(ask("GET", "0-1").starts_with("HTTP/1.1 404"), "the content is private");
+    assert_eq!(ask("GET", "0-1").status, 404, "the content is private");
     succeed(&node, &["content", "put", "a page.html", "--public"]);
-    let part = ask("GET", "262142-262146");
-    assert!(part.starts_with("HTTP/1.1 206") && part.ends_with("\r\n\r\n23456"), "{part}");
-    assert!(part.contains("Content-Security-Policy: sandbox") && part.contains("text/html"), "{part}");
-    assert!(ask("HEAD", "-7").contains("Content-Length: 7\r\n"));
-    assert!(ask("GET", "300000-").starts_with("HTTP/1.1 416"));
+    let part = ask("GET", "262142-262146").expect(206);
+    assert_eq!(part.body, b"23456");
+    assert!(part.head.contains("Content-Security-Policy: sandbox") && part.head.contains("text/html"), "{part:?}");
+    assert!(ask("HEAD", "-7").head.contains("Content-Length: 7\r\n"));
+    ask("GET", "300000-").expect(416);
 
-    let headers = format!("Authorization: Bearer {}\r\nContent-Length: 1\r\n", node.admin_token());
-    let wrong = exchange(&node, &format!("PUT /api/v1/content/{}", "0".repeat(64)), &headers, "x");
-    assert!(wrong.contains("hash-mismatch"), "{wrong}");
+    let wrong = client.send("PUT", &format!("content/{}", "0".repeat(64)), &[], Some(b"x"));
+    assert!(wrong.text().contains("hash-mismatch"), "{wrong:?}");
     fs::write(operator.path("b.bin"), vec![0; 200_000]).unwrap();
     let full = run(&operator, &node, &["content", "put", "b.bin"]);
     assert!(full.code == 1 && full.stderr.contains("--content-max"), "{full:?}");
     assert_eq!(fs::read_dir(operator.path("data/content")).unwrap().count(), 1);
 
-    let metrics = exchange(&node, "GET /metrics", "", "");
+    let metrics = client.metrics();
     for sample in ["files 1", "bytes 300000", "bytes_max 400000", "missing_files 0", "downloaded_bytes_total 5"] {
         assert!(metrics.contains(&format!("\ntwinmesh_content_{sample}\n")), "{sample} is not in {metrics}");
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use redb::{Database, ReadableTable as _, TableDefinition};
 use tempfile::TempDir;
 use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 use twin_summed_file::ChecksummedFile;
 
 use crate::twinctl::{Operator, Ran};
@@ -20,9 +21,7 @@ const PRICE: &[u8] = b"a-price-of-199";
 async fn start(data: &TempDir) -> Node {
     // So that what is on the disk is what is read.
     let options = NodeOptions { state_cache_bytes: 0, ..NodeOptions::local(data.path()) };
-    let node = Node::start(options).await.unwrap();
-    node.ready().await;
-    node
+    start_node(options).await
 }
 
 fn run(operator: &Operator, node: &Node, arguments: &[&str]) -> Ran {

@@ -5,7 +5,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
 use serde_json::Value;
-use twin_node::{Node, NodeOptions};
+use twin_node::NodeOptions;
+use twin_node_harness::BlockingNode;
 use twin_testkit::ports::free_local;
 
 use crate::server::{Server, answer, json, problem};
@@ -13,23 +14,16 @@ use crate::twinctl::{Operator, Ran, command};
 
 /// A real node, and the runtime that it runs on.
 struct Patient {
-    runtime: tokio::runtime::Runtime,
+    node: BlockingNode,
     dir: tempfile::TempDir,
-    node: Option<Node>,
 }
 
 impl Patient {
     fn new(http: [u8; 4]) -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let mut options = NodeOptions::local(dir.path());
         options.http = SocketAddr::from((http, 0));
-        let node = runtime.block_on(async {
-            let node = Node::start(options).await.unwrap();
-            node.ready().await;
-            node
-        });
-        Self { runtime, dir, node: Some(node) }
+        Self { node: BlockingNode::start(options), dir }
     }
 
     fn path(&self) -> &Path {
@@ -37,7 +31,7 @@ impl Patient {
     }
 
     fn port(&self) -> &str {
-        self.node.as_ref().unwrap().http_url().rsplit_once(':').unwrap().1
+        self.node.http_url().rsplit_once(':').unwrap().1
     }
 
     /// With the node's own token.
@@ -49,14 +43,6 @@ impl Patient {
             .unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
         Ran { code: output.status.code().unwrap(), stdout: text(output.stdout), stderr: text(output.stderr) }
-    }
-}
-
-impl Drop for Patient {
-    fn drop(&mut self) {
-        if let Some(node) = self.node.take() {
-            self.runtime.block_on(node.shutdown());
-        }
     }
 }
 

@@ -1,14 +1,15 @@
 //! `twinctl backup s3://...` and `backup-fetch`, against a real S3 server where there is one (`pip install 'moto[server]'`).
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
 use twin_backup::{BackupFrame, BackupManifest, BackupWriter};
+use twin_node_harness::Process;
+use twin_node_harness::http::{Listener, Request, Response, response_text, tcp};
 use twin_visible_skip::skipped;
 
 use crate::backup::node_that_says;
@@ -16,7 +17,7 @@ use crate::twinctl::{Operator, Ran, command};
 
 /// A store with a bucket `backups`.
 pub(crate) struct Moto {
-    process: Child,
+    _process: Process,
     /// `127.0.0.1:PORT`
     pub(crate) address: String,
 }
@@ -29,12 +30,9 @@ impl Moto {
             skipped("backups to an object store: no moto_server here");
             return None;
         }
-        let mut process = Command::new("moto_server")
-            .args(["-H", "127.0.0.1", "-p", "0"])
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut command = Command::new("moto_server");
+        command.args(["-H", "127.0.0.1", "-p", "0"]).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut process = Process::spawn(&mut command).unwrap();
         let (told, address) = mpsc::channel();
         let stderr = process.stderr.take().unwrap();
         std::thread::spawn(move || {
@@ -45,23 +43,19 @@ impl Moto {
             }
         });
         let address = address.recv_timeout(Duration::from_secs(60)).expect("moto_server says where it listens");
-        let moto = Self { process, address };
-        assert!(moto.ask("PUT", "/backups").starts_with("HTTP/1.1 200"));
+        let moto = Self { _process: process, address };
+        moto.send("PUT", "/backups").expect(200);
         Some(moto)
     }
 
+    fn send(&self, method: &str, path: &str) -> Response {
+        let stream = tcp(self.address.parse().unwrap(), Duration::from_secs(30)).unwrap();
+        Request::to_host(&self.address, format!("{method} {path}")).body("").send(stream).unwrap()
+    }
+
+    /// The body of the store's response.
     pub(crate) fn ask(&self, method: &str, path: &str) -> String {
-        let mut stream = TcpStream::connect(&self.address).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        write!(
-            stream,
-            "{method} {path} HTTP/1.1\r\nHost: {}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
-            self.address
-        )
-        .unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).unwrap();
-        String::from_utf8_lossy(&answer).into_owned()
+        self.send(method, path).text().into_owned()
     }
 
     /// How many uploads are neither completed nor aborted.
@@ -99,13 +93,6 @@ fn run_at(store: &str, operator: &Operator, arguments: &[&str]) -> Ran {
 
 pub(crate) fn back_up_at(store: &str, operator: &Operator, body: Vec<u8>, to: &str) -> Ran {
     run_at(store, operator, &["--url", &node_that_says(body), "--token-file", "admin.token", "backup", to])
-}
-
-impl Drop for Moto {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }
 
 /// A backup as a node sends it, of about so many bytes, that do not repeat.
@@ -212,17 +199,12 @@ fn without_keys_nobody_is_asked_for_any_unless_that_is_asked_for() {
     let told = String::from_utf8_lossy(&half.stderr).into_owned();
     assert!(half.status.code() == Some(2) && told.contains("SecretAccessKey"), "{told}");
     // Named, it is asked: here, where a listener hangs up.
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let metadata = format!("http://{}", listener.local_addr().unwrap());
     let (asked, heard) = mpsc::channel();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let mut head = [0; 512];
-            let n = stream.read(&mut head).unwrap_or(0);
-            let _ = asked.send(String::from_utf8_lossy(&head[..n]).into_owned());
-            let _ = stream.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
-        }
+    let listener = Listener::serve(move |request, mut stream| {
+        let _ = asked.send(request.line);
+        stream.write_all(response_text("403 Forbidden", "", Some("")).as_bytes())
     });
+    let metadata = format!("http://{listener}");
     let output = command(operator.path("").as_path())
         .args(["backup-fetch", "s3://b/p/x.twinbackup", "."])
         .envs([("AWS_METADATA_ENDPOINT", metadata.as_str()), ("AWS_ENDPOINT_URL", "http://127.0.0.1:9")])

@@ -3,7 +3,9 @@
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::fd::OwnedFd;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
+
+use twin_node_harness::Process;
 
 use crate::server::{Server, json, lines};
 use crate::twinctl::{Operator, TOKEN, command};
@@ -14,19 +16,15 @@ fn make_pipe(operator: &Operator, name: &str) {
 
 /// A command that waits for a pipe's writer.
 struct PipeBlockedCommand {
-    child: Child,
+    child: Process,
     stderr: BufReader<std::process::ChildStderr>,
 }
 
 impl PipeBlockedCommand {
     fn start(operator: &Operator, url: &str, arguments: &[&str]) -> Self {
-        let mut child = command(&operator.path(""))
-            .args(["--url", url, "--token-file", "admin.token"])
-            .args(arguments)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut command = command(&operator.path(""));
+        command.args(["--url", url, "--token-file", "admin.token"]).args(arguments);
+        let mut child = Process::start(command.stderr(Stdio::piped()));
         let stderr = BufReader::new(child.stderr.take().unwrap());
         Self { child, stderr }
     }
@@ -43,13 +41,6 @@ impl PipeBlockedCommand {
         self.child.stdout.take().unwrap().read_to_string(&mut said).unwrap();
         assert!(self.child.wait().unwrap().success());
         said
-    }
-}
-
-impl Drop for PipeBlockedCommand {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -1,13 +1,13 @@
 //! A tiny HTTP server with a script: each connection is asked one thing and given one answer.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::io::{self, Read, Write};
+use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use rustls::ServerConfig;
+use twin_node_harness::http::{Listener, Received, response_text};
 
 /// No step of a test takes this long unless something is broken.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,14 +20,14 @@ const PROBE: &str = "HEAD /healthz";
 pub(crate) struct Asked {
     /// `GET /api/v1/...`, as it came off the wire.
     pub(crate) line: String,
-    headers: Vec<(String, String)>,
     pub(crate) body: String,
+    request: Received,
 }
 
 impl Asked {
     /// A header's value; empty if it isn't there.
     pub(crate) fn header(&self, name: &str) -> &str {
-        self.headers.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
+        self.request.header(name).unwrap_or_default()
     }
 }
 
@@ -44,26 +44,18 @@ impl Server {
 
     /// Starts the server with TLS.
     pub(crate) fn start_tls(answers: impl IntoIterator<Item = String>, config: ServerConfig) -> Self {
-        Self::run(answers, Some(Arc::new(config)))
+        Self::run(answers, Some(config))
     }
 
-    fn run(answers: impl IntoIterator<Item = String>, config: Option<Arc<ServerConfig>>) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
+    fn run(answers: impl IntoIterator<Item = String>, config: Option<ServerConfig>) -> Self {
+        let listener = Listener::bind(config);
+        let address = listener.addr;
         let (sender, asked) = channel();
         let answers: Vec<String> = answers.into_iter().collect();
         thread::spawn(move || {
             let mut answers = answers.iter().peekable();
             while let Some(&answer) = answers.peek() {
-                let (mut stream, _) = listener.accept().unwrap();
-                stream.set_read_timeout(Some(STEP_TIMEOUT)).unwrap();
-                let asked = match &config {
-                    None => serve(&mut stream, answer),
-                    Some(config) => {
-                        let session = ServerConnection::new(Arc::clone(config)).unwrap();
-                        serve(&mut StreamOwned::new(session, stream), answer)
-                    }
-                };
+                let asked = serve(&mut listener.accept(), answer);
                 if asked.as_ref().is_ok_and(|asked| asked.line == PROBE) {
                     continue;
                 }
@@ -90,8 +82,7 @@ impl Server {
 
 /// A whole answer.
 pub(crate) fn answer(status: &str, headers: &str, body: &str) -> String {
-    let length = body.len();
-    format!("HTTP/1.1 {status}\r\n{headers}Content-Length: {length}\r\nConnection: close\r\n\r\n{body}")
+    response_text(status, headers, Some(body))
 }
 
 /// A JSON answer.
@@ -106,36 +97,18 @@ pub(crate) fn problem(status: &str, headers: &str, body: &str) -> String {
 
 /// A stream of these events, which ends after them.
 pub(crate) fn events(text: &str) -> String {
-    format!("HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n{text}")
+    response_text("200 OK", "Content-Type: text/event-stream\r\n", None) + text
 }
 
 /// Lines, which end with the connection.
 pub(crate) fn lines(text: &str) -> String {
-    format!("HTTP/1.1 200 OK\r\nContent-Type: application/x-ndjson\r\nConnection: close\r\n\r\n{text}")
+    response_text("200 OK", "Content-Type: application/x-ndjson\r\n", None) + text
 }
 
 fn serve(stream: &mut (impl Read + Write), answer: &str) -> io::Result<Asked> {
-    let asked = read_request(&mut *stream)?;
-    let answer = if asked.line == PROBE { "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" } else { answer };
-    stream.write_all(answer.as_bytes())?;
+    let request = Received::read(&mut *stream)?;
+    let healthy = response_text("200 OK", "", None);
+    stream.write_all(if request.line == PROBE { healthy.as_bytes() } else { answer.as_bytes() })?;
     stream.flush()?;
-    Ok(asked)
-}
-
-fn read_request(stream: impl Read) -> io::Result<Asked> {
-    let mut reader = BufReader::new(stream);
-    let mut line = String::new();
-    reader.read_line(&mut line)?;
-    let mut headers = Vec::new();
-    loop {
-        let mut header = String::new();
-        reader.read_line(&mut header)?;
-        let Some((key, value)) = header.trim_end().split_once(": ") else { break };
-        headers.push((key.to_ascii_lowercase(), value.to_owned()));
-    }
-    let length = headers.iter().find(|(key, _)| key == "content-length").map_or(0, |(_, value)| value.parse().unwrap());
-    let mut body = vec![0; length];
-    reader.read_exact(&mut body)?;
-    let line = line.trim_end().trim_end_matches(" HTTP/1.1").to_owned();
-    Ok(Asked { line, headers, body: String::from_utf8(body).unwrap() })
+    Ok(Asked { line: request.line.clone(), body: String::from_utf8(request.body.clone()).unwrap(), request })
 }

@@ -8,6 +8,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::ServerConfig;
 use rustls_pki_types::PrivateKeyDer;
 use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 use twin_visible_skip::skipped;
 
 use crate::server::{Server, json};
@@ -85,8 +86,7 @@ async fn a_real_node_is_operated_over_the_network_and_a_wrong_ca_or_name_says_wh
     let mut options = NodeOptions::local(data.path());
     options.http = ([0, 0, 0, 0], 0).into();
     options.tls_names = vec![address.to_string()];
-    let node = Node::start(options).await.unwrap();
-    node.ready().await;
+    let node = start_node(options).await;
     let stranger = tempfile::tempdir().unwrap();
     let other = Node::start(NodeOptions::local(stranger.path())).await.unwrap();
     fs::write(operator.path("admin.token"), node.admin_token()).unwrap();

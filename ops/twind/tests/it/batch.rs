@@ -1,43 +1,30 @@
 //! `POST /api/v1/twins:batchUpdate` on the real process.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpStream;
-use std::time::Duration;
-
 use serde_json::{Value, json};
+use twin_node_harness::http::{Incoming, Request, tcp, write_chunk};
 
-use crate::process::Twind;
+use crate::process::{TIMEOUT, Twind};
 
 const TWINS: u64 = 100;
 
 /// Sends items without end, each with a higher `n`, until the connection breaks; returns the results that came.
 fn items_until_killed(node: Twind, after_results: usize, from: u64) -> Vec<Value> {
-    let addr = node.ready["http"].as_str().unwrap().strip_prefix("http://").unwrap().to_owned();
-    let mut to = TcpStream::connect(&addr).unwrap();
-    to.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    let head = format!(
-        "POST /api/v1/twins:batchUpdate HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {}\r\n\
-         Content-Type: application/x-ndjson\r\nTransfer-Encoding: chunked\r\n\r\n",
-        node.token
-    );
-    to.write_all(head.as_bytes()).unwrap();
-    let reader = BufReader::new(to.try_clone().unwrap());
+    let request = Request::api("POST", "twins:batchUpdate", &node.token).chunked("application/x-ndjson").keep_alive();
+    let mut to = request.write(tcp(node.door.addr, TIMEOUT).unwrap()).unwrap();
+    let reader = to.try_clone().unwrap();
     let sender = std::thread::spawn(move || {
         for n in from.. {
             let line = format!("{}\n", json!({"id": format!("t-{}", n % TWINS), "desired": {"n": n}}));
-            if write!(to, "{:x}\r\n{line}\r\n", line.len()).is_err() {
+            if write_chunk(&mut to, line).is_err() {
                 return;
             }
         }
     });
     let mut results = Vec::new();
     let mut node = Some(node);
-    // A chunk holds whole lines, so only the kill can cut one in two; the others on the wire are chunk sizes.
-    for line in reader.lines().map_while(Result::ok) {
-        if let Ok(result @ Value::Object(_)) = serde_json::from_str(&line) {
-            assert_eq!(result["status"], 200, "{result}");
-            results.push(result);
-        }
+    for result in Incoming::new(reader).unwrap().json_lines() {
+        assert_eq!(result["status"], 200, "{result}");
+        results.push(result);
         if results.len() >= after_results
             && let Some(node) = node.take()
         {

@@ -1,13 +1,13 @@
 //! Imports and the deletion of sites on the real process, killed in the middle.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpStream;
+use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use twin_node_harness::http::{Incoming, LAST_CHUNK, Request, tcp, write_chunk};
 use twin_testkit::blocking::until;
 
-use crate::process::Twind;
+use crate::process::{TIMEOUT, Twind};
 
 fn item(site: &str, n: usize) -> String {
     format!("{}\n", json!({"id": format!("l-{n:05}"), "site": site, "tags": {"row": n % 9}, "desired": {"n": n}}))
@@ -15,35 +15,25 @@ fn item(site: &str, n: usize) -> String {
 
 /// Sends `items` to the import and reads results; kills the node after so many. The results that came.
 fn import(node: Twind, items: &[String], kill_after: Option<usize>) -> (Option<Twind>, Vec<Value>) {
-    let addr = node.ready["http"].as_str().unwrap().strip_prefix("http://").unwrap().to_owned();
-    let mut to = TcpStream::connect(&addr).unwrap();
-    to.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    let head = format!(
-        "POST /api/v1/imports HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {}\r\nConnection: close\r\n\
-         Content-Type: application/x-ndjson\r\nTransfer-Encoding: chunked\r\n\r\n",
-        node.token
-    );
-    to.write_all(head.as_bytes()).unwrap();
-    let reader = BufReader::new(to.try_clone().unwrap());
+    let request = Request::api("POST", "imports", &node.token).chunked("application/x-ndjson");
+    let mut to = request.write(tcp(node.door.addr, TIMEOUT).unwrap()).unwrap();
+    let reader = to.try_clone().unwrap();
     let mut parts: Vec<String> = items.chunks(100).map(<[String]>::concat).collect();
     // The node waits for the last of them when it is killed, so that is in the middle.
     let held_back = kill_after.and_then(|_| parts.pop());
     let sender = std::thread::spawn(move || {
         for part in parts {
-            if write!(to, "{:x}\r\n{part}\r\n", part.len()).is_err() {
+            if write_chunk(&mut to, part).is_err() {
                 return;
             }
         }
         if held_back.is_none() {
-            let _ = to.write_all(b"0\r\n\r\n");
+            let _ = to.write_all(LAST_CHUNK);
         }
     });
     let (mut node, mut results) = (Some(node), Vec::new());
-    // A chunk holds whole lines, so only the kill can cut one in two; the others on the wire are chunk sizes.
-    for line in reader.lines().map_while(Result::ok) {
-        if let Ok(result @ Value::Object(_)) = serde_json::from_str(&line) {
-            results.push(result);
-        }
+    for result in Incoming::new(reader).unwrap().json_lines() {
+        results.push(result);
         if kill_after.is_some_and(|after| results.len() >= after)
             && let Some(node) = node.take()
         {
@@ -55,14 +45,7 @@ fn import(node: Twind, items: &[String], kill_after: Option<usize>) -> (Option<T
 }
 
 fn exported(node: &Twind, query: &str) -> Vec<Value> {
-    let request = format!(
-        "GET /api/v1/exports{query} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: Bearer {}\r\n\r\n",
-        node.token
-    );
-    let answer = node.raw(&request);
-    // A chunk holds whole lines; the others are chunk sizes and the head.
-    let mut lines: Vec<Value> =
-        answer.lines().filter(|line| line.starts_with('{')).map(|line| serde_json::from_str(line).unwrap()).collect();
+    let mut lines = node.send(Request::api("GET", &format!("exports{query}"), &node.token)).json_lines();
     assert_eq!(lines.pop(), Some(json!({"end": true, "twins": lines.len()})));
     lines
 }
@@ -124,13 +107,8 @@ fn a_site_goes_through_kills() -> bool {
 
     let mut before = TWINS;
     let mut killed_in_between = false;
-    let begin = format!(
-        "DELETE /api/v1/sites/store-1?cascade=true HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: Bearer {}\r\n\r\n",
-        node.token
-    );
-    let addr = node.ready["http"].as_str().unwrap().strip_prefix("http://").unwrap().to_owned();
-    let mut asking = TcpStream::connect(&addr).unwrap();
-    asking.write_all(begin.as_bytes()).unwrap();
+    let delete = Request::api("DELETE", "sites/store-1?cascade=true", &node.token);
+    let _unanswered = delete.write(node.door.connect(TIMEOUT).unwrap()).unwrap();
     let marked = Instant::now();
     // It may be gone before this thread looks.
     let is_begun = |(status, site): (u16, Value)| status == 404 || site["deleting"] == true;
@@ -171,29 +149,16 @@ fn a_site_goes_through_kills() -> bool {
 /// Reads an export from behind a cursor until so many twins came, and kills the node (or only the reader goes). The twins that came
 /// as whole lines; and the node, unless it was killed.
 fn broken_export(node: Twind, cursor: Option<&str>, after: usize, kill: bool) -> (Option<Twind>, Vec<Value>, bool) {
-    let addr = node.ready["http"].as_str().unwrap().strip_prefix("http://").unwrap().to_owned();
-    let mut stream = TcpStream::connect(&addr).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    let cursor = cursor.map_or_else(String::new, |cursor| format!("?cursor={cursor}"));
-    let head = format!(
-        "GET /api/v1/exports{cursor} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: Bearer {}\r\n\r\n",
-        node.token
-    );
-    stream.write_all(head.as_bytes()).unwrap();
+    let path = cursor.map_or("exports".to_owned(), |cursor| format!("exports?cursor={cursor}"));
+    let export = Request::api("GET", &path, &node.token).open(node.door.connect(TIMEOUT).unwrap()).unwrap();
+    let mut lines = export.json_lines();
     let (mut node, mut twins) = (Some(node), Vec::new());
-    let mut reader = BufReader::new(stream);
     loop {
-        let mut line = Vec::new();
-        match reader.read_until(b'\n', &mut line) {
+        match lines.next() {
             // A kill resets the connection, or ends it in the middle of a line.
-            Err(_) => return (node, twins, false),
-            Ok(_) if line.last() != Some(&b'\n') => return (node, twins, false),
-            Ok(_) => {}
-        }
-        match serde_json::from_slice::<Value>(&line) {
-            Ok(line) if line["end"] == true => return (node, twins, true),
-            Ok(line @ Value::Object(_)) => twins.push(line),
-            _ => {}
+            None => return (node, twins, false),
+            Some(line) if line["end"] == true => return (node, twins, true),
+            Some(twin) => twins.push(twin),
         }
         if twins.len() == after {
             if !kill {

@@ -36,7 +36,7 @@ fn a_node_shows_the_names_that_others_are_told() {
     let told = ["--advertise", "shop.example", "--advertise-peer", "n1:9443"];
     let node = Twind::start_with(dir.path(), &[&["--http", "0.0.0.0:0", "--peer", "127.0.0.1:0"], &told[..]].concat());
     for name in ["shop.example", "n1", "localhost"] {
-        node.door.shows(name);
+        node.door.handshake(name).unwrap();
     }
     node.kill();
 }

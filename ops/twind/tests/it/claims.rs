@@ -1,8 +1,9 @@
 //! Lengths that are claimed: 4 GB of a frame, of a body, of a chunk. Nothing is set aside for what did not come.
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::time::Duration;
 
+use twin_node_harness::http::{Incoming, Request};
 use twin_transports::frames::session::{Open, StreamClass};
 
 use crate::process::Twind;
@@ -59,27 +60,27 @@ fn bodies_that_claim_4_gb_are_refused_and_take_no_memory() {
     let (before, mut most) = (node.resident_bytes(), 0);
     let known = format!("Authorization: Bearer {}\r\n", node.token);
     // A length that is given beforehand, and a chunk's. A client without a token is not asked for the body.
-    let (long, chunk) = ("Content-Length: 4294967295\r\n\r\n{", "Transfer-Encoding: chunked\r\n\r\nffffffff\r\n{");
-    for (who, body, statuses) in [
-        ("", long, &["401"][..]),
-        ("", chunk, &["401"]),
-        (&known, long, &["413"]),
+    let long = ("Content-Length: 4294967295\r\n", "{");
+    let chunk = ("Transfer-Encoding: chunked\r\n", "ffffffff\r\n{");
+    for (who, (framing, body), statuses) in [
+        ("", long, &[401][..]),
+        ("", chunk, &[401]),
+        (&known, long, &[413]),
         // It may be sent: the node reads as far as a body may go, and waits no longer than for any other.
-        (&known, chunk, &["408", "413", "400"]),
+        (&known, chunk, &[408, 413, 400]),
     ] {
         let mut clients = Vec::new();
         for number in 0..CLAIMS {
+            let request =
+                Request::new(format!("PUT /api/v1/twins/claim-{number}")).header("Content-Type", "application/json");
+            let head = request.header_lines(who).header_lines(framing).to_bytes();
             let mut client = node.door.connect(WAIT).unwrap();
-            let head = "Host: node\r\nContent-Type: application/json\r\nConnection: close\r\n";
-            let request = format!("PUT /api/v1/twins/claim-{number} HTTP/1.1\r\n{who}{head}{body}");
-            client.write_all(request.as_bytes()).unwrap();
+            client.write_all(&[&head, body.as_bytes()].concat()).unwrap();
             clients.push(client);
             most = most.max(node.resident_bytes());
         }
-        for mut client in clients {
-            let mut status = [0; 12];
-            client.read_exact(&mut status).unwrap();
-            let status = std::str::from_utf8(&status[9..]).unwrap();
+        for client in clients {
+            let status = Incoming::new(client).unwrap().status;
             assert!(statuses.contains(&status), "{status} is none of {statuses:?}");
             most = most.max(node.resident_bytes());
         }

@@ -1,11 +1,11 @@
 //! A collector of traces, as far as an exporter looks at it.
 
-use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
 
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use rustls::ServerConfig;
+use twin_node_harness::http::{Listener, Received, response_text};
 
 /// Takes exports, one for each connection.
 pub struct Collector {
@@ -35,51 +35,25 @@ impl Collector {
             .with_no_client_auth()
             .with_single_cert(vec![made.cert.der().clone()], key)
             .unwrap();
-        Self { ca_pem: made.cert.pem(), ..Self::run(Some(Arc::new(config)), 0) }
+        Self { ca_pem: made.cert.pem(), ..Self::run(Some(config), 0) }
     }
 
-    fn run(tls: Option<Arc<ServerConfig>>, refused: usize) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    fn run(tls: Option<ServerConfig>, refused: usize) -> Self {
         let scheme = if tls.is_some() { "https" } else { "http" };
-        let url = format!("{scheme}://{}", listener.local_addr().unwrap());
+        let listener = Listener::bind(tls);
+        let url = format!("{scheme}://{}", listener.addr);
         let (sender, exports) = mpsc::channel();
         std::thread::spawn(move || {
-            for (number, stream) in listener.incoming().enumerate() {
-                let mut stream = stream.unwrap();
+            for number in 0..usize::MAX {
+                let mut stream = listener.accept();
+                let Ok(request) = Received::read(&mut stream) else { continue };
+                // Recorded before the response, after which the node may exit and the test stops waiting.
+                let _ = sender.send([request.head.into_bytes(), request.body].concat());
                 let status = if number < refused { "400 Bad Request" } else { "200 OK" };
-                match &tls {
-                    None => take(&mut stream, &sender, status),
-                    Some(config) => {
-                        let session = ServerConnection::new(Arc::clone(config)).unwrap();
-                        take(&mut StreamOwned::new(session, stream), &sender, status);
-                    }
-                }
+                let _ = stream.write_all(response_text(status, "", Some("")).as_bytes());
+                let _ = stream.flush();
             }
         });
         Self { url, ca_pem: String::new(), exports }
-    }
-}
-
-fn take(stream: &mut (impl Read + Write), sender: &mpsc::Sender<Vec<u8>>, status: &str) {
-    let mut seen = Vec::new();
-    let mut buffer = [0; 8_192];
-    loop {
-        let n = stream.read(&mut buffer).unwrap_or(0);
-        seen.extend_from_slice(&buffer[..n]);
-        let text = String::from_utf8_lossy(&seen);
-        let Some((head, _)) = text.split_once("\r\n\r\n") else {
-            if n == 0 {
-                return;
-            }
-            continue;
-        };
-        let length = head.to_ascii_lowercase().lines().find_map(|l| l.strip_prefix("content-length: ")?.parse().ok());
-        if n == 0 || seen.len() >= head.len() + 4 + length.unwrap_or(0) {
-            // In this order: a node that has its answer may end, and then there is nothing more to wait for.
-            let _ = sender.send(seen);
-            let _ = write!(stream, "HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
-            let _ = stream.flush();
-            return;
-        }
     }
 }

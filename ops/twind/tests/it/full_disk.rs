@@ -1,8 +1,8 @@
 //! A node on a disk of which others have taken everything.
 
 use std::fs::File;
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::io::Write as _;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use twin_client::{ApiPath, Method, Request};
 use twin_node::limits::BATCH_PATIENCE;
+use twin_node_harness::http;
 use twin_testkit::blocking::until;
 use twin_testkit::ports::free_local;
 use twin_visible_skip::skipped;
 
-use crate::process::{Twind, twind};
+use crate::process::{TIMEOUT, Twind, twind};
 
 /// A file system of its own, of this size; gone at the end.
 pub struct Disk(tempfile::TempDir);
@@ -67,13 +68,8 @@ impl Drop for Disk {
 
 /// Sends a GET without a token and returns status and body; `None` if nothing answers.
 pub fn ask_at(addr: SocketAddr, path: &str) -> Option<(u16, Value)> {
-    let mut stream = TcpStream::connect(addr).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
-    Some((head.split(' ').nth(1)?.parse().ok()?, serde_json::from_str(body).unwrap_or_default()))
+    let response = http::Request::new(format!("GET {path}")).send(http::tcp(addr, TIMEOUT).ok()?).ok()?;
+    Some(response.status_and_json())
 }
 
 fn ask(node: &Twind, path: &str) -> (u16, Value) {

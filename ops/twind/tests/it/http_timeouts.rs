@@ -1,16 +1,18 @@
 //! Requests that arrive byte by byte.
 
 use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
+
+use twin_node_harness::http::Request;
 
 use crate::process::Twind;
 
 /// Sends a beginning, and then a space now and then until the node gives up: how long that took, and whether it said why.
-fn dawdle(addr: &str, beginning: &str) -> (Duration, bool) {
+fn dawdle(addr: SocketAddr, beginning: &[u8]) -> (Duration, bool) {
     let (begun, mut is_told) = (Instant::now(), false);
     let mut stream = TcpStream::connect(addr).unwrap();
-    stream.write_all(beginning.as_bytes()).unwrap();
+    stream.write_all(beginning).unwrap();
     stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
     loop {
         assert!(begun.elapsed() < Duration::from_secs(90), "it waits for ever");
@@ -28,15 +30,12 @@ fn dawdle(addr: &str, beginning: &str) -> (Duration, bool) {
 fn a_head_or_a_body_that_arrives_byte_by_byte_is_given_up() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
-    let addr = node.ready["http"].as_str().unwrap().strip_prefix("http://").unwrap();
-    let body = format!(
-        "PUT /api/v1/twins/slow HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {}\r\nContent-Type: application/json\r\n\
-         Content-Length: 1000\r\n\r\n",
-        node.token
-    );
+    let addr = node.door.addr;
+    let request = Request::api("PUT", "twins/slow", &node.token).header("Content-Type", "application/json");
+    let body = request.header("Content-Length", 1000).keep_alive().to_bytes();
     std::thread::scope(|threads| {
         // The node waits 5 s for a head and 10 s for a body.
-        let head = threads.spawn(|| dawdle(addr, "PUT /api/v1/twins/slow HTTP/1.1\r\nX-Long: "));
+        let head = threads.spawn(|| dawdle(addr, b"PUT /api/v1/twins/slow HTTP/1.1\r\nX-Long: "));
         let body = threads.spawn(|| dawdle(addr, &body));
         for (dawdler, patience_s) in [(head, 5), (body, 10)] {
             let (took, is_told) = dawdler.join().unwrap();

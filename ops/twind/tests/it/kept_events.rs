@@ -1,12 +1,13 @@
 //! Events and alarms that were acknowledged reach an observer that comes back, whatever became of the node.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::BufRead as _;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use twin_core::alarm::Severity;
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
+use twin_node_harness::http::Request;
 use twin_testkit::blocking::wait_for;
 
 use crate::cluster::reporting::addresses;
@@ -26,19 +27,12 @@ struct Observer {
 impl Observer {
     /// Comes back to a node that serves, behind the event with this id; an empty one is none.
     fn back(node: &Twind, path: &str, id: &str) -> Self {
-        let connect = || {
-            let mut stream = node.door.connect(Duration::from_secs(120)).unwrap();
-            let (addr, token) = (node.door.addr, &node.token);
-            let head = format!(
-                "GET /api/v1/{path} HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {token}\r\nLast-Event-ID: {id}\r\n\r\n"
-            );
-            stream.write_all(head.as_bytes()).unwrap();
-            let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
-            (lines.next().unwrap_or_default(), lines)
-        };
-        let mut last = None;
-        wait_for("an observer is served", || last.insert(connect()).0.clone(), |status| status == "HTTP/1.1 200 OK");
-        Self { lines: Box::new(last.unwrap().1), id: id.to_owned() }
+        let request = Request::api("GET", path, &node.token).header("Last-Event-ID", id).keep_alive();
+        let connect = || request.open(node.door.connect(Duration::from_secs(120)).unwrap());
+        let served = wait_for("an observer is served", connect, |response| {
+            response.as_ref().is_ok_and(|response| response.status == 200)
+        });
+        Self { lines: Box::new(served.unwrap().lines().map_while(Result::ok)), id: id.to_owned() }
     }
 
     /// The next event, and what it says.
@@ -130,9 +124,7 @@ fn events_that_had_their_ack_when_the_node_was_killed_are_told_to_those_who_come
     assert_eq!(of_lamp.payloads(4), ticks([1, 3, 5, 7]));
     let mut of_place = Observer::back(&node.twind, "events?path=/reported", &place);
     of_place.is_reset("restarted");
-    let stranger =
-        format!("GET /api/v1/events HTTP/1.1\r\nHost: x\r\nConnection: close\r\nLast-Event-ID: {place}\r\n\r\n");
-    assert!(node.twind.raw(&stranger).starts_with("HTTP/1.1 401"));
+    node.twind.send(Request::new("GET /api/v1/events").header("Last-Event-ID", &place)).expect(401);
 
     // Then they hear what happens, each event once.
     tell(&node, 9..=10);

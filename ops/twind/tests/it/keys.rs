@@ -1,30 +1,21 @@
 //! A change with an idempotency key, and a node that is killed before it answers.
 
-use std::io::Write as _;
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use twin_node_harness::http::Request;
 
-use crate::process::Twind;
+use crate::process::{TIMEOUT, Twind};
 
-fn request(node: &Twind, round: u64) -> String {
-    let addr = node.ready["http"].as_str().unwrap().strip_prefix("http://").unwrap();
-    let body = json!({"desired": {"n": round}}).to_string();
-    format!(
-        "PATCH /api/v1/twins/t HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\nAuthorization: Bearer {}\r\n\
-         Content-Type: application/json\r\nIdempotency-Key: \"round-{round}\"\r\nContent-Length: {}\r\n\r\n{body}",
-        node.token,
-        body.len()
-    )
+fn request(node: &Twind, round: u64) -> Request {
+    let request = Request::api("PATCH", "twins/t", &node.token).json(&json!({"desired": {"n": round}}));
+    request.header("Idempotency-Key", format!("\"round-{round}\""))
 }
 
 /// Sends the change again: was it carried out before? And what came of it.
 fn send_again(node: &Twind, round: u64) -> (bool, String) {
-    let answer = node.raw(&request(node, round)).to_ascii_lowercase();
-    assert!(answer.starts_with("http/1.1 200 "), "{answer}");
-    let outcome = answer.lines().find_map(|line| line.strip_prefix("idempotency-outcome: ")).unwrap().to_owned();
-    (answer.contains("\r\nidempotency-replayed: true\r\n"), outcome)
+    let answer = node.send(request(node, round)).expect(200);
+    (answer.header("idempotency-replayed") == Some("true"), answer.header("idempotency-outcome").unwrap().to_owned())
 }
 
 fn desired(node: &Twind) -> (u64, u64) {
@@ -43,9 +34,7 @@ fn killed_between_a_change_and_its_answer_the_change_takes_effect_once_however_o
     // A twin remembers eight.
     for round in 1..=8 {
         let (_, before) = desired(&node);
-        let addr = node.ready["http"].as_str().unwrap().strip_prefix("http://").unwrap();
-        let mut stream = TcpStream::connect(addr).unwrap();
-        stream.write_all(request(&node, round).as_bytes()).unwrap();
+        let _unanswered = request(&node, round).write(node.door.connect(TIMEOUT).unwrap()).unwrap();
         // Between at once, and after a commit takes here.
         let until = Instant::now() + Duration::from_micros(700 * (round - 1));
         while Instant::now() < until {

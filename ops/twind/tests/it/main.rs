@@ -46,7 +46,6 @@ mod relay;
 mod released_agent;
 mod replay;
 mod replayed;
-mod rest_listener;
 mod restored;
 mod same_credentials;
 mod sealed;

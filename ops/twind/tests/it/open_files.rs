@@ -1,6 +1,5 @@
 //! A node that open file limit is low.
 
-use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
@@ -8,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tempfile::NamedTempFile;
+use twin_node_harness::http::{Request, tcp};
 use twin_testkit::blocking::wait_for;
 
 use crate::process::Twind;
@@ -51,15 +51,13 @@ fn a_crowd_at_the_rest_port_leaves_files_for_operators_and_the_disk() {
     });
     // Each is answered and stays connected, without ever showing a token.
     let stays = |number| {
-        let mut stream = TcpStream::connect(node.door.addr).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-        stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: node\r\n\r\n").unwrap();
-        let mut status = [0; 12];
-        stream.read_exact(&mut status).unwrap_or_else(|error| panic!("connection {number}: {error}"));
-        assert_eq!(&status, b"HTTP/1.1 200");
-        stream
+        let stream = tcp(node.door.addr, Duration::from_secs(60)).unwrap();
+        let response = Request::new("GET /healthz").keep_alive().open(stream);
+        let response = response.unwrap_or_else(|error| panic!("connection {number}: {error}"));
+        assert_eq!(response.status, 200);
+        response
     };
-    let crowd: Vec<TcpStream> = (0..550).map(stays).collect();
+    let crowd: Vec<_> = (0..550).map(stays).collect();
     assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
     drop(crowd);
 }

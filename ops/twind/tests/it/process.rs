@@ -1,19 +1,19 @@
-//! A `twind serve` process and the little HTTP that its tests need.
+//! A `twind serve` process.
 
 use std::ffi::OsStr;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use twin_client::{ApiPath, Client, EventConnection, Method, Request};
+use twin_client::{ApiPath, Ca, Client, EventConnection, Method, Options};
+use twin_node_harness::Process;
+use twin_node_harness::http::{Endpoint, Request, Response};
 use twin_testkit::blocking::until;
 use twin_testkit::ports::free_local;
 use twin_visible_skip::skipped;
-
-use crate::rest_listener::RestEndpoint;
 
 /// Longest wait for anything.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -59,17 +59,17 @@ pub fn without_traces(command: &mut Command) {
 }
 
 pub struct Twind {
-    child: Child,
-    stdout: BufReader<ChildStdout>,
+    child: Process,
+    ca_pem: String,
     pub ready: Value,
     pub token: String,
-    pub door: RestEndpoint,
+    pub door: Endpoint,
 }
 
 impl Twind {
     /// The events that observers receive from now on.
     pub fn events(&self) -> impl Iterator<Item = Value> + use<> {
-        let client = self.door.client(&self.token, 2 * TIMEOUT);
+        let client = self.client_with_timeout(2 * TIMEOUT);
         let mut connection = EventConnection::open(&client, ApiPath::new("events"), None).unwrap();
         std::iter::from_fn(move || connection.next_event().ok()).filter_map(|event| event.json().ok())
     }
@@ -80,7 +80,20 @@ impl Twind {
 
     /// A client of this node, without retries.
     pub fn client(&self) -> Client {
-        self.door.client(&self.token, TIMEOUT)
+        self.client_with_timeout(TIMEOUT)
+    }
+
+    fn client_with_timeout(&self, timeout: Duration) -> Client {
+        let url = format!("{}://{}", if self.door.is_tls() { "https" } else { "http" }, self.door.addr);
+        let options = Options {
+            ca: self.door.is_tls().then(|| Ca::from_pem(self.ca_pem.as_bytes()).unwrap()),
+            retry_for: Duration::ZERO,
+            connect_timeout: timeout,
+            answer_timeout: timeout,
+            stream_silence_max: timeout,
+            ..Options::new(url.parse().unwrap(), self.token.as_str())
+        };
+        Client::new(options).unwrap()
     }
 
     /// Starts a node and waits for its ready line. Its QUIC port is reserved, so it can restart on the same address.
@@ -144,27 +157,33 @@ impl Twind {
 
     /// Runs a node's command, which names this directory, and waits for its ready line.
     pub fn run(mut command: Command, data_dir: &Path) -> Self {
-        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-        let mut stdout = BufReader::new(child.stdout.take().unwrap());
-        let mut line = String::new();
-        stdout.read_line(&mut line).unwrap();
-        let ready: Value = serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line:?}"));
+        let mut child = Process::start(&mut command);
+        let ready = child.ready_line(Duration::MAX).unwrap();
         // A node that joined another has none.
         let token = std::fs::read_to_string(data_dir.join("admin.token")).unwrap_or_default().trim().to_owned();
         let ca_pem = std::fs::read_to_string(data_dir.join("ca.pem")).unwrap();
-        let door = RestEndpoint::of(ready["http"].as_str().unwrap(), &ca_pem);
-        Self { child, stdout, ready, token, door }
+        let door = Endpoint::new(ready["http"].as_str().unwrap(), &ca_pem).unwrap();
+        Self { child, ca_pem, ready, token, door }
     }
 
     pub fn signal(&self, signal: &str) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
+        self.child.signal(signal);
     }
 
     /// Several signals in one go.
     pub fn signals(&self, signals: &[&str]) {
         let script: Vec<String> = signals.iter().map(|signal| format!("kill {signal} {}", self.child.id())).collect();
         assert!(Command::new("sh").args(["-c", &script.join(";")]).status().unwrap().success());
+    }
+
+    /// Sends a request on a new connection.
+    pub fn send(&self, request: Request) -> Response {
+        request.send(self.door.connect(TIMEOUT).unwrap()).unwrap()
+    }
+
+    /// Sends a `GET` without a token, for a path such as `/readyz`.
+    pub fn get(&self, path: &str) -> Response {
+        self.send(Request::new(format!("GET {path}")))
     }
 
     /// Sends something that may be no request; the answer.
@@ -180,7 +199,7 @@ impl Twind {
     pub fn wait(mut self) -> (ExitStatus, String) {
         let status = until("the process exits", || self.child.try_wait().unwrap());
         let mut rest = String::new();
-        self.stdout.read_to_string(&mut rest).unwrap();
+        self.child.output().read_to_string(&mut rest).unwrap();
         (status, rest)
     }
 
@@ -190,15 +209,12 @@ impl Twind {
 
     /// Kills the process, and waits until its files and ports are free.
     pub fn kill_in_place(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.child.kill_and_wait().unwrap();
     }
 
     /// The value in `/metrics` of a name, labels included.
     pub fn metric(&self, name: &str) -> u64 {
-        let answer = self.raw("GET /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
-        let value = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
-        value.unwrap_or_else(|| panic!("{name} is not in\n{answer}"))
+        self.get("/metrics").metric(name)
     }
 
     pub fn resident_bytes(&self) -> u64 {
@@ -217,18 +233,11 @@ impl Twind {
         let method: Method = method.parse().unwrap();
         let body = body.filter(|_| method != Method::GET).map(|body| body.to_string()).unwrap_or_default();
         let (name, value) = header.split_once(": ").unwrap();
-        let request =
-            Request::new(method, ApiPath::new(path)).json(body).header("connection", "close").header(name, value);
+        let request = twin_client::Request::new(method, ApiPath::new(path))
+            .json(body)
+            .header("connection", "close")
+            .header(name, value);
         let answer = self.client().exchange(&request).unwrap();
         (answer.status.as_u16(), answer.json().unwrap_or_default())
-    }
-}
-
-/// A test that fails leaves no node behind.
-impl Drop for Twind {
-    fn drop(&mut self) {
-        // Fails where it has ended.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

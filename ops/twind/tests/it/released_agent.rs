@@ -1,11 +1,12 @@
 //! The first released agent with this build's node, and this build's agent with that release's node. Each is then upgraded with a backlog.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
+use twin_node_harness::Process;
+use twin_node_harness::http::{Request, Response};
 use twin_testkit::blocking::wait_for;
 use twin_testkit::ports::free_local;
 
@@ -17,7 +18,7 @@ const BACKLOG: u64 = 20;
 
 /// An agent's process, which is killed when this is dropped.
 struct Agent<'a> {
-    child: Child,
+    _process: Process,
     folder: &'a Path,
 }
 
@@ -25,20 +26,17 @@ impl<'a> Agent<'a> {
     fn start(program: &Path, folder: &'a Path, node: &str) -> Self {
         let mut command = Command::new(program);
         command.args(["--credentials", "box.json", "--state-dir", "state", "--content-listen", "", "--nodes", node]);
-        let mut child = command.current_dir(folder).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        let mut ready = String::new();
-        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut ready).unwrap();
+        let mut process = Process::start(command.current_dir(folder).stderr(Stdio::null()));
+        let ready = process.line();
         assert!(ready.contains("ready"), "{ready}");
-        Self { child, folder }
+        Self { _process: process, folder }
     }
 
     /// Sends a request to the local API, and returns the whole response, which must be a success.
-    fn ask(&self, request: &str, body: &str) -> String {
-        let mut stream = UnixStream::connect(self.folder.join("state/agent.sock")).unwrap();
-        write!(stream, "{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).unwrap();
-        assert_eq!(&response[9..10], "2", "{request}: {response}");
+    fn ask(&self, request: &str, body: &str) -> Response {
+        let stream = UnixStream::connect(self.folder.join("state/agent.sock")).unwrap();
+        let response = Request::http_1_0(request).body(body).send(stream).unwrap();
+        assert!((200..300).contains(&response.status), "{request}: {response:?}");
         response
     }
 
@@ -47,13 +45,7 @@ impl<'a> Agent<'a> {
     }
 
     fn until_desired(&self, text: &str) {
-        wait_for(text, || self.ask("GET /v1/twins/fridge", ""), |twin| twin.contains(text));
-    }
-}
-
-impl Drop for Agent<'_> {
-    fn drop(&mut self) {
-        drop((self.child.kill(), self.child.wait()));
+        wait_for(text, || self.ask("GET /v1/twins/fridge", ""), |twin| twin.text().contains(text));
     }
 }
 

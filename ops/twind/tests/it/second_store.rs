@@ -3,6 +3,7 @@
 use std::process::{Command, Stdio};
 
 use serde_json::json;
+use twin_node_harness::Process;
 use twin_testkit::blocking::wait_for;
 
 use crate::process::Twind;
@@ -23,12 +24,12 @@ fn a_second_simulated_store_is_refused_until_it_has_ids_of_its_own() {
     assert!(said.contains("label-0001 belongs to site default") && said.contains("--id-prefix shop-"), "{said}");
     assert_eq!(node.request("GET", "sites/shop", None).0, 404, "nothing was created");
 
-    let mut running = store.args(["--id-prefix", "shop-"]).stderr(Stdio::null()).spawn().unwrap();
+    let mut running = Process::spawn(store.args(["--id-prefix", "shop-"]).stderr(Stdio::null())).unwrap();
     let twin = || node.request("GET", "twins/shop-label-0001", None).1;
     wait_for("its device has a twin", twin, |twin| twin["site"] == "shop");
     let said = crate::cluster::three::gives_up(store.stderr(Stdio::piped()).spawn().unwrap());
     assert_eq!(said.lines().map(|line| line.matches("Database already open").count()).max(), Some(1), "{said}");
-    assert!(Command::new("kill").args(["-TERM", &running.id().to_string()]).status().unwrap().success());
+    running.signal("-TERM");
     running.wait().unwrap();
 }
 

@@ -1,14 +1,14 @@
 //! `twind dev` under a supervisor that speaks systemd's protocol.
 
 use std::ffi::OsStr;
-use std::io::{ErrorKind, Write as _};
-use std::net::TcpStream;
+use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use twin_node_harness::http::Request;
 use twin_testkit::blocking::wait_for;
 
 use crate::process::Twind;
@@ -133,19 +133,12 @@ fn stuck_is_seen_and_a_restart_mends_it(part: Part) {
 
     stall.begin(part);
     // Something to commit; nobody waits for its answer.
-    let addr = node.ready["http"].as_str().unwrap().strip_prefix("http://").unwrap().to_owned();
-    let mut stream = TcpStream::connect(&addr).unwrap();
-    let request = format!(
-        "PUT /api/v1/twins/stuck HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {}\r\nContent-Type: application/json\r\n\
-         Content-Length: 2\r\n\r\n{{}}",
-        node.token
-    );
-    stream.write_all(request.as_bytes()).unwrap();
+    let request = Request::api("PUT", "twins/stuck", &node.token).json(&json!({})).keep_alive();
+    let _unanswered = request.write(node.door.connect(TIMEOUT).unwrap()).unwrap();
     assert!(supervisor.gives_up(), "{part:?} is stuck and yet it is pinged for");
     // A stuck reactor answers nothing at all.
     if matches!(part, Part::Commit) {
-        let ready = || node.raw("GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
-        wait_for("it is not ready", ready, |answer| answer.starts_with("HTTP/1.1 503"));
+        wait_for("it is not ready", || node.get("/readyz"), |answer| answer.status == 503);
     }
 
     // As systemd does.

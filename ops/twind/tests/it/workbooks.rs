@@ -5,6 +5,7 @@ use std::io::{Cursor, Write as _};
 
 use serde_json::{Value, json};
 use twin_client::{ApiPath, Method, Request};
+use twin_node_harness::http;
 use twin_testkit::blocking::until;
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
@@ -79,13 +80,8 @@ fn the_reader_has_a_time_limit_and_ends_when_the_client_leaves() {
     // Every cell is a megabyte of white space to trim.
     let strings = format!(r#"<si><t xml:space="preserve">{}</t></si>"#, " ".repeat(1 << 20));
     let file = workbook(&(ROWS.to_owned() + &r#"<row><c t="s"><v>0</v></c></row>"#.repeat(100_000)), "", &strings);
-    let mut stream = node.door.connect(TIMEOUT).unwrap();
-    let head = format!(
-        "POST /api/v1/lists:preview HTTP/1.1\r\nHost: node\r\nAuthorization: Bearer {}\r\nContent-Type: text/csv\r\nContent-Length: {}\r\n\r\n",
-        node.token,
-        file.len()
-    );
-    stream.write_all(&[head.as_bytes(), &file].concat()).unwrap();
+    let request = http::Request::api("POST", "lists:preview", &node.token).typed_body("text/csv", file).keep_alive();
+    let stream = request.write(node.door.connect(TIMEOUT).unwrap()).unwrap();
     let cpu_limit = twin_price_list::limits::CHILD_CPU_S_MAX.to_string();
     let is_limit = |line: &str| line.starts_with("Max cpu time") && line.contains(&cpu_limit);
     until("the reader has limited itself", || limits_of_children(&node).concat().lines().any(is_limit));

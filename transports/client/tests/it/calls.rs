@@ -102,7 +102,7 @@ fn a_device_of_a_new_site_is_waited_for_and_called_once_though_the_answer_is_los
     assert!(client.sites().any(|site| site.unwrap().title == settings.title));
     let credentials = Credentials::from_json(&client.add_gateway("store", "gw").unwrap()).unwrap();
 
-    let runtime = world.runtime.enter();
+    let runtime = world.node.runtime.enter();
     let (quic, state) = (world.node.quic_addr().to_string(), world.dir.path().join("gateway"));
     let gateway = Gateway::open(twin_gateway::Options::new(quic.as_str(), credentials, state)).unwrap();
     let calls = Arc::new(AtomicU64::new(0));

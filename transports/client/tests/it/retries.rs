@@ -137,7 +137,7 @@ fn a_batch_whose_results_break_off_sends_the_rest_again_and_each_item_takes_effe
     assert_eq!([done(0).unwrap(), done(1).unwrap(), done(4).unwrap()], [(2, false), (2, true), (3, false)]);
     assert!(done(2).unwrap_err().may_have_taken_effect());
     assert!(done(3).unwrap_err().is("twin-not-found"));
-    assert_eq!(proxy.asked()[1].body.lines().count(), 2, "b and none");
+    assert_eq!(String::from_utf8_lossy(&proxy.asked()[1].body).lines().count(), 2, "b and none");
 }
 
 #[test]

@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use serde_json::json;
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
 use twin_client::{Client, Options, Update};
-use twin_node::{Node, NodeOptions};
+use twin_node::NodeOptions;
+use twin_node_harness::BlockingNode;
 
 /// No step of a test takes this long unless something is broken.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct World {
-    pub node: Node,
-    pub runtime: Runtime,
+    pub node: BlockingNode,
     pub dir: TempDir,
 }
 
@@ -25,21 +24,18 @@ impl World {
     }
 
     pub fn listening(http: &str) -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        Self::start_in(runtime, tempfile::tempdir().unwrap(), http)
+        Self::start_in(tempfile::tempdir().unwrap(), http)
     }
 
-    fn start_in(runtime: Runtime, dir: TempDir, http: &str) -> Self {
+    fn start_in(dir: TempDir, http: &str) -> Self {
         let options = NodeOptions { http: http.parse().unwrap(), ..NodeOptions::local(dir.path().join("data")) };
-        let node = runtime.block_on(Node::start(options)).unwrap();
-        runtime.block_on(node.ready());
-        Self { node, runtime, dir }
+        Self { node: BlockingNode::start(options), dir }
     }
 
     /// The node, stopped and started again on another port.
     pub fn restart(self) -> Self {
-        self.runtime.block_on(self.node.shutdown());
-        Self::start_in(self.runtime, self.dir, "127.0.0.1:0")
+        drop(self.node);
+        Self::start_in(self.dir, "127.0.0.1:0")
     }
 
     pub fn address(&self) -> SocketAddr {

@@ -8,6 +8,7 @@ use twin_core::ids::TwinId;
 use twin_gateway::{Availability, Gateway, Options};
 use twin_node::restore::{RestoreOptions, restore};
 use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 
 use crate::cells::{add_gateway, answered, put, three_with};
 use crate::cells_moves::move_to;
@@ -62,8 +63,7 @@ async fn a_dead_bus_gets_its_alarm_after_a_site_move_a_restore_and_a_renaming() 
     let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
     let clock = Arc::new(AheadClock::default());
-    let node = Node::start(NodeOptions { clock: clock.clone(), ..NodeOptions::local(data_dir) }).await.unwrap();
-    node.ready().await;
+    let node = start_node(NodeOptions { clock: clock.clone(), ..NodeOptions::local(data_dir) }).await;
     let client = &client_of(&node);
     let gateway = open_gateway(&node);
     for bus in ["cold", "chilled"] {

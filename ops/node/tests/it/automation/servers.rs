@@ -3,11 +3,12 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use twin_core::ids::TwinId;
+use twin_node_harness::Process;
 use twin_testkit::ports::free_local;
 use twin_visible_skip::skipped;
 
@@ -17,7 +18,7 @@ use crate::http::Client;
 use crate::looks::until;
 
 pub(super) struct Server {
-    child: Child,
+    _process: Process,
     _folder: TempDir,
 }
 
@@ -36,15 +37,9 @@ impl Server {
         std::fs::write(folder.path().join("config"), config).unwrap();
         let mut command = Command::new(path);
         command.args(arguments).current_dir(folder.path()).stdout(Stdio::null()).stderr(Stdio::null());
-        let server = Self { child: command.spawn().unwrap(), _folder: folder };
+        let server = Self { _process: Process::spawn(&mut command).unwrap(), _folder: folder };
         until(|| TcpStream::connect(addr).is_ok(), |is_listening| *is_listening);
         Some(server)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        drop((self.child.kill(), self.child.wait()));
     }
 }
 

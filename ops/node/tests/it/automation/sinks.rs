@@ -2,8 +2,9 @@
 
 use serde_json::json;
 use twin_core::ids::TwinId;
+use twin_node::NodeOptions;
 use twin_node::restore::{RestoreOptions, restore};
-use twin_node::{Node, NodeOptions};
+use twin_node_harness::start_node;
 use twin_wires::receiver::Receiver;
 
 use super::{allowing, messages, report, store_sending_to, summary, webhook};
@@ -121,8 +122,7 @@ async fn secrets_are_shown_once_and_a_restored_sink_waits_with_its_queue() {
     std::fs::write(&from, whole).unwrap();
     let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
-    let node = Node::start(allowing(receiver.addr, NodeOptions::local(data_dir))).await.unwrap();
-    node.ready().await;
+    let node = start_node(allowing(receiver.addr, NodeOptions::local(data_dir))).await;
     let client = client_of(&node);
     until(
         || client.get("sinks/ops").json(),

@@ -121,7 +121,7 @@ async fn dashboards_and_alerts_use_metrics_and_labels_that_a_node_shows() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/t", json!({"desired": {"a": 1}})).expect(201);
-    let text = String::from_utf8(client.get("/metrics").expect(200).body).unwrap();
+    let text = client.metrics();
     let (known, shown) = (documented(), shown(&text));
     for (sample, labels) in &shown {
         assert_eq!(Some(labels), known.get(sample), "docs/metrics.md says otherwise of {sample}");

@@ -4,7 +4,7 @@ mod lost;
 mod lost_queries;
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -12,7 +12,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::runtime::Handle;
@@ -20,15 +19,14 @@ use tokio_util::sync::CancellationToken;
 use twin_cluster::membership::ClusterMember;
 use twin_cluster::peers::ByteStream;
 use twin_node::{Node, NodeOptions};
+use twin_node_harness::{client_of, start_node};
 use twin_rest::{ActiveNode, ForwardedStreams, NodeRouting};
 use twin_testkit::blocking::until;
 
-use crate::http::{Client, read_chunk, read_head, read_response};
+use crate::http::{Client, Incoming, LAST_CHUNK, Request, write_chunk};
 
 /// Bytes that the link buffers in each direction.
 const LINK_BYTES: usize = 16 * 1024;
-/// Longest wait for anything.
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The way from the standby to the active node.
 struct Link {
@@ -165,8 +163,7 @@ impl Two {
         let [first, second] = &directories;
         let mut options = NodeOptions::local(first.path().join("data"));
         options.cluster.node_name = Some("n1".into());
-        let active = Node::start(options).await.unwrap();
-        active.ready().await;
+        let active = start_node(options).await;
         let link = Link::to(&active);
         let options = NodeOptions::local(second.path().join("data"));
         if one_token {
@@ -180,21 +177,17 @@ impl Two {
 
     /// Of the standby, with the active node's token.
     fn client(&self) -> Client {
-        Client { addr: address(&self.standby), token: self.active.admin_token().to_owned() }
+        Client { token: self.active.admin_token().to_owned(), ..client_of(&self.standby) }
     }
 
     fn client_of_active(&self) -> Client {
-        Client { addr: address(&self.active), token: self.active.admin_token().to_owned() }
+        client_of(&self.active)
     }
 
     async fn stop(self) {
         self.standby.shutdown().await;
         self.active.shutdown().await;
     }
-}
-
-fn address(node: &Node) -> SocketAddr {
-    node.http_url().strip_prefix("http://").unwrap().parse().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -228,7 +221,7 @@ async fn a_standby_gives_the_active_nodes_answers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_about_the_standby_itself_is_answered_by_it() {
     let two = Two::start().await;
-    let own = Client { addr: address(&two.standby), token: two.standby.admin_token().to_owned() };
+    let own = client_of(&two.standby);
     own.get("/healthz").expect(200);
     own.get("/openapi.json").expect(200);
     own.send("POST", "certificates:reload", &[], None).expect(200);
@@ -256,16 +249,11 @@ async fn a_standby_signs_browsers_in_by_codes_of_the_active_node() {
 async fn the_active_node_holds_everything_against_the_clients_own_address() {
     let two = Two::start().await;
     let client = two.client();
-    let mut stream = client.connect();
+    let stream = client.connect();
     let from = stream.local_addr().unwrap().to_string();
-    let token = &client.token;
-    write!(
-        stream,
-        "PUT /api/v1/sites/s HTTP/1.1\r\nHost: x\r\nConnection: close, x-private\r\nX-Private: 1\r\nAuthorization: Bearer {token}\r\n\
-         Content-Type: application/json\r\nContent-Length: 2\r\n\r\n{{}}"
-    )
-    .unwrap();
-    read_response(stream).expect(201);
+    // `keep_alive` leaves the `Connection` header to this test.
+    let request = client.request("PUT", "sites/s").keep_alive().header("Connection", "close, x-private");
+    request.header("X-Private", 1).json(&json!({})).send(stream).unwrap().expect(201);
     let logged = two.client_of_active().get("audit?kind=changes").expect(200).json();
     assert_eq!(logged["entries"][0]["from"], json!(from));
     two.stop().await;
@@ -276,26 +264,19 @@ async fn a_batch_is_answered_while_it_is_sent() {
     let two = Two::start().await;
     let client = two.client();
     client.put("twins/t", json!({})).expect(201);
-    let mut to = client.connect();
-    let head = format!(
-        "POST /api/v1/twins:batchUpdate HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {}\r\n\
-         Content-Type: application/x-ndjson\r\nTransfer-Encoding: chunked\r\n\r\n",
-        client.token
-    );
-    to.write_all(head.as_bytes()).unwrap();
-    let mut answers = io::BufReader::new(to.try_clone().unwrap());
+    let request = client.request("POST", "twins:batchUpdate").chunked("application/x-ndjson").keep_alive();
+    let to = request.write(client.connect()).unwrap();
+    let mut answers = None;
     for n in 0..100 {
-        let line = format!("{}\n", json!({"id": "t", "desired": {"n": n}}));
-        write!(to, "{:x}\r\n{line}\r\n", line.len()).unwrap();
-        if n == 0 {
-            assert_eq!(read_head(&mut answers).0, 200);
-        }
+        write_chunk(&mut &to, format!("{}\n", json!({"id": "t", "desired": {"n": n}}))).unwrap();
+        let answers = answers.get_or_insert_with(|| Incoming::new(&to).unwrap());
+        assert_eq!(answers.status, 200);
         // Each is answered before the next is sent.
-        let answer: Value = serde_json::from_slice(&read_chunk(&mut answers).unwrap()).unwrap();
+        let answer: Value = serde_json::from_slice(&answers.chunk().unwrap()).unwrap();
         assert_eq!((&answer["id"], &answer["status"]), (&json!("t"), &json!(200)), "{answer}");
     }
-    to.write_all(b"0\r\n\r\n").unwrap();
-    while read_chunk(&mut answers).is_some() {}
+    (&to).write_all(LAST_CHUNK).unwrap();
+    answers.unwrap().finish().unwrap();
     assert_eq!(two.client_of_active().get("twins/t/desired/n").expect(200).json(), 99);
     two.stop().await;
 }
@@ -322,15 +303,6 @@ async fn events_arrive_as_they_happen_until_the_client_or_the_standby_goes() {
     active.shutdown().await;
 }
 
-/// A client with a small buffer, which takes little before it reads.
-fn narrow(client: &Client) -> TcpStream {
-    let socket = Socket::new(Domain::for_address(client.addr), Type::STREAM, None).unwrap();
-    socket.set_recv_buffer_size(4096).unwrap();
-    socket.connect(&client.addr.into()).unwrap();
-    socket.set_read_timeout(Some(DEADLINE)).unwrap();
-    socket.into()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
     /// With their values 10 MB: more than the sockets and all else on the way hold.
@@ -345,9 +317,7 @@ async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
     client.send("POST", "imports", &ndjson, Some(twins.as_bytes())).expect(200);
     let carried = || two.link.bytes.load(Ordering::Relaxed);
     let before = carried();
-    let mut stream = narrow(&client);
-    write!(stream, "POST /api/v1/backup HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {}\r\n\r\n", client.token)
-        .unwrap();
+    let stream = client.request("POST", "backup").keep_alive().write(client.connect_with_buffer(4096)).unwrap();
     // Nothing is read here: at some point nothing more comes.
     until("it waits for its reader", || {
         let now = carried();
@@ -355,9 +325,7 @@ async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
         carried() == now && now > before
     });
     let waits_at = usize::try_from(carried() - before).unwrap();
-    let mut reader = io::BufReader::new(stream);
-    assert_eq!(read_head(&mut reader).0, 200);
-    let body: Vec<u8> = std::iter::from_fn(|| read_chunk(&mut reader)).flatten().collect();
+    let body = Incoming::new(stream).unwrap().finish().unwrap().expect(200).body;
     assert!(body.len() > TWINS * VALUE_BYTES, "{} bytes", body.len());
     assert!(waits_at < body.len(), "all {waits_at} bytes left the active node before anybody read");
     let (mut backup, _) = twin_backup::BackupReader::begin(&body[..]).unwrap();
@@ -369,14 +337,14 @@ async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
 async fn an_active_node_that_dies_cuts_the_answer_and_then_there_is_none() {
     let two = Two::start().await;
     let client = two.client();
-    let (status, _, mut reader) = client.open("GET", "events");
-    assert_eq!(status, 200);
-    assert!(read_chunk(&mut reader).is_some());
+    let mut events = client.open("GET", "events");
+    assert_eq!(events.status, 200);
+    assert!(events.chunk().is_some());
     two.link.cut();
     let mut rest = Vec::new();
     // An end without the last chunk is no end.
-    let _reset = reader.read_to_end(&mut rest);
-    assert!(!rest.ends_with(b"0\r\n\r\n"), "{}", String::from_utf8_lossy(&rest));
+    let _reset = events.into_raw().read_to_end(&mut rest);
+    assert!(!rest.ends_with(LAST_CHUNK), "{}", String::from_utf8_lossy(&rest));
     // The link knows of no other node yet; then it knows that there is none.
     assert_eq!(client.patch("twins/t", json!({"tags": {}})).problem(503), "no-active-node");
     *two.link.active.lock() = ActiveNode::Nowhere { retry_after: Duration::from_millis(1500) };
@@ -394,11 +362,10 @@ async fn a_request_is_sent_on_once_only() {
     let two = Two::start().await;
     let (mut ours, theirs) = duplex(LINK_BYTES);
     two.standby.forwarded().serve(Box::new(theirs), None).await.unwrap();
-    let request = b"GET /api/v1/twins HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    ours.write_all(request).await.unwrap();
-    let mut answer = String::new();
-    ours.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("no-active-node"), "{answer}");
+    ours.write_all(&Request::new("GET /api/v1/twins").to_bytes()).await.unwrap();
+    let mut answer = Vec::new();
+    ours.read_to_end(&mut answer).await.unwrap();
+    assert_eq!(Incoming::new(&answer[..]).unwrap().finish().unwrap().problem(503), "no-active-node");
     assert_eq!(two.link.opened.load(Ordering::Relaxed), 0);
     two.stop().await;
 }
@@ -407,7 +374,7 @@ async fn a_request_is_sent_on_once_only() {
 async fn a_standby_reads_its_own_copy_for_those_who_take_what_is_old() {
     let two = Two::start().await;
     let client = two.client();
-    let own = Client { addr: address(&two.standby), token: two.standby.admin_token().to_owned() };
+    let own = client_of(&two.standby);
     client.put("twins/t", json!({"desired": {"at": "active"}})).expect(201);
     // Here its copy is a store of its own, so that it shows who answered.
     *two.link.active.lock() = ActiveNode::Here;

@@ -8,10 +8,6 @@ use crate::mqtt::Node;
 use crate::mqtt::client::Client;
 use crate::mqtt::standby::join;
 
-fn readyz(node: &Node) -> String {
-    node.twind.raw("GET /readyz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
-}
-
 #[test]
 fn a_first_node_that_begins_anew_on_an_empty_disk_is_noticed_by_both_clusters_and_turns_no_device_away_for_good() {
     let dir = tempfile::tempdir().unwrap();
@@ -32,8 +28,8 @@ fn a_first_node_that_begins_anew_on_an_empty_disk_is_noticed_by_both_clusters_an
     let stranger = Node::start_with(&data_dir, &command);
     wait_for(
         "it is not ready",
-        || readyz(&stranger),
-        |said| said.contains(" 503 ") && said.contains("address-conflict"),
+        || stranger.twind.get("/readyz"),
+        |said| said.status == 503 && said.text().contains("address-conflict"),
     );
     let sign_in = || Client::connect(&stranger).sign_in("lamp-7", &key, true);
     assert_eq!(sign_in(), [0, 3], "unavailable: the device comes again");
@@ -47,14 +43,14 @@ fn a_first_node_that_begins_anew_on_an_empty_disk_is_noticed_by_both_clusters_an
     });
     wait_for(
         "they are ready, and say so",
-        || readyz(&others[0]),
-        |said| said.contains(" 200 ") && said.contains("responds at the address of n1"),
+        || others[0].twind.get("/readyz"),
+        |said| said.status == 200 && said.text().contains("responds at the address of n1"),
     );
 
     for other in others {
         other.twind.kill();
     }
     // Nobody speaks against it any more.
-    wait_for("it is a cluster of its own", || readyz(&stranger), |said| said.contains(" 200 "));
+    wait_for("it is a cluster of its own", || stranger.twind.get("/readyz"), |said| said.status == 200);
     assert_eq!(sign_in(), [0, 5]);
 }

@@ -27,9 +27,8 @@ fn an_active_node_whose_disk_is_full_gives_the_lead_to_one_that_has_room() {
         let disk_of_first = || other.request("GET", "nodes", None).1["nodes"][0]["disk"].clone();
         wait_for("the list of nodes tells", disk_of_first, |disk| disk == "full");
         if left > 0 {
-            let ready =
-                || three.members[0].process().raw("GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
-            wait_for("the full standby is ready", ready, |answer| answer.starts_with("HTTP/1.1 200"));
+            let ready = || three.members[0].process().get("/readyz");
+            wait_for("the full standby is ready", ready, |answer| answer.status == 200);
         }
         disk.make_room();
         wait_for("it follows again", || put(three.members[0].process(), 20 + round), |status| *status == 200);

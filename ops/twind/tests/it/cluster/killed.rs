@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use serde_json::json;
+use twin_node_harness::http::Request;
 use twin_testkit::blocking::wait_for;
 
 use super::reporting::Reporting;
@@ -70,15 +71,8 @@ async fn an_active_node_that_is_paused_stops_no_gateway_and_tells_nobody_old_sta
         other.request("POST", "tokens", Some(json!({"name": name, "scope": "read"})))
     };
     let made = wait_for("a token is made", made, |(status, _)| *status == 201).1;
-    let (token, paused_http) = (made["token"].as_str().unwrap(), &three.members[old].http);
-    let read_with_it = || {
-        let asked = ureq::get(format!("http://{paused_http}/api/v1/twins/t"));
-        match asked.header("Authorization", format!("Bearer {token}")).call() {
-            Ok(answer) => answer.status().as_u16(),
-            Err(ureq::Error::StatusCode(status)) => status,
-            Err(error) => panic!("{error}"),
-        }
-    };
+    let token = made["token"].as_str().unwrap();
+    let read_with_it = || three.members[old].process().send(Request::api("GET", "twins/t", token)).status;
     // Requests that wait at its door are the first thing that it sees when it wakes.
     let paused = three.members[old].process();
     std::thread::scope(|scope| {

@@ -1,15 +1,15 @@
 //! Requests that are under way at a node that gives the lead away.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use twin_node_harness::http::{Duplex, Request, Response, write_chunk};
 use twin_testkit::blocking::wait_for;
 
 use super::three::{Three, answer};
 use crate::process::Twind;
-use crate::rest_listener::Duplex;
 
 /// Longer than anything takes here.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -24,20 +24,15 @@ struct Batch(BufReader<Box<dyn Duplex>>);
 
 impl Batch {
     fn open(node: &Twind) -> Self {
-        let mut stream = node.door.connect(PATIENCE).unwrap();
-        let (addr, token) = (node.door.addr, &node.token);
-        let head = format!(
-            "POST /api/v1/twins:batchUpdate HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {token}\r\n\
-             Content-Type: application/x-ndjson\r\nTransfer-Encoding: chunked\r\n\r\n"
-        );
-        stream.write_all(head.as_bytes()).unwrap();
-        Self(BufReader::new(stream))
+        let request =
+            Request::api("POST", "twins:batchUpdate", &node.token).chunked("application/x-ndjson").keep_alive();
+        Self(BufReader::new(request.write(node.door.connect(PATIENCE).unwrap()).unwrap()))
     }
 
     /// Sends an item; the status of its result, or null where the batch has ended.
     fn change(&mut self, value: u64) -> Value {
         let item = json!({"id": "t", "desired": {"v": value}}).to_string() + "\n";
-        if write!(self.0.get_mut(), "{:x}\r\n{item}\r\n", item.len()).is_err() {
+        if write_chunk(self.0.get_mut(), item).is_err() {
             return Value::Null;
         }
         loop {
@@ -53,20 +48,12 @@ impl Batch {
     }
 }
 
-/// Sends a change to a price of one digit that waits for its device. The thread gives the answer.
-fn waiting(node: &Twind, price: u64) -> JoinHandle<String> {
-    let (addr, token, seconds) = (node.door.addr, &node.token, WAIT_TIMEOUT.as_secs());
-    let head = format!(
-        "PATCH /api/v1/twins/t?wait=applied&timeout={seconds} HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {token}\r\n\
-         Connection: close\r\nContent-Type: application/json\r\nContent-Length: 23\r\n\r\n{{\"desired\":{{\"price\":{price}}}}}"
-    );
+/// Sends a change to a price that waits for its device. The thread gives the answer.
+fn waiting(node: &Twind, price: u64) -> JoinHandle<Response> {
+    let path = format!("twins/t?wait=applied&timeout={}", WAIT_TIMEOUT.as_secs());
+    let request = Request::api("PATCH", &path, &node.token).json(&json!({"desired": {"price": price}}));
     let door = node.door.clone();
-    let asking = std::thread::spawn(move || {
-        let (mut stream, mut answer) = (door.connect(PATIENCE).unwrap(), String::new());
-        stream.write_all(head.as_bytes()).unwrap();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
-    });
+    let asking = std::thread::spawn(move || request.send(door.connect(PATIENCE).unwrap()).unwrap());
     let made = || node.request("GET", "twins/t/desired/price", None);
     wait_for("it is made, or refused", made, |(_, now)| *now == price || asking.is_finished());
     asking
@@ -105,13 +92,11 @@ fn what_is_under_way_does_not_wait_for_the_node_that_gave_the_lead_away() {
     let is_answered_in_time = |price: u64| {
         let begun = Instant::now();
         let answer = drained(&three, |node| waiting(node, price)).0.join().unwrap();
-        println!("after {:?}: {answer}", begun.elapsed());
-        let is_refused = answer.starts_with("HTTP/1.1 503") || answer.starts_with("HTTP/1.1 504");
+        println!("after {:?}: {answer:?}", begun.elapsed());
+        let is_refused = matches!(answer.status, 503 | 504);
         (!is_refused && begun.elapsed() < WAIT_TIMEOUT).then_some(answer)
     };
     let answer = (1..=3).find_map(is_answered_in_time).expect("the change stood still, or was refused");
-    let (head, twin) = answer.split_once("\r\n\r\n").unwrap();
-    assert!(head.starts_with("HTTP/1.1 202") && head.contains("wait-outcome: pending"), "{answer}");
-    let twin: Value = serde_json::from_str(twin).unwrap();
-    assert_eq!(twin["convergence"]["/price"]["state"], "pending", "{answer}");
+    assert_eq!((answer.status, answer.header("wait-outcome")), (202, Some("pending")), "{answer:?}");
+    assert_eq!(answer.json()["convergence"]["/price"]["state"], "pending", "{answer:?}");
 }

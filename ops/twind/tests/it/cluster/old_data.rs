@@ -9,6 +9,7 @@ use std::process::Command;
 use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, Options};
+use twin_node_harness::http::Request;
 use twin_testkit::blocking::wait_for;
 
 use super::reporting::addresses;
@@ -19,14 +20,7 @@ const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/format-3.tar
 /// The status with which a node answers a request that bears the token in this file.
 fn status_with(token: &Path, node: &Member) -> u16 {
     let token = std::fs::read_to_string(token).unwrap();
-    let ask = || {
-        let asked = ureq::get(format!("http://{}/api/v1/twins/sign", node.http));
-        match asked.header("Authorization", format!("Bearer {}", token.trim())).call() {
-            Ok(answer) => answer.status().as_u16(),
-            Err(ureq::Error::StatusCode(status)) => status,
-            Err(error) => panic!("{error}"),
-        }
-    };
+    let ask = || node.process().send(Request::api("GET", "twins/sign", token.trim())).status;
     wait_for("an active node answers", ask, |status| !matches!(status, 503 | 504))
 }
 

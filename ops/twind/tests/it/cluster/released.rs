@@ -2,9 +2,10 @@
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
+use twin_node_harness::Process;
 use twin_testkit::blocking::wait_for;
 
 use super::reporting::addresses;
@@ -64,7 +65,7 @@ impl GrowingReplay {
 }
 
 /// Three released gateways on one LAN, each a process with one device. They are killed when this is dropped.
-struct LanStore(Vec<Child>);
+struct LanStore(Vec<Process>);
 
 impl LanStore {
     fn start(released: &Path, three: &Three, nodes: &str) -> Self {
@@ -75,7 +76,9 @@ impl LanStore {
             let mut gateway = Command::new(released.join("twin-sim"));
             gateway.args(["store-gateway", "--cluster", nodes, "--place", place, "--of", "3", "--lan"]);
             gateway.args(["--devices", "3", "--rate", "6", "--credentials"]).arg(file);
-            store.0.push(gateway.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+            store.0.push(
+                Process::spawn(gateway.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null())).unwrap(),
+            );
         }
         let one_uplink = json!({"enrolment": "open", "uplink": {"mode": "one"}});
         assert_eq!(answer(three.any(), "PUT", "sites/store", Some(one_uplink)).0, 200);
@@ -99,16 +102,6 @@ impl LanStore {
         let before = wait_for("all devices are attached", versions, |versions| versions.len() == 3);
         wait_for("all devices report", versions, |now| now.iter().zip(&before).all(|(now, before)| now > before));
         assert!(self.0.iter_mut().all(|gateway| gateway.try_wait().unwrap().is_none()));
-    }
-}
-
-impl Drop for LanStore {
-    fn drop(&mut self) {
-        for gateway in &mut self.0 {
-            // Fails where it has ended.
-            let _ = gateway.kill();
-            let _ = gateway.wait();
-        }
     }
 }
 

@@ -3,9 +3,10 @@
 use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 
 use serde_json::{Value, json};
+use twin_node_harness::Process;
 use twin_testkit::blocking::until;
 use twin_testkit::ports::free_port;
 use twin_visible_skip::skipped;
@@ -33,41 +34,28 @@ fn short_description_location(dir: &Path, node_url: &str) -> &'static str {
     "location = /twins/docs/openapi.json { default_type application/json; alias description.json; }"
 }
 
-struct Nginx(Child);
-
-impl Nginx {
-    /// `None`: nginx is not installed, which is reported.
-    fn start(dir: &Path, port: u16, node_url: &str) -> Option<Self> {
-        let location = MANUAL.split("```nginx\n").nth(1).unwrap().split("```").next().unwrap();
-        // With nginx's default body limit.
-        let location = location.replace("http://127.0.0.1:8080", node_url).replace("128m", "1m");
-        let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
-            .map(|kind| format!("{kind}_temp_path {kind};"))
-            .concat();
-        let description = short_description_location(dir, node_url);
-        let server = format!("server {{ listen 127.0.0.1:{port}; {SIGN_ON} {location} {description} }}");
-        let config = format!(
-            "daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; {temporary} {server} }}"
-        );
-        fs::write(dir.join("nginx.conf"), config).unwrap();
-        fs::write(dir.join("passwords"), "clerk:{PLAIN}secret\n").unwrap();
-        let spawn =
-            |program: &str| Command::new(program).args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir).spawn();
-        let Ok(child) = spawn("nginx").or_else(|_| spawn("/usr/sbin/nginx")) else {
-            skipped("the console behind a reverse proxy: nginx is not installed (Debian: nginx)");
-            return None;
-        };
-        let nginx = Self(child);
-        until("nginx listens", || TcpStream::connect(("127.0.0.1", port)).map(drop));
-        Some(nginx)
-    }
-}
-
-impl Drop for Nginx {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// `None`: nginx is not installed, which is reported.
+fn start_nginx(dir: &Path, port: u16, node_url: &str) -> Option<Process> {
+    let location = MANUAL.split("```nginx\n").nth(1).unwrap().split("```").next().unwrap();
+    // With nginx's default body limit.
+    let location = location.replace("http://127.0.0.1:8080", node_url).replace("128m", "1m");
+    let temporary =
+        ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};")).concat();
+    let description = short_description_location(dir, node_url);
+    let server = format!("server {{ listen 127.0.0.1:{port}; {SIGN_ON} {location} {description} }}");
+    let config = format!(
+        "daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; {temporary} {server} }}"
+    );
+    fs::write(dir.join("nginx.conf"), config).unwrap();
+    fs::write(dir.join("passwords"), "clerk:{PLAIN}secret\n").unwrap();
+    let spawn =
+        |program: &str| Process::spawn(Command::new(program).args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir));
+    let Ok(nginx) = spawn("nginx").or_else(|_| spawn("/usr/sbin/nginx")) else {
+        skipped("the console behind a reverse proxy: nginx is not installed (Debian: nginx)");
+        return None;
+    };
+    until("nginx listens", || TcpStream::connect(("127.0.0.1", port)).map(drop));
+    Some(nginx)
 }
 
 #[test]
@@ -75,7 +63,7 @@ fn the_console_works_under_a_sub_path_over_plain_http_beside_a_sign_on_cookie_an
     let Some(browser) = Browser::start() else { return };
     let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
     let node = Twind::start(&dir.path().join("data"));
-    let Some(_nginx) = Nginx::start(dir.path(), port, node.ready["http"].as_str().unwrap()) else { return };
+    let Some(_nginx) = start_nginx(dir.path(), port, node.ready["http"].as_str().unwrap()) else { return };
     assert_eq!(node.request("PUT", "twins/label", Some(json!({ "desired": { "price": 1.99 } }))).0, 201);
 
     browser.open(&format!("http://{PLAIN_HOST}:{port}/login"));

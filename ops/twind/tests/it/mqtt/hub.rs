@@ -1,12 +1,14 @@
 //! Back offices that use Azure's service SDKs: `azure-iot-hub` and `azure-iothub`, unmodified, each in a process of its own.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::Write as _;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use twin_node_harness::Process;
+use twin_node_harness::http::Request;
 use twin_testkit::blocking::wait_for;
 
 use super::certificate::Certificate;
@@ -56,9 +58,8 @@ pub struct Refused {
 }
 
 pub struct BackOffice {
-    process: Child,
+    process: Process,
     input: ChildStdin,
-    output: BufReader<ChildStdout>,
 }
 
 impl BackOffice {
@@ -78,15 +79,13 @@ impl BackOffice {
 
     fn run(mut command: Command, node: &Node, policy: &str, key: &str) -> Self {
         let connection = format!("HostName={};SharedAccessKeyName={policy};SharedAccessKey={key}", node.host);
-        let mut process = command.arg(connection).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (input, output) = (process.stdin.take().unwrap(), BufReader::new(process.stdout.take().unwrap()));
-        Self { process, input, output }
+        let mut process = Process::start(command.arg(connection).stdin(Stdio::piped()));
+        Self { input: process.stdin.take().unwrap(), process }
     }
 
     pub fn try_do(&mut self, command: Value) -> Result<Value, Refused> {
         writeln!(self.input, "{command}").unwrap();
-        let mut line = String::new();
-        self.output.read_line(&mut line).unwrap();
+        let line = self.process.line();
         let answer: Value = serde_json::from_str(&line).unwrap_or_else(|error| panic!("{command}: {error}: {line:?}"));
         let text = |name: &str| answer[name].as_str().unwrap_or_default().to_owned();
         match answer["failed"].as_u64() {
@@ -108,14 +107,6 @@ impl BackOffice {
             }
             Ok(done) => panic!("{command}: {done}"),
         }
-    }
-}
-
-impl Drop for BackOffice {
-    fn drop(&mut self) {
-        // Fails where it has ended.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 
@@ -264,16 +255,16 @@ fn who_has_no_policy_or_one_without_the_right_is_refused_and_told_of() {
     }
 }
 
+/// Sends a request to port 443, and returns status and body.
+pub fn send(node: &Node, request: Request) -> (u16, Value) {
+    let stream = tls(Ipv4Addr::LOCALHOST, node, trusting(node), (443, "http/1.1"));
+    let response = request.open(stream).unwrap().finish_partial();
+    (response.status, response.json())
+}
+
 /// Sends a request that no SDK sends, and returns status and body.
 fn ask(node: &Node, target: &str, token: &str) -> (u16, Value) {
-    let mut stream = tls(Ipv4Addr::LOCALHOST, node, trusting(node), (443, "http/1.1"));
-    write!(stream, "GET {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: {token}\r\n\r\n").unwrap();
-    let mut answer = Vec::new();
-    // Some end a connection without TLS's word for it.
-    let _ = stream.read_to_end(&mut answer);
-    let answer = String::from_utf8(answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), serde_json::from_str(body).unwrap())
+    send(node, Request::to_host("x", format!("GET {target}")).header("Authorization", token))
 }
 
 #[test]

@@ -1,15 +1,13 @@
 //! Requests as Azure's service SDKs for C#, Java and Node send them.
 
-use std::io::{Read as _, Write as _};
-use std::net::Ipv4Addr;
-
 use serde_json::{Value, json};
+use twin_node_harness::http::Request;
 use twin_testkit::blocking::wait_for;
 
 use super::Node;
 use super::azure_by_hand::token;
-use super::client::{Client, tls, trusting};
-use super::hub::{node, policy};
+use super::client::Client;
+use super::hub::{node, policy, send};
 
 /// Later than any test runs, in Unix seconds.
 const ENDS: u64 = 4_000_000_000;
@@ -34,21 +32,9 @@ impl<'a> Office<'a> {
     /// Sends a request with a line more in its head; status and body.
     pub fn ask(&self, request: &str, header: &str, body: &str) -> (u16, Value) {
         let separator = if request.contains('?') { '&' } else { '?' };
-        let mut stream = tls(Ipv4Addr::LOCALHOST, self.node, trusting(self.node), (443, "http/1.1"));
-        write!(
-            stream,
-            "{request}{separator}api-version=2021-04-12 HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: {}\r\n{header}\
-             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-            self.token,
-            body.len()
-        )
-        .unwrap();
-        let mut answer = Vec::new();
-        // Some end a connection without TLS's word for it.
-        let _ = stream.read_to_end(&mut answer);
-        let answer = String::from_utf8(answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-        (head.split(' ').nth(1).unwrap().parse().unwrap(), serde_json::from_str(body).unwrap())
+        let request = Request::to_host("x", format!("{request}{separator}api-version=2021-04-12"));
+        let request = request.header("Authorization", &self.token).header_lines(header);
+        send(self.node, request.typed_body("application/json", body))
     }
 
     fn registers(&self, device: &str, mut document: Value) -> Value {

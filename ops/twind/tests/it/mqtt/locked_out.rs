@@ -1,6 +1,7 @@
 //! Lock-outs of devices, and the end of stolen keys.
 
 use serde_json::json;
+use twin_node_harness::http::Request;
 
 use super::Node;
 use super::certificate::Certificate;
@@ -23,12 +24,9 @@ fn a_token_that_deletes_and_makes_twins_lets_no_device_in() {
     let steers = made["token"].as_str().unwrap();
     for device in ["lamp-7", "lamp-8"] {
         for (method, body) in [("DELETE", ""), ("PUT", "{}")] {
-            let answer = node.twind.raw(&format!(
-                "{method} /api/v1/twins/{device} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: Bearer {steers}\r\n\
-                 Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-                body.len()
-            ));
-            assert!(answer.starts_with("HTTP/1.1 20"), "{answer}");
+            let request = Request::api(method, &format!("twins/{device}"), steers).typed_body("application/json", body);
+            let answer = node.twind.send(request);
+            assert!((200..210).contains(&answer.status), "{answer:?}");
         }
     }
     assert_eq!((sign_in(&node, "lamp-7", &stolen), sign_in(&node, "lamp-8", &replaced)), (5, 5));

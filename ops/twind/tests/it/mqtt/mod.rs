@@ -31,6 +31,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use serde_json::json;
+use twin_node_harness::http::Request;
 use twin_testkit::blocking::wait_for;
 
 use crate::process::Twind;
@@ -98,18 +99,11 @@ impl Node {
     /// Imports documents, each a line, with this token; the results.
     pub fn import(&self, token: &str, documents: &[serde_json::Value]) -> Vec<serde_json::Value> {
         let lines: Vec<String> = documents.iter().map(serde_json::Value::to_string).collect();
-        let body = lines.join("\n");
-        let answer = self.twind.raw(&format!(
-            "POST /api/v1/imports HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: Bearer {token}\r\n\
-             Content-Type: application/x-ndjson\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        ));
-        let results: Vec<serde_json::Value> = answer
-            .lines()
-            .filter(|line| line.starts_with('{'))
-            .map(|line| serde_json::from_str(line).unwrap())
-            .collect();
-        assert_eq!(results.len(), documents.len(), "{answer}");
+        let answer = self
+            .twind
+            .send(Request::api("POST", "imports", token).typed_body("application/x-ndjson", lines.join("\n")));
+        let results = answer.json_lines();
+        assert_eq!(results.len(), documents.len(), "{answer:?}");
         results
     }
 

@@ -1,22 +1,12 @@
 //! The clients that come with mosquitto, as they are installed.
 
-use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
+use twin_node_harness::Process;
 use twin_visible_skip::skipped;
 
 use super::{Node, hub};
-
-struct Listening(Child);
-
-impl Drop for Listening {
-    fn drop(&mut self) {
-        // Fails where it has ended.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 fn client(program: &str, node: &Node, version: &str, key: &str) -> Command {
     let mut command = Command::new(program);
@@ -63,10 +53,9 @@ fn mosquittos_clients_report_and_hear_the_desired_state() {
         assert!(sent.unwrap().success());
         assert_eq!(node.reported("lamp-7")["by"], version);
         let mut listening = client("mosquitto_sub", &node, version, &key);
-        listening.args(["-t", "twins/lamp-7/desired"]).stdout(Stdio::piped());
-        let mut listening = Listening(listening.spawn().unwrap());
-        let mut lines = BufReader::new(listening.0.stdout.take().unwrap()).lines();
-        let mut heard = || serde_json::from_str::<Value>(&lines.next().unwrap().unwrap()).unwrap();
+        listening.args(["-t", "twins/lamp-7/desired"]);
+        let mut listening = Process::start(&mut listening);
+        let mut heard = || serde_json::from_str::<Value>(&listening.line()).unwrap();
         assert_eq!(heard()["price"], price, "what is desired when it subscribes");
         node.desire("lamp-7", json!({ "price": price + 10 }));
         assert_eq!(heard()["price"], price + 10);

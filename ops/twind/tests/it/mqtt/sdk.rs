@@ -1,11 +1,12 @@
 //! The unmodified SDKs `azure-iot-device` and `awsiotsdk` for Python and `azure-iot-device` for Node, each in a process of its own.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use twin_node_harness::Process;
 use twin_visible_skip::skipped;
 
 use super::Node;
@@ -50,7 +51,7 @@ pub fn node_js_with(package: &str) -> Option<Command> {
 }
 
 pub struct Device {
-    process: Child,
+    process: Process,
     input: ChildStdin,
     lines: Receiver<Value>,
     heard: Vec<Value>,
@@ -122,7 +123,7 @@ impl Device {
     }
 
     fn run(mut command: Command) -> Self {
-        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut process = Process::start(command.stdin(Stdio::piped()).stderr(Stdio::null()));
         let (say, lines) = channel();
         let output = BufReader::new(process.stdout.take().unwrap());
         std::thread::spawn(move || {
@@ -167,28 +168,15 @@ impl Device {
 
     /// Suspends the device's process, so that it stays connected but silent.
     pub fn freeze(&self) {
-        self.signal("-STOP");
+        self.process.signal("-STOP");
     }
 
     /// Resumes the suspended process.
     pub fn thaw(&self) {
-        self.signal("-CONT");
-    }
-
-    fn signal(&self, signal: &str) {
-        let pid = self.process.id().to_string();
-        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
+        self.process.signal("-CONT");
     }
 
     pub fn get(&mut self) -> Value {
         self.do_(json!(["get"]))
-    }
-}
-
-impl Drop for Device {
-    fn drop(&mut self) {
-        // Fails where it has ended.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
