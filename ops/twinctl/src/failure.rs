@@ -23,6 +23,14 @@ pub(crate) enum CommandError {
     /// The command can't be carried out as given; nothing was asked of the server unless the message says so.
     #[error("{0}")]
     Usage(String),
+    /// The node's list has no item of this name.
+    #[error("{noun} {name} not found; see `twinctl {noun} list`")]
+    NotFound {
+        /// The kind of item, as the command line spells it.
+        noun: &'static str,
+        /// The requested name.
+        name: String,
+    },
     /// No answer.
     #[error("can't reach {url}: {reason}")]
     Unreachable {
@@ -142,7 +150,7 @@ fn with_flags(detail: &str) -> String {
         .replace("use ?partial=true", "use --partial")
         .replace("use replace", "use --replace")
         .replace("name the key to accept", "choose one with --key")
-        .replace("create it with PUT /api/v1/sites/", "create it with: twinctl site set ")
+        .replace("create it with PUT /api/v1/sites/", "create it with: twinctl site put ")
 }
 
 impl CommandError {
@@ -152,6 +160,7 @@ impl CommandError {
             Self::Stopped { why, .. } => why.exit_code(),
             Self::Refused(_)
             | Self::Answer { .. }
+            | Self::NotFound { .. }
             | Self::Store { .. }
             | Self::Items { .. }
             | Self::Needed { .. }

@@ -17,13 +17,10 @@ mod table;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 fn main() -> ExitCode {
-    let cli = cli::Cli::parse();
-    match commands::run(cli) {
+    match commands::run(cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
-        // The reader of our output has seen enough, as in `twinctl twin ls | head`.
+        // The reader of our output has seen enough, as in `twinctl twin list | head`.
         Err(failure) if failure.is_broken_pipe() => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("twinctl: {failure}");

@@ -8,7 +8,6 @@ use super::time::seconds;
 #[derive(Debug, Subcommand)]
 pub(crate) enum DefinitionCommand {
     /// List the definitions.
-    #[command(visible_alias = "ls")]
     List,
     /// Show a definition as JSON, which `put` accepts.
     Get {
@@ -49,7 +48,8 @@ pub(crate) enum SeriesCommand {
     #[command(flatten)]
     Definition(DefinitionCommand),
     /// Show the data points of a twin's time series.
-    Show {
+    #[command(alias = "show")]
+    Points {
         /// The twin's id.
         twin: String,
     },
@@ -76,7 +76,6 @@ pub(crate) enum SinkCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlarmCommand {
     /// List the open alarms.
-    #[command(visible_alias = "ls")]
     List {
         /// List the recently cleared alarms instead.
         #[arg(long)]
@@ -98,7 +97,7 @@ pub(crate) enum AlarmCommand {
         partial: bool,
     },
     /// Acknowledge an alarm. The alarm stays open.
-    #[command(visible_alias = "ack")]
+    #[command(alias = "ack")]
     Acknowledge(AlarmArgs),
     /// Clear an alarm. If its rule is still active, the alarm reopens.
     Clear(AlarmArgs),
@@ -125,10 +124,16 @@ pub(crate) struct AlarmArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ReminderCommand {
     /// List a twin's reminders.
-    #[command(visible_alias = "ls")]
     List {
         /// The twin's id.
         twin: String,
+    },
+    /// Show a reminder as JSON.
+    Get {
+        /// The twin's id.
+        twin: String,
+        /// The reminder's name.
+        name: String,
     },
     /// Create or replace a reminder.
     Put {

@@ -11,11 +11,11 @@ use super::token::{TokenScope, life};
 /// `twinctl azure ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum AzureCommand {
-    /// Register a device and print its connection string for Azure's SDKs. Same as `twinctl device`.
+    /// Register a device and print its connection string for Azure's SDKs. Same as `twinctl device put`.
     Device(DeviceArgs),
     /// Create an access policy and print its connection string for Azure's service SDKs.
     ///
-    /// The connection string is shown only once. List and revoke policies with `twinctl token`.
+    /// The connection string is shown only once. List and delete policies with `twinctl token`.
     Policy {
         /// The policy's name, shown in listings and the audit log.
         name: String,
@@ -37,7 +37,7 @@ pub(crate) enum AzureCommand {
     },
     /// Rotate all device keys that are derived from the cluster's master key, for example after a leak.
     ///
-    /// Devices with their own keys or a certificate are not affected. `twinctl device ID` prints a device's new connection string.
+    /// Devices with their own keys or a certificate are not affected. `twinctl device put ID` prints a device's new connection string.
     RotateKeys {
         /// How long the old keys remain valid, such as 90s, 30m, 12h or 7d; 0s revokes them immediately.
         #[arg(long, value_name = "TIME", default_value = "1d", value_parser = seconds)]

@@ -31,10 +31,9 @@ pub(crate) enum BehaviourCommand {
         run: Option<String>,
     },
     /// List the behaviours.
-    #[command(visible_alias = "ls")]
     List,
     /// Show a behaviour's definition, or a twin's behaviour with its state and last error.
-    Show {
+    Get {
         /// The behaviour's name.
         #[arg(required_unless_present = "twin", conflicts_with = "twin")]
         name: Option<String>,
@@ -53,7 +52,6 @@ pub(crate) enum BehaviourCommand {
         name: String,
     },
     /// Delete a behaviour, with its state in all twins.
-    #[command(visible_alias = "rm")]
     Delete {
         /// The behaviour's name.
         name: String,

@@ -15,9 +15,9 @@ pub(crate) enum ChangeCommand {
     /// with --from, the repetition exits with 1, since its list may differ.
     Start(Box<ChangeStartArgs>),
     /// List changes, newest first.
-    Ls,
+    List,
     /// Show a change's progress, and the devices that have not applied it yet.
-    Show {
+    Get {
         /// The change's id.
         id: String,
         /// Show one row per site.

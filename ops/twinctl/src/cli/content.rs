@@ -10,28 +10,22 @@ use twin_core::content::{ContentId, names_in};
 pub(crate) enum ContentCommand {
     /// Upload a file, and print the reference to use in a twin's desired properties. Safe to repeat.
     Put(ContentPutArgs),
-    /// Download a content file, and verify its checksum.
+    /// Show a content file's settings, its signature and the nodes that have it; with FILE, download it.
     Get {
         /// The reference that `put` printed (content/SHA256), or the SHA-256.
         #[arg(value_parser = content_id)]
         content: ContentId,
-        /// The file to create.
-        file: PathBuf,
+        /// Download the content to this new file, and verify its checksum.
+        file: Option<PathBuf>,
     },
     /// List the uploaded content files.
-    Ls {
+    List {
         /// Include content files that are about to be garbage-collected.
         #[arg(long)]
         hidden: bool,
     },
-    /// Show a content file's settings and signature, and the nodes that have it.
-    Show {
-        /// The reference that `put` printed (content/SHA256), or the SHA-256.
-        #[arg(value_parser = content_id)]
-        content: ContentId,
-    },
     /// Delete a content file. Refused while a twin, a rule or a change (rollout) references it.
-    Rm {
+    Delete {
         /// The reference that `put` printed (content/SHA256), or the SHA-256.
         #[arg(value_parser = content_id)]
         content: ContentId,

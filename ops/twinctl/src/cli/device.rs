@@ -7,11 +7,24 @@ use clap::{Args, Subcommand};
 /// `twinctl device ...`
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, disable_help_subcommand = true)]
+#[command(mut_args = |arg| arg.hide(true), override_usage = "twinctl device <COMMAND>", arg_required_else_help = true)]
 pub(crate) struct DeviceCommand {
     #[command(subcommand)]
-    pub(crate) swap: Option<DeviceSwapCommand>,
+    pub(crate) verb: Option<DeviceVerb>,
+    // `twinctl device ID`, the released spelling of `twinctl device put ID`.
     #[command(flatten)]
     pub(crate) register: Option<DeviceArgs>,
+}
+
+/// The subcommands of `twinctl device`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum DeviceVerb {
+    /// Register an MQTT device and print its connection string, which contains its key.
+    ///
+    /// For a device that is already registered, prints its current connection string.
+    Put(DeviceArgs),
+    #[command(flatten)]
+    Swap(DeviceSwapCommand),
 }
 
 /// `twinctl device replace` and `twinctl device move`.
@@ -46,7 +59,7 @@ pub(crate) enum DeviceSwapCommand {
     },
 }
 
-/// `twinctl device ID ...`
+/// `twinctl device put ...`
 #[derive(Args, Debug)]
 pub(crate) struct DeviceArgs {
     /// The device's id.

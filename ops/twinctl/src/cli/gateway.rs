@@ -115,8 +115,8 @@ pub(crate) enum GatewayCommand {
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:0")]
         listen: SocketAddr,
     },
-    /// Set a gateway's display name.
-    Set {
+    /// Set the display name of an existing gateway. To create a gateway, use `add`.
+    Put {
         /// The gateway's site.
         #[arg(long)]
         site: String,
@@ -127,8 +127,8 @@ pub(crate) enum GatewayCommand {
         #[arg(long)]
         title: String,
     },
-    /// Remove a gateway: revoke its credentials and close its session immediately.
-    Rm {
+    /// Delete a gateway: revoke its credentials and close its session immediately.
+    Delete {
         /// The gateway's site.
         #[arg(long)]
         site: String,
@@ -140,10 +140,19 @@ pub(crate) enum GatewayCommand {
         cascade: bool,
     },
     /// List a site's gateways with their connection, backlog and last-seen time.
-    Ls {
+    List {
         /// The site's id.
         #[arg(long)]
         site: String,
+    },
+    /// Show a gateway as JSON, without its credentials.
+    Get {
+        /// The gateway's site.
+        #[arg(long)]
+        site: String,
+        /// The gateway's name within the site.
+        #[arg(long)]
+        name: String,
     },
     /// Rotate a gateway's credentials and write the new ones to a file.
     ///

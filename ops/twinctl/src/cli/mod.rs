@@ -15,6 +15,7 @@ mod time;
 mod token;
 mod top;
 mod twin;
+mod verbs;
 
 pub(crate) use audit::{AuditArgs, AuditKind};
 pub(crate) use automation::{
@@ -26,7 +27,7 @@ pub(crate) use backup::{BackupArgs, BackupFetchArgs};
 pub(crate) use behaviour::{BehaviourCommand, BehaviourTestArgs};
 pub(crate) use change::{ChangeCommand, ChangeStartArgs, DecimalMark};
 pub(crate) use content::{ContentCommand, ContentPutArgs};
-pub(crate) use device::{DeviceArgs, DeviceCommand, DeviceSwapCommand};
+pub(crate) use device::{DeviceArgs, DeviceCommand, DeviceSwapCommand, DeviceVerb};
 pub(crate) use gateway::{AcceptArgs, GatewayCertificate, GatewayCommand};
 pub(crate) use site::{
     ContentRate, EditPolicyArgs, EnrolmentMode, GatewayConflictPolicy, SiteCommand, SiteMoveArgs, UplinkMode,
@@ -34,3 +35,4 @@ pub(crate) use site::{
 pub(crate) use token::{TokenCommand, TokenScope};
 pub(crate) use top::{CellCommand, Cli, Command, ConnectionArgs, ExportArgs, NodeCommand};
 pub(crate) use twin::{PreconditionArgs, TwinCommand, TwinPathArgs, TwinWriteArgs, WaitCondition};
+pub(crate) use verbs::{is_verb, parse};

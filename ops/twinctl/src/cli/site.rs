@@ -8,18 +8,18 @@ use super::time::seconds;
 #[derive(Debug, Subcommand)]
 pub(crate) enum SiteCommand {
     /// List the sites.
-    Ls {
+    List {
         /// Leave out cells (parts of the cluster) that are unavailable, and name them on standard error.
         #[arg(long)]
         partial: bool,
     },
     /// Show a site and its gateways.
-    Show {
+    Get {
         /// The site's id.
         id: String,
     },
     /// Create a site or update its settings.
-    Set {
+    Put {
         /// The site's id.
         id: String,
         /// Display name, such as "Kassel Harbour"; "" removes it.
@@ -44,7 +44,7 @@ pub(crate) enum SiteCommand {
         /// Remove the preferred proxy, so that any gateway may become the proxy.
         #[arg(long, conflicts_with = "proxy")]
         any_proxy: bool,
-        /// The cell (Raft group) that stores the site. List cells with `twinctl cell ls`.
+        /// The cell (Raft group) that stores the site. List cells with `twinctl cell list`.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
         /// Bandwidth limit for the site's file downloads, such as 2Mbit/s; 0 pauses them. `auto`, the initial setting, uses spare
@@ -86,7 +86,7 @@ pub(crate) enum SiteCommand {
         remove: Option<String>,
     },
     /// Delete a site.
-    Rm {
+    Delete {
         /// The site's id.
         id: String,
         /// Also delete all of the site's twins and gateways. This cannot be undone.
@@ -103,7 +103,7 @@ fn content_rate(text: &str) -> Result<ContentRate, String> {
     Ok(ContentRate(if text == "auto" { None } else { Some(twin_core::rate_text::parse(text)?) }))
 }
 
-// The edit policy in `twinctl site set`. A doc comment would replace that command's description.
+// The edit policy in `twinctl site put`. A doc comment would replace that command's description.
 #[derive(Debug, Args)]
 pub(crate) struct EditPolicyArgs {
     /// The desired properties that may be edited locally on the store's gateways, such as /price,/fan; "" for none, the initial
@@ -124,7 +124,7 @@ pub(crate) struct SiteMoveArgs {
     /// The site's id.
     #[arg(required_unless_present = "all_from")]
     pub(crate) id: Option<String>,
-    /// Move the site to this cell and pin it there. List cells with `twinctl cell ls`.
+    /// Move the site to this cell and pin it there. List cells with `twinctl cell list`.
     #[arg(long, value_name = "CELL")]
     pub(crate) cell: Option<String>,
     /// Unpin the site, so that automatic placement moves it to the nearest cell.

@@ -28,10 +28,15 @@ pub(crate) enum TokenCommand {
         out: PathBuf,
     },
     /// List the tokens with their scope, creation time and expiry.
-    #[command(visible_alias = "ls")]
     List,
-    /// Revoke a token. Further requests with it are refused.
-    Revoke {
+    /// Show a token's scope and expiry as JSON, without its secret.
+    Get {
+        /// The token's name.
+        name: String,
+    },
+    /// Delete (revoke) a token. Further requests with it are refused.
+    #[command(alias = "revoke")]
+    Delete {
         /// The token's name.
         name: String,
     },

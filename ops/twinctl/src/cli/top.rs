@@ -87,9 +87,9 @@ pub(crate) enum Command {
     /// Manage sinks, which deliver alarms, events and readings to other systems.
     #[command(subcommand)]
     Sink(SinkCommand),
-    /// Register an MQTT device and print its connection string, which contains its key; or replace or move a device.
+    /// Register MQTT devices, and replace or move devices.
     ///
-    /// For a device that is already registered, prints its current connection string.
+    /// To list, show or delete devices, use `twinctl twin`.
     Device(DeviceCommand),
     /// Manage devices and back-office applications that use the Azure IoT SDKs.
     #[command(subcommand)]
@@ -213,7 +213,12 @@ pub(crate) struct ExportArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum CellCommand {
     /// List the cells and their leaders.
-    Ls,
+    List,
+    /// Show a cell as JSON.
+    Get {
+        /// The cell's name.
+        name: String,
+    },
     /// Add a cell, a group of three nodes that stores sites. Afterwards, earlier releases cannot open any node's data files.
     Add {
         /// The cell's name.
@@ -235,9 +240,8 @@ pub(crate) enum CellCommand {
         #[arg(long, value_name = "NODE")]
         from: String,
     },
-    /// Remove a cell that has no sites. Each node deletes the cell's files.
-    #[command(alias = "rm")]
-    Remove {
+    /// Delete a cell that has no sites. Each node deletes the cell's files.
+    Delete {
         /// The cell's name.
         name: String,
     },
@@ -247,7 +251,12 @@ pub(crate) enum CellCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
     /// List the nodes with their roles, replication lag and Raft groups.
-    Ls,
+    List,
+    /// Show a node as JSON.
+    Get {
+        /// The node's name.
+        name: String,
+    },
     /// Create a join token for one new node, valid for an hour.
     ///
     /// Use it with `twind serve --join HOST:PORT --join-token-file FILE`.
@@ -288,7 +297,7 @@ pub(crate) enum NodeCommand {
     /// Permanently remove a node from the cluster.
     ///
     /// Removing one of three nodes requires --leave-two. To replace a lost node, use `twinctl node invite --replace` instead.
-    Remove {
+    Delete {
         /// The node's name.
         name: String,
         /// Allow leaving only two nodes. Only one of them votes, and writes stop if it fails.

@@ -79,7 +79,7 @@ pub(crate) enum TwinCommand {
         id: String,
     },
     /// List twins.
-    Ls {
+    List {
         /// List only twins of this site.
         #[arg(long)]
         site: Option<String>,

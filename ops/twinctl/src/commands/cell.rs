@@ -5,6 +5,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use twin_client::{ApiPath, Method, Request};
 
+use super::list_item;
 use crate::cli::CellCommand;
 use crate::client::Client;
 use crate::failure::CommandError;
@@ -35,9 +36,10 @@ struct CellView {
 /// Carries out `twinctl cell ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) -> Result<(), CommandError> {
     match command {
-        CellCommand::Ls => list(client, output),
+        CellCommand::List => list(client, output),
+        CellCommand::Get { name } => list_item::print(output, &client.get(ApiPath::new("cells"))?, "cell", &name),
         CellCommand::Recover { name, from } => recover(client, output, &name, &from),
-        CellCommand::Remove { name } => {
+        CellCommand::Delete { name } => {
             client.ask(Request::new(Method::DELETE, ApiPath::new("cells").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("cell {name}: removed")) }
         }
@@ -54,7 +56,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) 
             }
             let leader = added.leader.as_deref().map_or_else(|| "no node yet".to_owned(), printable);
             output::line(&format!(
-                "cell {name}: led by {leader}; create a site in it with `twinctl site set SITE --cell {name}`"
+                "cell {name}: led by {leader}; create a site in it with `twinctl site put SITE --cell {name}`"
             ))
         }
     }

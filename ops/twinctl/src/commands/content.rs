@@ -24,10 +24,10 @@ pub(super) const OCTET_STREAM: &str = "application/octet-stream";
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: ContentCommand) -> Result<(), CommandError> {
     match command {
         ContentCommand::Put(arguments) => put(client, output, &arguments),
-        ContentCommand::Get { content, file } => get(client, content, &file),
-        ContentCommand::Ls { hidden } => list(client, output, hidden),
-        ContentCommand::Show { content } => output.document(&client.get(path_of(content, "/status"))?.body),
-        ContentCommand::Rm { content } => {
+        ContentCommand::Get { content, file: Some(file) } => get(client, content, &file),
+        ContentCommand::List { hidden } => list(client, output, hidden),
+        ContentCommand::Get { content, file: None } => output.document(&client.get(path_of(content, "/status"))?.body),
+        ContentCommand::Delete { content } => {
             client.ask(Request::new(Method::DELETE, path_of(content, "")).timeout(CONTENT_TIMEOUT)).map(drop)
         }
     }

@@ -9,7 +9,7 @@ use twin_client::{ApiPath, Method, Request};
 
 use super::credentials_file::CredentialsFile;
 use super::site::gateway_table;
-use super::{certificate_file, enrolment, remote, removal};
+use super::{certificate_file, enrolment, list_item, remote, removal};
 use crate::cli::{GatewayCertificate, GatewayCommand};
 use crate::client::{Client, SuccessResponse};
 use crate::failure::CommandError;
@@ -53,7 +53,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: GatewayComman
         GatewayCommand::Forward { target, site, name, listen } => {
             remote::forward(client, output, (&site, &name, &target), listen)
         }
-        GatewayCommand::Set { site, name, title } => {
+        GatewayCommand::Put { site, name, title } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
             let answer = client.ask(Request::new(Method::PATCH, path).json(json!({ "title": title }).to_string()))?;
             if output.json {
@@ -75,14 +75,17 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: GatewayComman
             client.ask(Request::new(Method::DELETE, gateway.segment("keys")?.segment("old")?))?;
             if output.json { Ok(()) } else { output::line(&format!("gateway {site}/{name}: old credentials revoked")) }
         }
-        GatewayCommand::Rm { site, name, cascade } => {
+        GatewayCommand::Delete { site, name, cascade } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
             let what = format!("gateway {}/{}", printable(&site), printable(&name));
             removal::remove(client, path, cascade, &what)?;
             let done = if cascade { "revoked, and its twins deleted" } else { "revoked" };
             if output.json { Ok(()) } else { output::line(&format!("{what}: {done}")) }
         }
-        GatewayCommand::Ls { site } => {
+        GatewayCommand::Get { site, name } => {
+            list_item::print(output, &client.get(ApiPath::new("sites").segment(&site)?)?, "gateway", &name)
+        }
+        GatewayCommand::List { site } => {
             let answer = client.get(ApiPath::new("sites").segment(&site)?)?;
             if output.json {
                 let site: GatewayListResponse = answer.read()?;

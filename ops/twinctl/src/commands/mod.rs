@@ -22,6 +22,7 @@ mod enrolment;
 mod gateway;
 mod history;
 mod id_list;
+mod list_item;
 mod node;
 mod partial;
 mod query;
@@ -42,7 +43,7 @@ mod watch;
 pub(crate) use bulk::ApplyRunId;
 use clap::CommandFactory as _;
 
-use crate::cli::{AzureCommand, Cli, Command, DeviceCommand};
+use crate::cli::{AzureCommand, Cli, Command, DeviceArgs, DeviceCommand, DeviceVerb, is_verb};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{ResultPrinter, text};
@@ -77,13 +78,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Filter(command) => automation::filter(&client, output, command),
         Command::Series(command) => automation::series(&client, output, command),
         Command::Sink(command) => automation::sink(&client, output, command),
-        Command::Device(DeviceCommand { swap, register }) => match (swap, register) {
-            (Some(command), _) => swap::run(&client, output, command),
-            (None, Some(device)) => azure::run(&client, output, AzureCommand::Device(device)),
-            (None, None) => {
-                Err(CommandError::Usage("expected a device id, or the subcommand `replace` or `move`".to_owned()))
-            }
-        },
+        Command::Device(command) => device(&client, output, command),
         Command::Azure(command) => azure::run(&client, output, command),
         Command::Aws(command) => aws::run(&client, output, command),
         Command::Node(command) => node::run(&client, output, command),
@@ -102,5 +97,19 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Doctor => doctor::run(&client, &cli.connection, output),
         // Carried out above.
         Command::BackupFetch(_) | Command::Completions { .. } | Command::Manual { .. } => Ok(()),
+    }
+}
+
+fn device(client: &Client, output: ResultPrinter, command: DeviceCommand) -> Result<(), CommandError> {
+    match (command.verb, command.register) {
+        (Some(DeviceVerb::Swap(command)), _) => swap::run(client, output, command),
+        // Otherwise `twinctl device list` would register a device named "list".
+        (None, Some(DeviceArgs { id, .. })) if is_verb(&id) => Err(CommandError::Usage(format!(
+            "devices are twins, so use `twinctl twin {id}`; to register a device with this id, use `twinctl device put {id}`"
+        ))),
+        (Some(DeviceVerb::Put(device)), _) | (None, Some(device)) => {
+            azure::run(client, output, AzureCommand::Device(device))
+        }
+        (None, None) => Err(CommandError::Usage("expected the subcommand `put`, `replace` or `move`".to_owned())),
     }
 }

@@ -9,6 +9,7 @@ use twin_client::{ApiPath, Method, NO_ACTIVE_NODE, Request};
 use twin_small_file::read_small_text;
 
 use super::credentials_file::CredentialsFile;
+use super::list_item;
 use crate::cli::NodeCommand;
 use crate::client::{Client, SuccessResponse};
 use crate::failure::CommandError;
@@ -68,7 +69,14 @@ struct RaftGroupView {
 /// Carries out `twinctl node ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: NodeCommand) -> Result<(), CommandError> {
     match command {
-        NodeCommand::Ls => list(client, output),
+        NodeCommand::List => list(client, output),
+        NodeCommand::Get { name } => {
+            let listed = ClusterListing::of_any_node(client)?;
+            if let Some(outlook) = listed.outlook(client.base()).filter(|_| listed.is_copy) {
+                eprintln!("twinctl: {outlook}");
+            }
+            list_item::print(output, &listed.answer, "node", &name)
+        }
         NodeCommand::Invite { out, replace, newcomer } => invite(client, output, &out, replace, newcomer),
         NodeCommand::Drain { name } => {
             client.ask(Request::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("drain")?))?;
@@ -100,7 +108,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: NodeCommand) 
             broken.map_or(Ok(()), |breaks| Err(CommandError::Needed { name, breaks }))
         }
         NodeCommand::Prefer { name } => prefer(client, output, &name),
-        NodeCommand::Remove { name, leave_two } => {
+        NodeCommand::Delete { name, leave_two } => {
             // Before it is done: nobody can take the place of a node that is gone.
             if !leave_two && leaves_two(&ClusterListing::of_active_node(client)?.nodes, &name) {
                 return Err(CommandError::Usage(format!(
@@ -181,7 +189,7 @@ fn invite(
 }
 
 /// The reason against restarting any node while none leads.
-const NO_NODE_LEADS: &str = "the cluster has no leader that the queried node can reach: start the offline nodes or repair the network first (see `twinctl node ls`)";
+const NO_NODE_LEADS: &str = "the cluster has no leader that the queried node can reach: start the offline nodes or repair the network first (see `twinctl node list`)";
 
 /// The cluster, and each of its nodes.
 struct ClusterListing {
@@ -326,7 +334,7 @@ fn broken_by_restart(
     name: &str,
 ) -> Result<Option<&'static str>, CommandError> {
     let Some(node) = nodes.iter().find(|node| node.name == name) else {
-        return Err(CommandError::Usage(format!("node {name} not found; list nodes with `twinctl node ls`")));
+        return Err(CommandError::Usage(format!("node {name} not found; list nodes with `twinctl node list`")));
     };
     let is_needed = node.needed.unwrap_or(node.voter != Some(false) && losses_survived == 0);
     Ok(match node.state.as_deref() {

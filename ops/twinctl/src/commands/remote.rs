@@ -57,7 +57,7 @@ pub(super) fn logs(
         let answer = post(client, path, &body).map_err(|error| match error {
             CommandError::Refused(mut problem) if problem.is("twin-not-found") => {
                 problem.detail = Some(format!(
-                    "site {site} has no gateway {name}, or that gateway does not run twin-agent; see `twinctl gateway ls --site {site}`"
+                    "site {site} has no gateway {name}, or that gateway does not run twin-agent; see `twinctl gateway list --site {site}`"
                 ));
                 CommandError::Refused(problem)
             }

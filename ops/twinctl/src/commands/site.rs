@@ -141,8 +141,8 @@ impl SiteView {
 /// Carries out `twinctl site ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) -> Result<(), CommandError> {
     match command {
-        SiteCommand::Ls { partial } => list(client, output, partial),
-        SiteCommand::Show { id } => {
+        SiteCommand::List { partial } => list(client, output, partial),
+        SiteCommand::Get { id } => {
             let answer = client.get(ApiPath::new("sites").segment(&id)?)?;
             if output.json {
                 return output.document(&answer.body);
@@ -157,12 +157,12 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
             let health = super::site_health::read(client, Some(&site.id));
             health.iter().flatten().try_for_each(|health| output::text(&format!("\n{}", health.in_lines())))
         }
-        SiteCommand::Rm { id, cascade } => {
+        SiteCommand::Delete { id, cascade } => {
             let what = format!("site {}", printable(&id));
             removal::remove(client, ApiPath::new("sites").segment(&id)?, cascade, &what)?;
             if output.json { Ok(()) } else { output::line(&format!("{what}: deleted")) }
         }
-        SiteCommand::Set {
+        SiteCommand::Put {
             id,
             title,
             enrolment,

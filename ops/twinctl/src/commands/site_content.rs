@@ -1,4 +1,4 @@
-//! `twinctl site content`, and the content rate of `twinctl site set`.
+//! `twinctl site content`, and the content rate of `twinctl site put`.
 
 use serde::Deserialize;
 use serde_json::json;

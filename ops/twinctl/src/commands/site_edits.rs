@@ -1,4 +1,4 @@
-//! `twinctl site edits`, and the edit policy of `twinctl site set`.
+//! `twinctl site edits`, and the edit policy of `twinctl site put`.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -1,4 +1,4 @@
-//! `twinctl site ls`, and the pages in which all sites are read.
+//! `twinctl site list`, and the pages in which all sites are read.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;

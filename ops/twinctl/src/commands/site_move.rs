@@ -158,7 +158,7 @@ fn empty(
     let CellListResponse { cells } = client.get(ApiPath::new("cells"))?.read()?;
     if cells.iter().all(|cell| cell.name != from) {
         return Err(CommandError::Usage(format!(
-            "cell {} not found; list cells with `twinctl cell ls`",
+            "cell {} not found; list cells with `twinctl cell list`",
             printable(from)
         )));
     }

@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 use twin_client::{ApiPath, Method, Request};
 
 use super::credentials_file::CredentialsFile;
+use super::list_item;
 use crate::cli::{TokenCommand, TokenScope};
 use crate::client::Client;
 use crate::failure::CommandError;
@@ -96,7 +97,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
             }
             output::text(&table.render())
         }
-        TokenCommand::Revoke { name } => {
+        TokenCommand::Get { name } => list_item::print(output, &client.get(ApiPath::new("tokens"))?, "token", &name),
+        TokenCommand::Delete { name } => {
             client.ask(Request::new(Method::DELETE, ApiPath::new("tokens").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("token {name}: revoked")) }
         }

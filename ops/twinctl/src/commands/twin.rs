@@ -84,7 +84,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TwinCommand) 
             watch::run(client, output, &path, count)
         }
         TwinCommand::History { id } => history::run(client, output, &id),
-        TwinCommand::Ls { site, limit, partial } => list(client, output, site.as_deref(), limit, partial),
+        TwinCommand::List { site, limit, partial } => list(client, output, site.as_deref(), limit, partial),
         TwinCommand::Call { id, method, payload, timeout, idempotency_key } => {
             let payload: Box<RawValue> = RawValue::from_string(body::read(&payload)?)
                 .map_err(|error| CommandError::Usage(format!("the payload is not JSON: {error}")))?;

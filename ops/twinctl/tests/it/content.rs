@@ -115,7 +115,7 @@ async fn a_sealed_content_is_uploaded_served_backed_up_once_restored_and_recover
     let node = start(&operator, sealed(operator.path("restored-0"))).await;
     succeed(&node, &["content", "get", name.as_str(), "copy.html"]);
     assert!(fs::read_to_string(operator.path("copy.html")).unwrap().eq(&text));
-    assert!(succeed(&node, &["content", "show", hash]).contains("trusted comment: b"));
+    assert!(succeed(&node, &["content", "get", hash]).contains("trusted comment: b"));
     succeed(&node, &["content", "rm", hash]);
     assert_eq!(run(&operator, &node, &["content", "show", hash]).code, 1);
     node.shutdown().await;

@@ -71,7 +71,7 @@ pub(in crate::commands) fn run(
             let heading = ["BEHAVIOUR", "SCRIPT", "SHA-256", "ON", "RUN", "WHERE"];
             list(client, output, &DefinitionKind::Behaviour.path(), &heading, add_behaviour)
         }
-        BehaviourCommand::Show { twin: Some(twin), .. } => {
+        BehaviourCommand::Get { twin: Some(twin), .. } => {
             let response = client.get(of_twin(&twin, "behaviour")?)?;
             // A site's token cannot read definitions, and gets no note.
             if let Some(name) = response.read::<Value>()?["behaviour"].as_str()
@@ -83,7 +83,7 @@ pub(in crate::commands) fn run(
             }
             output.document(&response.body)
         }
-        BehaviourCommand::Show { name, .. } => output.document(&client.get(path(&name.unwrap_or_default())?)?.body),
+        BehaviourCommand::Get { name, .. } => output.document(&client.get(path(&name.unwrap_or_default())?)?.body),
         BehaviourCommand::Logs { name } => {
             if stored(client, path(&name)?)?.is_some_and(|definition| definition["run"] == "store") {
                 eprintln!(

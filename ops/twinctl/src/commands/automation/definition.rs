@@ -104,7 +104,7 @@ pub(in crate::commands) fn series(
 ) -> Result<(), CommandError> {
     let path = match command {
         SeriesCommand::Definition(command) => return SERIES.run(client, output, command),
-        SeriesCommand::Show { twin } => ApiPath::new("twins").segment(&twin)?.segment("series")?,
+        SeriesCommand::Points { twin } => ApiPath::new("twins").segment(&twin)?.segment("series")?,
     };
     list(client, output, &path, &["SERIES", "TIME", "MIN", "MAX"], |table, series: Series| {
         for point in series.points {

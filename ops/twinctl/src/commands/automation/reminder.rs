@@ -29,6 +29,7 @@ pub(in crate::commands) fn run(
                 table.row([reminder.name, reminder.due_at, every, reminder.payload.to_string()]);
             },
         ),
+        ReminderCommand::Get { twin, name } => output.document(&client.get(path(&twin)?.segment(&name)?)?.body),
         ReminderCommand::Put { twin, name, first, every, payload } => {
             let payload = serde_json::from_str(&body::read(payload.as_deref().unwrap_or("null"))?);
             let payload = payload.map_err(|error| CommandError::Usage(format!("--payload: {error}")))?;

@@ -21,8 +21,8 @@ use view::ChangeView;
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: ChangeCommand) -> Result<(), CommandError> {
     match command {
         ChangeCommand::Start(start) => start::run(client, output, &start),
-        ChangeCommand::Ls => show::list(client, output),
-        ChangeCommand::Show { id, by_site } => show::one(client, output, &id, by_site),
+        ChangeCommand::List => show::list(client, output),
+        ChangeCommand::Get { id, by_site } => show::one(client, output, &id, by_site),
         ChangeCommand::Watch { id } => watch::run(client, output, &id),
         ChangeCommand::Pause { id } => steer(client, output, &id, "pause"),
         ChangeCommand::Resume { id, confirm } => resume::run(client, output, &id, Release::Resume, confirm),

@@ -1,4 +1,4 @@
-//! `twinctl change ls` and `show`
+//! `twinctl change list` and `get`
 
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -88,7 +88,7 @@ pub(super) fn look(
             ),
             (None, _) if sites == 0 => {
                 (FindingSeverity::Wrong, lost, format!("restart these nodes with their data, or remove the cell, which has no sites, with \
-                    `twinctl cell remove {name}`"))
+                    `twinctl cell delete {name}`"))
             }
             (None, Some(left)) => (
                 FindingSeverity::Wrong,

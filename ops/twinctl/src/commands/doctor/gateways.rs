@@ -102,7 +102,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
         let seen = match look_at_page(client, cursor.as_deref()) {
             Ok(seen) if seen.status == StatusCode::OK => seen,
             Ok(seen) if seen.status == StatusCode::CONFLICT => {
-                let remedy = "check each site's gateways with `twinctl site show SITE`";
+                let remedy = "check each site's gateways with `twinctl site get SITE`";
                 return findings.add(
                     FindingSeverity::Warning,
                     "gateways",
@@ -123,7 +123,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
                 FindingSeverity::Warning,
                 "gateways",
                 &found,
-                "`twinctl cell ls` shows the nodes of the cell (Raft group)",
+                "`twinctl cell list` shows the nodes of the cell (Raft group)",
             )?;
         }
         sites.extend(page.sites);
@@ -144,7 +144,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
             // `mqtt` is the node itself, which has a session once a device of the site speaks MQTT.
             &(|gateway: &GatewayHealth| !gateway.connected && !gateway.left_for_later_lineage && gateway.name != "mqtt")
                 as &dyn Fn(&GatewayHealth) -> bool,
-            "check the gateway and its WAN link; remove a decommissioned gateway with `twinctl gateway rm`",
+            "check the gateway and its WAN link; remove a decommissioned gateway with `twinctl gateway delete`",
         ),
         (
             "not reporting, after connecting to a restored copy (a later lineage) of this cluster, such as a test \
@@ -168,7 +168,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
             &|gateway: &GatewayHealth| {
                 gateway.says(|status| status.oldest_message_ms.is_some_and(|ms| ms >= BACKLOG_AGE_MS_MAX))
             },
-            "if the backlog grows (`twinctl site show`), look for a slow or lossy link, an overloaded node, or an unregistered device",
+            "if the backlog grows (`twinctl site get`), look for a slow or lossy link, an overloaded node, or an unregistered device",
         ),
         (
             "on battery",
@@ -185,7 +185,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
         (
             "with packet loss",
             &|gateway: &GatewayHealth| gateway.says(GatewayHealthStatus::loses_packets),
-            "check the uplink's signal strength (`twinctl site show`) and the WAN link",
+            "check the uplink's signal strength (`twinctl site get`) and the WAN link",
         ),
         (
             "with certificates that expire within 30 days",
@@ -205,7 +205,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
             &|gateway: &GatewayHealth| {
                 gateway.says(|status| status.devices_unregistered.is_some_and(|devices| devices > 0))
             },
-            "the gateway's log lists the devices; register them, or set the site's enrolment to open (`twinctl site set`)",
+            "the gateway's log lists the devices; register them, or set the site's enrolment to open (`twinctl site put`)",
         ),
         (
             "with dead letters (permanently refused messages)",

@@ -18,7 +18,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(),
     }
     for (kind, (site, problem, count)) in &by_kind {
         let found = format!("{kind} in {count} site(s), such as {site}: {}", problem.message);
-        let remedy = format!("{} `twinctl site ls` lists all sites", problem.remedy);
+        let remedy = format!("{} `twinctl site list` lists all sites", problem.remedy);
         findings.add(FindingSeverity::Warning, "sites", &found, &remedy)?;
     }
     if !sites.iter().all(SiteHealth::is_counted) {

@@ -167,7 +167,7 @@ pub(super) fn look_at_others(
             Ok(seen) => super::clock(findings, &format!("{base}: "), &seen)?,
             Err(failure) if is_given => {
                 let remedy =
-                    "`twinctl node ls` shows whether the node is offline or only unreachable from this machine";
+                    "`twinctl node list` shows whether the node is offline or only unreachable from this machine";
                 findings.add(FindingSeverity::Warning, "reachable", &failure.to_string(), remedy)?;
                 continue;
             }

@@ -1,0 +1,95 @@
+use super::*;
+
+/// The verbs that a noun lacks on purpose.
+const OMITTED: [(&str, &[&str]); 8] = [
+    // Only twins and rules open alarms, and a cleared alarm is kept.
+    ("alarm", &["get", "put", "delete"]),
+    // Protocols rather than nouns.
+    ("aws", &["list", "get", "put", "delete"]),
+    ("azure", &["list", "get", "put", "delete"]),
+    // A cell cannot be changed once it is added.
+    ("cell", &["put"]),
+    // A change is started and cancelled, and its record is kept.
+    ("change", &["put", "delete"]),
+    // These are commands of `twin`.
+    ("device", &["list", "get", "delete"]),
+    // A node joins by itself.
+    ("node", &["put"]),
+    // A token's secret is shown only once.
+    ("token", &["put"]),
+];
+
+/// The name that help shows for a word.
+fn meaning<'a>(noun: &'a Command, word: &str) -> Option<&'a str> {
+    noun.find_subcommand(word).map(Command::get_name)
+}
+
+#[test]
+fn the_command_line_is_consistent() {
+    command().debug_assert();
+}
+
+#[test]
+fn every_noun_has_the_four_verbs_unless_it_omits_them_on_purpose() {
+    for noun in command().get_subcommands().filter(|noun| noun.has_subcommands()) {
+        let name = noun.get_name();
+        let missing: Vec<_> =
+            ["list", "get", "put", "delete"].into_iter().filter(|verb| meaning(noun, verb) != Some(*verb)).collect();
+        let omitted = OMITTED.iter().find(|(noun, _)| *noun == name).map_or(&[][..], |(_, verbs)| *verbs);
+        assert_eq!(missing, omitted, "{name}");
+    }
+}
+
+#[test]
+fn help_shows_one_spelling() {
+    for noun in command().get_subcommands() {
+        for verb in noun.get_subcommands().chain([noun]) {
+            let words = format!("{} {}", noun.get_name(), verb.get_name());
+            assert_eq!(verb.get_visible_aliases().next(), None, "{words}");
+            assert!(!["ls", "show", "set", "create", "rm", "remove"].contains(&verb.get_name()), "{words}");
+        }
+    }
+}
+
+#[test]
+fn the_usual_guesses_work_on_every_noun_that_has_the_verb() {
+    for noun in command().get_subcommands() {
+        let name = noun.get_name();
+        let creates = if ["cell", "gateway", "token"].contains(&name) { "add" } else { "put" };
+        let shows = if name == "series" { "points" } else { "get" };
+        for (guess, verb) in [
+            ("ls", "list"),
+            ("show", shows),
+            ("set", "put"),
+            ("add", creates),
+            ("create", creates),
+            ("rm", "delete"),
+            ("remove", "delete"),
+        ] {
+            assert_eq!(meaning(noun, guess), meaning(noun, verb), "{name} {guess}");
+        }
+    }
+}
+
+#[test]
+fn every_released_spelling_parses_and_keeps_its_flags() {
+    let mut root = command();
+    for line in include_str!("released.txt").lines().filter(|line| !line.starts_with('#')) {
+        let (words, flags) = line.split_once(" | ").unwrap_or((line, ""));
+        let matches = root.try_get_matches_from_mut(["twinctl"].into_iter().chain(words.split(' ')));
+        let matches = matches.unwrap_or_else(|error| panic!("{words}: {error}"));
+        Cli::from_arg_matches(&matches).unwrap_or_else(|error| panic!("{words}: {error}"));
+        let mut found = &root;
+        let mut level = &matches;
+        while let Some((name, below)) = level.subcommand() {
+            found = found.find_subcommand(name).unwrap();
+            level = below;
+        }
+        for flag in flags.split_whitespace() {
+            assert!(
+                found.get_arguments().any(|argument| argument.get_long() == flag.strip_prefix("--")),
+                "{words} {flag}"
+            );
+        }
+    }
+}

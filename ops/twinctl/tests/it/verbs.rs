@@ -1,0 +1,34 @@
+//! The shared verbs, against a real node.
+
+use crate::live_node::LiveNode;
+
+#[test]
+fn get_shows_the_named_item_until_it_is_deleted() {
+    let node = LiveNode::start();
+    node.succeed("site create s");
+    node.succeed("twin add t --site s");
+    for name in ["a", "b"] {
+        node.succeed(&format!("gateway create --site s --name {name} --out {name}.json"));
+        node.succeed(&format!("token create {name} --scope read --out {name}.token"));
+        node.succeed(&format!("reminder set t {name} --in 1h"));
+    }
+    for (noun, arguments) in [("gateway", "--site s --name b"), ("token", "b"), ("reminder", "t b")] {
+        let get = format!("{noun} get {arguments}");
+        assert_eq!(node.json(&get)["name"], "b", "{get}");
+        node.succeed(&format!("{noun} delete {arguments}"));
+        node.fail(&get, 1, "not found");
+    }
+    assert_eq!(node.json("node get node-1")["state"], "active");
+    assert_eq!(node.json("cell show first")["leader"], "node-1");
+    node.fail("node get n2", 1, "node n2 not found; see `twinctl node list`");
+    node.fail("cell get berlin", 1, "cell berlin not found");
+}
+
+#[test]
+fn a_guessed_verb_registers_no_device() {
+    let node = LiveNode::start();
+    node.fail("device list", 2, "use `twinctl twin list`");
+    node.fail("twin get list", 1, "404");
+    assert_eq!(node.json("device put list")["id"], "list");
+    assert_eq!(node.json("device add lamp"), node.json("device lamp"));
+}
