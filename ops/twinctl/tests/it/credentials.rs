@@ -102,6 +102,18 @@ fn a_certificate_is_sent_and_the_file_names_where_the_gateway_has_it_and_its_key
 }
 
 #[test]
+fn the_key_is_expected_beside_the_certificate_on_the_gateway() {
+    let server = Server::start([json("201 Created", &of_certificate())]);
+    let operator = Operator::new();
+    fs::write(operator.path("own.pem"), CERTIFICATE).unwrap();
+    let flags = ["--certificate", "own.pem", "--certificate-at", "tls/gw.crt"];
+    let ran = operator.run(&server.url(), &[&ADD[..], &flags].concat());
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let file: serde_json::Value = serde_json::from_slice(&fs::read(operator.path("g.json")).unwrap()).unwrap();
+    assert_eq!([&file["certificateFile"], &file["keyFile"]], ["tls/gw.crt", "tls/gw.key"]);
+}
+
+#[test]
 fn a_private_key_is_not_sent_and_an_answer_with_a_secret_is_not_taken_for_a_certificates() {
     let operator = Operator::new();
     fs::write(operator.path("both.pem"), format!("{CERTIFICATE}-----BEGIN PRIVATE KEY-----\n")).unwrap();

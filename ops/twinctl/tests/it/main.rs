@@ -8,6 +8,7 @@ mod content;
 mod credentials;
 mod damaged;
 mod doctor;
+mod flags;
 mod history;
 mod live_node;
 mod nodes;

@@ -278,10 +278,12 @@ fn cells_are_added_listed_recovered_and_removed() {
         json("204 No Content", ""),
     ]);
     let operator = Operator::new();
-    let ran = operator.run(&server.url(), &["cell", "add", "berlin", "--near", "n2"]);
+    let ran = operator.run(&server.url(), &["cell", "add", "berlin", "--near", "n2", "--within", "eu"]);
     assert!(ran.code == 0 && ran.stdout.contains("led by n2"), "{ran:?}");
     let asked = server.asked();
     assert!(asked.line.starts_with("POST") && asked.line.ends_with("/api/v1/cells"), "{}", asked.line);
+    let body: serde_json::Value = serde_json::from_str(&asked.body).unwrap();
+    assert_eq!(body, serde_json::json!({"name": "berlin", "near": "n2", "within": "eu"}));
     let ran = operator.run(&server.url(), &["cell", "ls"]);
     assert!(ran.code == 0 && ran.stdout.contains("n2, n1, n3") && ran.stdout.contains("eu/berlin"), "{ran:?}");
     let ran = operator.run(&server.url(), &["cell", "recover", "berlin", "--from", "n2"]);

@@ -89,7 +89,16 @@ fn twinctl_defines_lists_and_tests_and_doctor_names_a_failing_sink() {
     fridge.says("rule test warm", None, 0, "fridge-3");
     wait_for("the sink fails", || fridge.twinctl("sink list", None).1, |list| list.contains("failing: "));
     fridge.says("doctor", None, 1, "ops has been failing since");
-    fridge.says("alarm ack warm --twin fridge-3", None, 0, "acknowledged");
+    fridge.says("rule put mild", Some(&WARM.replace("critical", "warning")), 0, "created");
+    let alarms = |flag: &str| {
+        let list = fridge.twinctl(&format!("alarm list {flag}"), None).1;
+        ["warm", "mild"].into_iter().filter(|name| list.contains(name)).collect::<Vec<_>>()
+    };
+    wait_for("both alarms", || alarms("--unacknowledged"), |names| names.len() == 2);
+    assert_eq!(alarms("--severity major"), ["warm"]);
+    fridge.says("alarm acknowledge warm --twin fridge-3 --source device", None, 1, "alarm-not-found");
+    fridge.says("alarm ack warm --twin fridge-3 --source rule", None, 0, "acknowledged");
+    assert_eq!(alarms("--unacknowledged"), ["mild"]);
     fridge.says("alarm list --site kassel", None, 0, "acknowledged by admin");
     fridge.says("series show fridge-3", None, 0, " 9\n");
     fridge.says("reminder put fridge-3 defrost --every 6h", None, 0, "due 2");
@@ -133,6 +142,12 @@ fn twinctl_tries_runs_and_rolls_back_the_example_behaviours() {
     fridge.says("twin patch fridge-3", Some(r#"{"tags": {"store": "store-17"}}"#), 0, "");
     fridge.says(r#"behaviour test --twin fridge-3 --reported {"temperature":9.1}"#, Some(&fridge_js), 0, "store-17");
     fridge.says("behaviour test --twin fridge-3", Some(&store_js), 1, "store.js:");
+    let echo = fridge.dir.path().join("echo.js");
+    std::fs::write(&echo, "function turn(input) { console.log(input.cause, input[input.cause].name); }").unwrap();
+    for flag in ["--message", "--event", "--reminder"] {
+        let words = format!(r#"behaviour test --twin fridge-3 {flag} {{"name":"door"}}"#);
+        fridge.says(&words, echo.to_str(), 0, &format!("log: {} door", &flag[2..]));
+    }
 
     fridge.says("behaviour put fridge", Some(&fridge_js), 2, "needs --where");
     fridge.says("behaviour put fridge --where deviceId='fridge-3'", Some(&fridge_js), 0, "fridge: created\n");
@@ -145,6 +160,9 @@ fn twinctl_tries_runs_and_rolls_back_the_example_behaviours() {
     // Without a payload, the script throws.
     fridge.says("behaviour send fridge-3 mode", None, 0, "accepted");
     shows("behaviour logs fridge", "error: fridge.js:");
+
+    fridge.says("behaviour put store --from-sites hq,lyon", None, 0, "replaced");
+    fridge.says("--json behaviour get store", None, 0, r#""fromSites":["hq","lyon"]"#);
 
     // New code keeps the selector, so it does not take over the store's twin.
     fridge.says("behaviour put fridge", Some(&store_js), 0, "fridge: replaced");

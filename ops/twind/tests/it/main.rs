@@ -1,6 +1,7 @@
 //! The real process.
 #![allow(missing_docs, unreachable_pub, clippy::disallowed_methods, reason = "tests")]
 
+mod agent_flags;
 mod automation;
 mod backup_trial;
 mod batch;
@@ -50,6 +51,7 @@ mod restored;
 mod same_credentials;
 mod sealed;
 mod second_store;
+mod serve_flags;
 mod simulator;
 mod spans;
 mod stall;

@@ -74,6 +74,15 @@ fn recordings_are_replayed_row_by_row_and_a_second_run_has_nothing_to_do() {
     let (_, twin) = node.request("GET", "twins/s1", None);
     assert!(twin["properties"]["reported"]["timestamp"].is_string());
     assert_eq!(twin["site"], "store-1");
+
+    for (device, flags) in [("undated", &[][..]), ("dated", &["--use-timestamps"])] {
+        let file = format!("{device}.csv");
+        let simulator = Simulator::new(&node, "store-1", device);
+        simulator.recording(&file, "timestamp,value\n2024-01-02T03:04:05Z,1\n");
+        assert_eq!(simulator.replay(&[&[file.as_str()], flags].concat()).code, Some(0));
+        let (_, twin) = node.request("GET", &format!("twins/{device}"), None);
+        assert_eq!(twin["lastActivityTime"].as_str().unwrap().starts_with("2024-01-02"), device == "dated", "{twin}");
+    }
     node.kill();
 }
 

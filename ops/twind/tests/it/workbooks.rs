@@ -10,6 +10,7 @@ use twin_testkit::blocking::until;
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
+use crate::cluster::three::twinctl;
 use crate::process::{TIMEOUT, Twind};
 
 const ROWS: &str = r#"<row><c t="str"><v>id</v></c><c t="str"><v>price</v></c></row><row><c t="str"><v>a</v></c><c><v>2.49</v></c></row>"#;
@@ -71,6 +72,20 @@ fn a_workbook_that_exhausts_its_reader_is_refused_and_the_next_one_is_read() {
     );
     let report = preview(&node, workbook(ROWS, "", ""));
     assert_eq!(report["preview"]["twins"], 1, "{report}");
+}
+
+#[test]
+fn twinctl_reads_the_named_sheet() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Twind::start(&dir.path().join("data"));
+    assert_eq!(node.request("PUT", "twins/a", Some(json!({"desired": {"price": 1}}))).0, 201);
+    let file = dir.path().join("prices.xlsx");
+    fs::write(&file, workbook(ROWS, "", "")).unwrap();
+    for (sheet, expected) in [("One", r#"-> {"price":2.49}"#), ("Two", "resolve with --sheet 'One'")] {
+        let start = ["change", "start", "prices", "--dry-run", "--from", file.to_str().unwrap(), "--sheet", sheet];
+        let output = twinctl(dir.path(), &node, &start);
+        assert!(output.contains(expected), "{output}");
+    }
 }
 
 #[test]

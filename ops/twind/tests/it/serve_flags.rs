@@ -1,0 +1,59 @@
+//! The effects of the flags of `twind` that occur in no other test.
+
+use std::fs::{self, File};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use twin_testkit::blocking::until;
+
+use crate::cluster::three::twinctl;
+use crate::process::{Twind, program, twind};
+
+#[test]
+fn a_node_has_its_zone_and_logs_json() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
+    let flags = ["--zone", "eu/berlin", "--log-format", "json"];
+    let node =
+        Twind::start_program(program(), &dir.path().join("data"), "127.0.0.1:0", &flags, File::create(&log).unwrap());
+    assert_eq!(node.request("GET", "nodes", None).1["nodes"][0]["zone"], "eu/berlin");
+    node.signal("-TERM");
+    node.wait();
+    let log = fs::read_to_string(log).unwrap();
+    let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
+    assert!(lines.iter().any(|line| line["level"] == "INFO"), "{log}");
+}
+
+#[test]
+fn the_smallest_audit_log_keeps_two_files_of_a_kind() {
+    let dir = tempfile::tempdir().unwrap();
+    Twind::start(dir.path()).kill();
+    let file = |number: u8| dir.path().join(format!("audit/changes-{number:010}.jsonl"));
+    assert!(file(1).exists());
+    // The second file is full, so the next change begins a third.
+    fs::write(file(2), " ".repeat((2 << 20) - 1) + "\n").unwrap();
+    let node = Twind::start_with(dir.path(), &["--audit-log-mib", "12"]);
+    assert_eq!(node.request("PUT", "sites/s", Some(json!({}))).0, 201);
+    until("the oldest file is deleted", || !file(1).exists());
+    assert!(file(2).exists() && file(3).exists());
+}
+
+#[test]
+fn a_recovery_takes_a_missing_content_from_another_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    let node = Twind::start(&path("survivor"));
+    fs::write(path("firmware"), "firmware").unwrap();
+    let reference = twinctl(dir.path(), &node, &["content", "put", path("firmware").to_str().unwrap()]);
+    let hash = reference.split('/').nth(1).expect(&reference);
+    node.signal("-TERM");
+    node.wait();
+    assert!(Command::new("cp").arg("-a").args([path("survivor"), path("other")]).status().unwrap().success());
+    fs::remove_file(path("survivor/content").join(hash)).unwrap();
+    for (to, flags) in [("incomplete", &[][..]), ("complete", &["--also", "other"])] {
+        let mut recover = twind(&["recover", "--data-dir", "survivor", "--to", to]);
+        let output = recover.args(flags).current_dir(dir.path()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(path(to).join("content").join(hash).exists(), to == "complete", "{output:?}");
+    }
+}
