@@ -80,7 +80,7 @@ export const store = {
     const { id, query, data } = visit;
     if (!data) {
       return [h('h1', `Store ${id} not found`), notice('What you can do', link(to('stores'), 'Browse all stores'),
-        may('operate') && ['Create the store: ', h('code', `twinctl site set ${id}`)])];
+        may('operate') && ['Create the store: ', h('code', `twinctl site put ${id}`)])];
     }
     const { site, summary, twins, alarms } = data, { uplink, place } = site, counts = summary.twins;
     const filter = filters.get(query.get('only'));

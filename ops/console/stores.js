@@ -24,7 +24,7 @@ export const stores = {
     const unknown = missingCells.reduce((sum, cell) => sum + cell.sites, 0);
     const missing = missingNotice(missingCells, 'The affected stores are not listed below.');
     if (!sites.length && !missing) {
-      return [h('h1', 'No stores yet'), notice('Create the first store', h('code', 'twinctl site set store-1 --enrolment open'),
+      return [h('h1', 'No stores yet'), notice('Create the first store', h('code', 'twinctl site put store-1 --enrolment open'),
         'Then add its gateways with twinctl gateway add. To explore with sample data, run twind demo.')];
     }
     const found = new Map(sites.map(site => [site, troubles(site)])), troubled = sites.filter(site => found.get(site)?.length);

@@ -1,5 +1,5 @@
 # Three nodes:  docker compose -f ops/deploy/compose-cluster.yml up --build
-# Then:         docker compose -f ops/deploy/compose-cluster.yml exec n1 twinctl node ls
+# Then:         docker compose -f ops/deploy/compose-cluster.yml exec n1 twinctl node list
 #
 # n1 creates the cluster. On the first run, n2 and n3 restart for a few seconds until their join tokens have been written.
 # Gateways on this machine use 127.0.0.1:8443,127.0.0.1:8444,127.0.0.1:8445. For remote gateways, set TWINMESH_HOST to this machine's name.

@@ -27,7 +27,7 @@ groups:
           severity: page
         annotations:
           summary: "One more node failure will stop writes in the cluster led by {{ $labels.instance }}"
-          description: "Run `twinctl node ls` to see which node is offline or lagging, then restart or replace that node."
+          description: "Run `twinctl node list` to see which node is offline or lagging, then restart or replace that node."
       - alert: TwinmeshKeepsElecting
         expr: twinmesh_recent_elections > 5
         for: 5m
@@ -120,7 +120,7 @@ groups:
           severity: page
         annotations:
           summary: "Only {{ $value }} gateways are connected to {{ $labels.job }}, more than 20% below the last hour's peak"
-          description: "Run `twinctl site ls` and `twinctl gateway ls --site SITE` to find the offline gateways. Check whether a site's WAN or the nodes' network has failed."
+          description: "Run `twinctl site list` and `twinctl gateway list --site SITE` to find the offline gateways. Check whether a site's WAN or the nodes' network has failed."
       - alert: TwinmeshGatewaysFlap
         expr: rate(twinmesh_quic_sessions_total[10m]) > 0.02 * clamp_min(twinmesh_gateway_sessions, 1)
         for: 10m
@@ -152,7 +152,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Node {{ $labels.instance }} is permanently refusing gateway messages"
-          description: "Gateways keep refused messages as dead letters, each with the reason. `twinctl gateway ls --site SITE` shows the counts."
+          description: "Gateways keep refused messages as dead letters, each with the reason. `twinctl gateway list --site SITE` shows the counts."
       - alert: TwinmeshServerErrors
         expr: sum by (instance, route) (rate(twinmesh_http_requests_total{status=~"5..",status!="503"}[5m])) > 0
         for: 5m

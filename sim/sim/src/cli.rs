@@ -180,7 +180,7 @@ pub(crate) struct SimulatedDeviceArgs {
     /// Reports per second for the whole store [default: one per device]
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<u32>,
-    /// Give the gateways LAN addresses on loopback, so that they can share an uplink (see `twinctl site set --uplink`)
+    /// Give the gateways LAN addresses on loopback, so that they can share an uplink (see `twinctl site put --uplink`)
     #[arg(long)]
     pub(crate) lan: bool,
 }

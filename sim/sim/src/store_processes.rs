@@ -123,7 +123,7 @@ fn gateways(rest: &Client, args: &StoreArgs, folder: &Path) -> anyhow::Result<Ve
         .context("failed to read or create the site")?;
     ensure!(
         site.enrolment == Enrolment::Open,
-        "site {} accepts only registered devices: open it with `twinctl site set {} --enrolment open`",
+        "site {} accepts only registered devices: open it with `twinctl site put {} --enrolment open`",
         args.site,
         args.site
     );

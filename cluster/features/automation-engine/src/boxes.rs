@@ -221,7 +221,7 @@ impl Automation {
         let Some(policy) = policy.cloned() else {
             let verdict = overruled(Overruling::new(
                 "not-editable",
-                "local edits are not enabled for this site: enable them with `twinctl site set --editable`",
+                "local edits are not enabled for this site: enable them with `twinctl site put --editable`",
             ));
             self.audit_edit(gateway, twin, edit, &verdict);
             return Ok(verdict);

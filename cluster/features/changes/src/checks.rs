@@ -51,7 +51,7 @@ pub(crate) fn check_patches(tags: Option<&Value>, desired: Option<&Value>) -> Re
     check_unwrapped("desired", desired, &DESIRED_WRAPPERS)?;
     if let Some(name) = desired.and_then(truncated_content_name) {
         let message = format!(
-            "{name:?} names no content, because its hash has fewer than 64 digits: copy it from `twinctl content ls`"
+            "{name:?} names no content, because its hash has fewer than 64 digits: copy it from `twinctl content list`"
         );
         return Err(Refusal::Invalid { message });
     }

@@ -147,7 +147,7 @@ pub enum ChangeError {
     #[error(transparent)]
     Refusal(#[from] Refusal),
     /// There is no such change.
-    #[error("there is no change {0}; `twinctl change ls` lists them")]
+    #[error("there is no change {0}; `twinctl change list` lists them")]
     NotFound(ChangeId),
     /// There is one of this id that does something else.
     #[error("change {0} already exists with a different definition: choose another id")]
@@ -161,7 +161,7 @@ pub enum ChangeError {
     #[error("change {0} has already ended: start a new change")]
     Over(ChangeId),
     /// The change does not wait for approval, or does so behind another wave.
-    #[error("change {0} is not waiting for this approval: check its state with `twinctl change show {0}`")]
+    #[error("change {0} is not waiting for this approval: check its state with `twinctl change get {0}`")]
     NoApprovalPending(ChangeId),
     /// Only the counts of the change are left.
     #[error("change {0} cannot be reverted: it was archived, and only its counts are retained")]

@@ -52,7 +52,7 @@ impl Contents {
             Ok(())
         } else if totals.count + pending.len() as u64 >= CONTENTS_MAX {
             Err(ContentError::Full(format!(
-                "the limit of {CONTENTS_MAX} content files is reached; delete unused ones with `twinctl content rm`"
+                "the limit of {CONTENTS_MAX} content files is reached; delete unused ones with `twinctl content delete`"
             )))
         } else if used.saturating_add(size_bytes) > quota {
             let running = if pending.is_empty() { "" } else { " or reserved by uploads in progress" };

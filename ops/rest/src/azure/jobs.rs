@@ -123,7 +123,7 @@ fn shown(job: &ChangeView) -> Value {
     match &job.hold {
         Some(PauseReason::Rule(why)) if job.state.is_over() => body["failureReason"] = why.as_str().into(),
         Some(_) => {
-            body["statusMessage"] = format!("paused: run `twinctl change show {}` for the reason", job.id).into();
+            body["statusMessage"] = format!("paused: run `twinctl change get {}` for the reason", job.id).into();
         }
         None => {}
     }

@@ -103,7 +103,7 @@ async fn show(places: &MultiZoneCluster, workplace: &DemoDataDir) -> anyhow::Res
     let body = json!({"enrolment": "open", "place": {"cell": "berlin"}});
     until(rest, (Method::PUT, &path, Some(body)), |status, _| status < 300).await?;
     say(&format!(
-        "\nA store in Tokyo has its twins in Berlin.\n  $ twinctl site set {SITE} --enrolment open --cell berlin"
+        "\nA store in Tokyo has its twins in Berlin.\n  $ twinctl site put {SITE} --enrolment open --cell berlin"
     ));
     let (asking, folder) = (rest.clone(), workplace.gateways());
     let admit = move || prepare(&asking, &asking.site(SITE)?.context("the site no longer exists")?, &folder, 1);

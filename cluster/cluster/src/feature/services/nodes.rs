@@ -65,7 +65,7 @@ impl Nodes<'_> {
         let response = timeout(F::REQUEST_TIMEOUT, peers.ask_for_download(node, &request)).await;
         response.ok().and_then(Result::ok).unwrap_or_else(|| {
             Err(Refusal::Unavailable {
-                message: "the request needs another node of the cluster, which did not respond (`twinctl node ls` \
+                message: "the request needs another node of the cluster, which did not respond (`twinctl node list` \
                 shows which nodes are offline)"
                     .to_owned(),
                 retry_after_ms: 1000,

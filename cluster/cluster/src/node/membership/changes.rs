@@ -12,7 +12,7 @@ use super::participant::Membership;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeChangeError {
     /// There is none of that name.
-    #[error("there is no node {name}; `twinctl node ls` lists them")]
+    #[error("there is no node {name}; `twinctl node list` lists them")]
     NotFound {
         /// The name.
         name: String,

@@ -19,7 +19,7 @@ impl Membership {
         if replica == metrics.id || answers(&metrics, replica) {
             return Err(NodeChangeError::Needed(format!(
                 "{name} is still responding, and only a lost node can be replaced: invite the new node without \
-                 --replace, and remove {name} once the new node has joined (`twinctl node remove {name}`)"
+                 --replace, and remove {name} once the new node has joined (`twinctl node delete {name}`)"
             )));
         }
         let time = self.directory.time()?;

@@ -21,7 +21,7 @@ use crate::limits::CELL_SITES_SHOWN_MAX;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CellChangeError {
     /// There is no cell of that name.
-    #[error("there is no cell {name:?}; `twinctl cell ls` lists them")]
+    #[error("there is no cell {name:?}; `twinctl cell list` lists them")]
     NotFound {
         /// The name.
         name: String,
@@ -78,7 +78,7 @@ impl Directory {
             };
             return not_empty(format!(
                 "cell {name} still has sites ({}{more}): move them with `twinctl site move --all-from {name}`, or \
-                 delete them with `twinctl site rm`",
+                 delete them with `twinctl site delete`",
                 shown.join(", ")
             ));
         }

@@ -97,7 +97,7 @@ impl Directory {
         match self.cell_row(cell)? {
             Some(_) => self.check_not_recovering(cell),
             None => Err(Refusal::Invalid {
-                message: "the cell was removed: `twinctl cell ls` lists the existing cells".into(),
+                message: "the cell was removed: `twinctl cell list` lists the existing cells".into(),
             }),
         }
     }

@@ -12,7 +12,7 @@ const NOT_ONE_ADDRESS: &str =
 
 /// LAN settings, which let the gateways of a site relay each other's sessions.
 ///
-/// If the operator enables a shared uplink (`twinctl site set S --uplink one`), the gateways and the node elect a proxy
+/// If the operator enables a shared uplink (`twinctl site put S --uplink one`), the gateways and the node elect a proxy
 /// to hold it. A gateway that finds no other gateway keeps its own connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lan {
