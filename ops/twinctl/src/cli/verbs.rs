@@ -33,6 +33,10 @@ fn command() -> Command {
 
 fn with_synonyms(mut noun: Command) -> Command {
     for (verb, synonyms) in VERBS {
+        // `twin put` replaces all tags and desired properties, which nobody would expect of `set`, `add` or `create`.
+        if (noun.get_name(), verb) == ("twin", "put") {
+            continue;
+        }
         let unused: Vec<_> = synonyms.iter().filter(|synonym| noun.find_subcommand(synonym).is_none()).collect();
         noun = noun.mut_subcommands(
             |command| if command.get_name() == verb { command.aliases(unused.clone()) } else { command },

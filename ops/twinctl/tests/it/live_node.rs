@@ -3,30 +3,26 @@
 use std::fs;
 
 use serde_json::Value;
-use tokio::runtime::Runtime;
-use twin_client::{ApiPath, Client, Options, Request};
-use twin_node::{Node, NodeOptions};
+use twin_node::NodeOptions;
+use twin_node_harness::{BlockingNode, client_of};
 
 use crate::twinctl::{Operator, Ran};
 
 pub(crate) struct LiveNode {
-    node: Option<Node>,
-    runtime: Runtime,
+    node: BlockingNode,
     pub(crate) operator: Operator,
 }
 
 impl LiveNode {
     pub(crate) fn start() -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let operator = Operator::new();
-        let node = runtime.block_on(Node::start(NodeOptions::local(operator.path("data")))).unwrap();
-        runtime.block_on(node.ready());
+        let node = BlockingNode::start(NodeOptions::local(operator.path("data")));
         fs::write(operator.path("admin.token"), node.admin_token()).unwrap();
-        Self { node: Some(node), runtime, operator }
+        Self { node, operator }
     }
 
     fn run(&self, words: &str) -> Ran {
-        self.operator.run(self.node.as_ref().unwrap().http_url(), &words.split(' ').collect::<Vec<_>>())
+        self.operator.run(self.node.http_url(), &words.split(' ').collect::<Vec<_>>())
     }
 
     /// Runs a command whose arguments have no spaces, and returns its standard output.
@@ -51,14 +47,6 @@ impl LiveNode {
 
     /// Reads a resource below `/api/v1/`.
     pub(crate) fn read(&self, path: &str) -> Value {
-        let node = self.node.as_ref().unwrap();
-        let client = Client::new(Options::new(node.http_url().parse().unwrap(), node.admin_token())).unwrap();
-        client.send(&Request::get(ApiPath::new(path))).unwrap().json().unwrap()
-    }
-}
-
-impl Drop for LiveNode {
-    fn drop(&mut self) {
-        self.runtime.block_on(self.node.take().unwrap().shutdown());
+        client_of(&self.node).get(path).expect(200).json()
     }
 }

@@ -6,7 +6,7 @@ use crate::live_node::LiveNode;
 fn get_shows_the_named_item_until_it_is_deleted() {
     let node = LiveNode::start();
     node.succeed("site create s");
-    node.succeed("twin add t --site s");
+    node.succeed("twin put t --site s");
     for name in ["a", "b"] {
         node.succeed(&format!("gateway create --site s --name {name} --out {name}.json"));
         node.succeed(&format!("token create {name} --scope read --out {name}.token"));
