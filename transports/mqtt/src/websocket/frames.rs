@@ -1,236 +1,118 @@
-//! The frames that a client sends, as RFC 6455 has them. Pure: bytes in, payloads out.
+//! Decodes a client's frames. Data is passed on as it arrives, so a declared length allocates nothing.
+
+use std::io::Cursor;
+
+use bytes::{Buf as _, BytesMut};
+use tungstenite::error::ProtocolError;
+use tungstenite::protocol::frame::FrameHeader;
+use tungstenite::protocol::frame::coding::{Data, OpCode};
 
 use crate::limits::CONTROL_BYTES_MAX;
 
-/// Longest head of a frame: two bytes, a length of eight and a mask of four.
-const HEAD_BYTES_MAX: usize = 14;
-/// The last frame of a message.
-const FINAL: u8 = 0x80;
-/// Bits for extensions, none of which is agreed on.
-const RESERVED: u8 = 0x70;
-const MASKED: u8 = 0x80;
-
-/// Kind of a frame that the node sends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Opcode {
-    Binary = 2,
-    Close = 8,
-    Pong = 10,
-}
-
-/// Reason to close a connection from this side.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum ProtocolViolation {
-    #[error("a WebSocket frame is not masked")]
-    Unmasked,
-    #[error("a WebSocket frame uses an extension that was not negotiated")]
-    Extension,
-    #[error("a WebSocket frame has an unknown opcode")]
-    Opcode,
-    #[error("the frames of a WebSocket message are out of order")]
-    Order,
-    #[error("a WebSocket ping, pong or close frame is fragmented or exceeds {CONTROL_BYTES_MAX} bytes")]
-    Control,
+/// A reason to close the connection.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Violation {
+    #[error("invalid WebSocket frame: {0}")]
+    Protocol(#[from] ProtocolError),
     #[error("received a WebSocket text message, but MQTT requires binary messages")]
     Text,
 }
 
-impl ProtocolViolation {
-    /// Status code of the close frame.
-    pub(super) fn code(self) -> u16 {
-        match self {
-            Self::Text => 1003,
-            _ => 1002,
-        }
-    }
-}
-
-/// Meaning of a piece of a client's bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WebSocketEvent {
-    /// A part of a frame, of which there is nothing to tell yet.
-    Nothing,
-    /// Bytes of a message, so many: the last ones of the piece, unmasked.
-    Data(usize),
-    /// A ping, to be answered with [`WebSocketDecoder::control`].
-    Ping,
-    /// The client leaves; [`WebSocketDecoder::control`] begins with its status code, if it gives one.
-    Close,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WebSocketFrameKind {
-    Data,
-    Ping,
-    Pong,
-    Close,
-}
-
-/// The payload that is being read.
-#[derive(Debug)]
-struct PayloadProgress {
-    kind: WebSocketFrameKind,
-    remaining: u64,
-    mask: [u8; 4],
-    /// Index of the mask's next byte.
-    at: usize,
-}
-
-/// Reads a client's frames.
 #[derive(Debug, Default)]
-pub(super) struct WebSocketDecoder {
-    head: [u8; HEAD_BYTES_MAX],
-    head_bytes: usize,
-    payload: Option<PayloadProgress>,
-    /// A message has begun whose last frame has yet to come.
+pub(super) struct FrameDecoder {
+    /// Payload bytes of the current frame that are not yet decoded.
+    remaining: u64,
+    /// The frame's mask, rotated to begin at the next byte.
+    mask: [u8; 4],
+    /// Set while a fragmented message lacks its final frame.
     in_message: bool,
-    control: Vec<u8>,
 }
 
-impl WebSocketDecoder {
-    /// Reads on: how many bytes were used, and what they were. With bytes given, some are used.
-    pub(super) fn read(&mut self, came: &mut [u8]) -> Result<(usize, WebSocketEvent), ProtocolViolation> {
-        let mut used = 0;
-        while self.payload.is_none() {
-            let Some(byte) = came.get(used) else { return Ok((used, WebSocketEvent::Nothing)) };
-            self.head[self.head_bytes] = *byte;
-            self.head_bytes += 1;
-            used += 1;
-            self.payload = self.begin()?;
-        }
-        let Some(payload) = &mut self.payload else { return Ok((used, WebSocketEvent::Nothing)) };
-        let here = came.len() - used;
-        let bytes = usize::try_from(payload.remaining).map_or(here, |remaining| remaining.min(here));
-        let piece = &mut came[used..used + bytes];
-        for byte in &mut *piece {
-            *byte ^= payload.mask[payload.at];
-            payload.at = (payload.at + 1) % 4;
-        }
-        payload.remaining -= bytes as u64;
-        let (kind, is_whole) = (payload.kind, payload.remaining == 0);
-        if kind != WebSocketFrameKind::Data {
-            self.control.extend_from_slice(piece);
-        }
-        if is_whole {
-            self.payload = None;
-            self.head_bytes = 0;
-        }
-        let said = match kind {
-            WebSocketFrameKind::Data => WebSocketEvent::Data(bytes),
-            WebSocketFrameKind::Ping if is_whole => WebSocketEvent::Ping,
-            WebSocketFrameKind::Close if is_whole => WebSocketEvent::Close,
-            WebSocketFrameKind::Ping | WebSocketFrameKind::Close | WebSocketFrameKind::Pong => WebSocketEvent::Nothing,
-        };
-        Ok((used + bytes, said))
-    }
-
-    /// Payload of the last ping or close.
-    pub(super) fn control(&self) -> &[u8] {
-        &self.control
-    }
-
-    /// The payload that the head announces, once all of the head is here.
-    fn begin(&mut self) -> Result<Option<PayloadProgress>, ProtocolViolation> {
-        let [first, second, ..] = self.head;
-        if self.head_bytes < 2 {
+impl FrameDecoder {
+    /// Takes a whole control frame, or up to `data_bytes_max` of data. Returns `None` if it needs more input.
+    pub(super) fn decode(
+        &mut self,
+        input: &mut BytesMut,
+        data_bytes_max: usize,
+    ) -> Result<Option<(OpCode, BytesMut)>, Violation> {
+        if self.remaining == 0 {
+            let mut cursor = Cursor::new(&input[..]);
+            // Parsing from memory fails only at a reserved opcode.
+            let parsed = FrameHeader::parse(&mut cursor).map_err(|_| ProtocolError::InvalidOpcode(input[0] & 0x0F))?;
+            let Some((header, length)) = parsed else { return Ok(None) };
+            self.mask = header.mask.ok_or(ProtocolError::UnmaskedFrameFromClient)?;
+            self.check(&header, length)?;
+            let is_control = matches!(header.opcode, OpCode::Control(_));
+            if is_control && (cursor.remaining() as u64) < length {
+                return Ok(None);
+            }
+            input.advance(cursor.position() as usize);
+            if is_control {
+                return Ok(Some((header.opcode, self.unmask(input.split_to(length as usize)))));
+            }
+            self.in_message = !header.is_final;
+            self.remaining = length;
+        } else if input.is_empty() {
             return Ok(None);
         }
-        let (length, is_masked) = (second & !MASKED, second & MASKED != 0);
-        if first & RESERVED != 0 {
-            return Err(ProtocolViolation::Extension);
-        }
-        if !is_masked {
-            return Err(ProtocolViolation::Unmasked);
-        }
-        let length_bytes = match length {
-            126 => 2,
-            127 => 8,
-            _ => 0,
-        };
-        let mask_at = 2 + length_bytes;
-        if self.head_bytes < mask_at + 4 {
-            return Ok(None);
-        }
-        let remaining = match length_bytes {
-            0 => u64::from(length),
-            _ => self.head[2..mask_at].iter().fold(0, |length, byte| length << 8 | u64::from(*byte)),
-        };
-        let kind = self.kind(first & 0x0F, first & FINAL != 0)?;
-        if kind != WebSocketFrameKind::Data {
-            if first & FINAL == 0 || remaining > CONTROL_BYTES_MAX {
-                return Err(ProtocolViolation::Control);
-            }
-            self.control.clear();
-        }
-        let mut mask = [0; 4];
-        mask.copy_from_slice(&self.head[mask_at..mask_at + 4]);
-        Ok(Some(PayloadProgress { kind, remaining, mask, at: 0 }))
+        let bytes = self.remaining.min(input.len().min(data_bytes_max) as u64);
+        self.remaining -= bytes;
+        Ok(Some((OpCode::Data(Data::Binary), self.unmask(input.split_to(bytes as usize)))))
     }
 
-    fn kind(&mut self, opcode: u8, is_final: bool) -> Result<WebSocketFrameKind, ProtocolViolation> {
-        match (opcode, self.in_message) {
-            (0, true) | (2, false) => {
-                self.in_message = !is_final;
-                Ok(WebSocketFrameKind::Data)
-            }
-            (0, false) | (1 | 2, true) => Err(ProtocolViolation::Order),
-            (1, false) => Err(ProtocolViolation::Text),
-            (8, _) => Ok(WebSocketFrameKind::Close),
-            (9, _) => Ok(WebSocketFrameKind::Ping),
-            (10, _) => Ok(WebSocketFrameKind::Pong),
-            _ => Err(ProtocolViolation::Opcode),
-        }
+    fn check(&self, header: &FrameHeader, length: u64) -> Result<(), Violation> {
+        let error = match header.opcode {
+            _ if header.rsv1 || header.rsv2 || header.rsv3 => ProtocolError::NonZeroReservedBits,
+            OpCode::Control(_) if !header.is_final => ProtocolError::FragmentedControlFrame,
+            OpCode::Control(_) if length > CONTROL_BYTES_MAX => ProtocolError::ControlFrameTooBig,
+            OpCode::Data(Data::Continue) if !self.in_message => ProtocolError::UnexpectedContinueFrame,
+            OpCode::Data(kind) if self.in_message && kind != Data::Continue => ProtocolError::ExpectedFragment(kind),
+            OpCode::Data(Data::Text) => return Err(Violation::Text),
+            _ => return Ok(()),
+        };
+        Err(error.into())
     }
-}
 
-/// The head of a frame that the node sends, which is a whole message and not masked.
-pub(super) fn head(opcode: Opcode, payload_bytes: u16) -> ([u8; 4], usize) {
-    let first = FINAL | opcode as u8;
-    let [high, low] = payload_bytes.to_be_bytes();
-    if payload_bytes < 126 { ([first, low, 0, 0], 2) } else { ([first, 126, high, low], 4) }
+    fn unmask(&mut self, mut payload: BytesMut) -> BytesMut {
+        payload.iter_mut().zip(self.mask.iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
+        self.mask.rotate_left(payload.len() % 4);
+        payload
+    }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
     use proptest::prelude::*;
+    use tungstenite::protocol::frame::coding::Control;
 
     use super::*;
 
     /// A client's frame; `first` is its first byte.
     pub(in super::super) fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
         let mask = [7, 0, 255, 13];
-        let mut frame = vec![first];
-        match payload.len() {
-            short @ ..126 => frame.push(MASKED | short as u8),
-            long @ ..0x1_0000 => {
-                frame.push(MASKED | 0x7E);
-                frame.extend((long as u16).to_be_bytes());
-            }
-            longest => {
-                frame.push(MASKED | 127);
-                frame.extend((longest as u64).to_be_bytes());
-            }
-        }
-        frame.extend(mask);
+        let mut frame = Vec::new();
+        FrameHeader { mask: Some(mask), ..FrameHeader::default() }.format(payload.len() as u64, &mut frame).unwrap();
+        frame[0] = first;
         frame.extend(payload.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask));
         frame
     }
 
-    /// Data, and the payloads of pings, of bytes that come in pieces of this size.
-    fn read(bytes: &[u8], piece_bytes: usize) -> Result<(Vec<u8>, Vec<Vec<u8>>), ProtocolViolation> {
-        let (mut frames, mut data, mut pings) = (WebSocketDecoder::default(), Vec::new(), Vec::new());
+    /// The data, and the payloads of pings, of bytes that arrive in pieces of this size.
+    fn read(bytes: &[u8], piece_bytes: usize) -> Result<(Vec<u8>, Vec<Vec<u8>>), Violation> {
+        let mut decoder = FrameDecoder::default();
+        let mut input = BytesMut::new();
+        let mut data = Vec::new();
+        let mut pings = Vec::new();
         for piece in bytes.chunks(piece_bytes) {
-            let (mut piece, mut at) = (piece.to_vec(), 0);
-            while at < piece.len() {
-                let (used, said) = frames.read(&mut piece[at..])?;
-                assert!(used > 0, "it would be asked for ever");
-                at += used;
-                match said {
-                    WebSocketEvent::Data(bytes) => data.extend_from_slice(&piece[at - bytes..at]),
-                    WebSocketEvent::Ping => pings.push(frames.control().to_vec()),
-                    WebSocketEvent::Nothing | WebSocketEvent::Close => {}
+            input.extend_from_slice(piece);
+            while let Some((opcode, payload)) = decoder.decode(&mut input, 333)? {
+                match opcode {
+                    OpCode::Data(_) => data.extend(payload),
+                    OpCode::Control(Control::Ping) => pings.push(payload.to_vec()),
+                    OpCode::Control(_) => {}
                 }
             }
+            assert!(input.len() < 6 + CONTROL_BYTES_MAX as usize, "only a header or a control frame is buffered");
         }
         Ok((data, pings))
     }
@@ -258,20 +140,20 @@ pub(super) mod tests {
     fn what_is_against_the_protocol_is_told_by_its_kind() {
         let unmasked = vec![0x82, 1, 0];
         let twice = [frame(0x02, b"a"), frame(0x82, b"b")].concat();
-        let huge = vec![0x89, MASKED | 127, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+        let huge = vec![0x89, 0xFF, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
         for (bytes, violation) in [
-            (unmasked, ProtocolViolation::Unmasked),
-            (frame(0xC2, b"deflated"), ProtocolViolation::Extension),
-            (frame(0x83, b""), ProtocolViolation::Opcode),
-            (frame(0x80, b"of nothing"), ProtocolViolation::Order),
-            (twice, ProtocolViolation::Order),
-            (frame(0x09, b"in pieces"), ProtocolViolation::Control),
-            (frame(0x88, &[0; 126]), ProtocolViolation::Control),
-            (huge, ProtocolViolation::Control),
-            (frame(0x81, b"text"), ProtocolViolation::Text),
+            (unmasked, ProtocolError::UnmaskedFrameFromClient),
+            (frame(0xC2, b"deflated"), ProtocolError::NonZeroReservedBits),
+            (frame(0x83, b""), ProtocolError::InvalidOpcode(3)),
+            (frame(0x80, b"of nothing"), ProtocolError::UnexpectedContinueFrame),
+            (twice, ProtocolError::ExpectedFragment(Data::Binary)),
+            (frame(0x09, b"in pieces"), ProtocolError::FragmentedControlFrame),
+            (frame(0x88, &[0; 126]), ProtocolError::ControlFrameTooBig),
+            (huge, ProtocolError::ControlFrameTooBig),
         ] {
-            assert_eq!(read(&bytes, bytes.len()), Err(violation), "{bytes:02x?}");
+            assert_eq!(read(&bytes, bytes.len()), Err(violation.into()), "{bytes:02x?}");
         }
+        assert_eq!(read(&frame(0x81, b"text"), 100), Err(Violation::Text));
     }
 
     proptest! {

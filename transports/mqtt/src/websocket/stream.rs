@@ -4,167 +4,131 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf as _, BytesMut};
+use bytes::{BufMut as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::io::{poll_read_buf, poll_write_buf};
+use tungstenite::protocol::frame::FrameHeader;
+use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
-use super::frames::{self, Opcode, WebSocketDecoder, WebSocketEvent};
+use super::frames::{FrameDecoder, Violation};
 use crate::limits::{PONGS_MAX, READ_BYTES, WRITTEN_FRAME_BYTES_MAX};
 
-/// Status code of a close for no other reason than that all is said.
-const DONE: u16 = 1000;
+const CLOSE: OpCode = OpCode::Control(Control::Close);
 
 /// A byte stream in binary messages. Pings are answered while it is read.
 ///
-/// Both directions belong to one task: who waits for the one is woken by the other as well.
+/// Reading also writes, so both directions must belong to one task.
 pub(crate) struct WebSocket<S> {
     stream: S,
-    frames: WebSocketDecoder,
-    /// Bytes that have come and were not looked at.
-    came: BytesMut,
-    /// Payload that was not taken.
-    data: BytesMut,
-    /// Frames that are under way to the client.
-    out: BytesMut,
-    /// The number of pongs among the frames under way.
+    decoder: FrameDecoder,
+    input: BytesMut,
+    output: BytesMut,
+    /// The number of pongs in `output`.
     pongs: usize,
-    /// Nothing more is read.
-    is_over: bool,
-    /// A close frame was sent, behind which there may be none.
-    is_closed: bool,
+    is_read_closed: bool,
+    /// Set once a close frame is queued, which no frame may follow.
+    is_write_closed: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
-    /// `came` is what the client said behind its request.
-    pub(super) fn new(stream: S, came: BytesMut) -> Self {
-        let (data, out) = (BytesMut::new(), BytesMut::new());
+    /// `input` holds the bytes that followed the upgrade request.
+    pub(super) fn new(stream: S, input: BytesMut) -> Self {
+        let decoder = FrameDecoder::default();
         Self {
             stream,
-            frames: WebSocketDecoder::default(),
-            came,
-            data,
-            out,
+            decoder,
+            input,
+            output: BytesMut::new(),
             pongs: 0,
-            is_over: false,
-            is_closed: false,
+            is_read_closed: false,
+            is_write_closed: false,
         }
     }
 
-    fn say(&mut self, opcode: Opcode, payload: &[u8]) {
-        if self.is_closed {
-            return;
+    fn queue(&mut self, opcode: OpCode, payload: &[u8]) {
+        if !self.is_write_closed {
+            let header = FrameHeader { opcode, ..FrameHeader::default() };
+            header.format(payload.len() as u64, &mut (&mut self.output).writer()).expect("the buffer grows");
+            self.output.extend_from_slice(payload);
+            self.is_write_closed = opcode == CLOSE;
         }
-        // Never more than a frame that is written may have.
-        let (head, head_bytes) = frames::head(opcode, payload.len() as u16);
-        self.out.extend_from_slice(&head[..head_bytes]);
-        self.out.extend_from_slice(payload);
-        self.is_closed = opcode == Opcode::Close;
     }
 
-    /// Gives the stream below all that is to be sent.
-    fn poll_out(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.out.is_empty() {
-            let written = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.out))?;
-            if written == 0 {
+    fn poll_output(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.output.is_empty() {
+            if ready!(poll_write_buf(Pin::new(&mut self.stream), cx, &mut self.output))? == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.out.advance(written);
         }
-        // Most connections are quiet for most of the time, and need no room then.
-        self.out = BytesMut::new();
+        // An idle connection keeps no write buffer.
+        self.output = BytesMut::new();
         self.pongs = 0;
         Poll::Ready(Ok(()))
     }
 
-    /// Looks at what has come.
-    fn look(&mut self) -> io::Result<()> {
-        let (used, said) = match self.frames.read(&mut self.came) {
-            Ok(read) => read,
-            Err(violation) => {
-                tracing::debug!(%violation, "closing WebSocket after a protocol violation");
-                self.is_over = true;
-                self.say(Opcode::Close, &violation.code().to_be_bytes());
-                return Err(io::Error::new(io::ErrorKind::InvalidData, violation));
-            }
-        };
-        let mut used = self.came.split_to(used);
-        match said {
-            WebSocketEvent::Nothing => {}
-            WebSocketEvent::Data(bytes) => {
-                used.advance(used.len() - bytes);
-                self.data = used;
-            }
-            WebSocketEvent::Ping => {
-                let payload = self.frames.control().to_vec();
-                self.say(Opcode::Pong, &payload);
-                self.pongs += 1;
-            }
-            WebSocketEvent::Close => {
-                // Its status code, without the words behind it.
-                let code: Vec<u8> = self.frames.control().iter().take(2).copied().collect();
-                self.is_over = true;
-                self.say(Opcode::Close, &code);
-            }
-        }
+    /// Stops reading, and sends a close frame if that needs no waiting.
+    fn close(&mut self, cx: &mut Context<'_>, code: &[u8]) -> io::Result<()> {
+        self.is_read_closed = true;
+        self.queue(CLOSE, code);
+        let _ = Pin::new(self).poll_flush(cx)?;
         Ok(())
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WebSocket<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let this = &mut *self;
-        loop {
-            if !this.data.is_empty() {
-                let bytes = this.data.len().min(buf.remaining());
-                buf.put_slice(&this.data.split_to(bytes));
-                return Poll::Ready(Ok(()));
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let room = buf.remaining();
+        while room > 0 && buf.remaining() == room && !this.is_read_closed {
+            // A client that does not read its pongs is not read either.
+            if this.pongs > 0 && Pin::new(&mut *this).poll_flush(cx)?.is_pending() && this.pongs >= PONGS_MAX {
+                return Poll::Pending;
             }
-            if this.is_over {
-                return Poll::Ready(Ok(()));
+            match this.decoder.decode(&mut this.input, room) {
+                Ok(None) => {
+                    this.input.reserve(READ_BYTES - this.input.len());
+                    this.is_read_closed = ready!(poll_read_buf(Pin::new(&mut this.stream), cx, &mut this.input))? == 0;
+                }
+                Ok(Some((OpCode::Data(_), data))) => buf.put_slice(&data),
+                Ok(Some((OpCode::Control(Control::Ping), payload))) => {
+                    this.queue(OpCode::Control(Control::Pong), &payload);
+                    this.pongs += 1;
+                }
+                // Echoes the status code, without the reason.
+                Ok(Some((CLOSE, payload))) => this.close(cx, &payload[..payload.len().min(2)])?,
+                Ok(Some(_)) => {}
+                Err(violation) => {
+                    tracing::debug!(%violation, "closing WebSocket after a protocol violation");
+                    let code = if violation == Violation::Text { CloseCode::Unsupported } else { CloseCode::Protocol };
+                    this.close(cx, &u16::from(code).to_be_bytes())?;
+                    return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, violation)));
+                }
             }
-            if this.pongs >= PONGS_MAX {
-                // It asks, and does not read the answers.
-                ready!(this.poll_out(cx))?;
-            }
-            if this.came.is_empty() {
-                this.came.resize(READ_BYTES, 0);
-                let mut came = ReadBuf::new(&mut this.came);
-                let read = Pin::new(&mut this.stream).poll_read(cx, &mut came);
-                let bytes = came.filled().len();
-                this.came.truncate(bytes);
-                ready!(read)?;
-                this.is_over = bytes == 0;
-                continue;
-            }
-            let looked = this.look();
-            if !this.out.is_empty() {
-                // It leaves while other things are waited for.
-                let _ = Pin::new(&mut *this).poll_flush(cx)?;
-            }
-            looked?;
         }
+        Poll::Ready(Ok(()))
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for WebSocket<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        ready!(self.poll_out(cx))?;
-        if self.is_closed {
+        ready!(self.poll_output(cx))?;
+        if self.is_write_closed {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         let bytes = &bytes[..bytes.len().min(WRITTEN_FRAME_BYTES_MAX)];
-        self.say(Opcode::Binary, bytes);
-        let _ = self.poll_out(cx)?;
+        self.queue(OpCode::Data(Data::Binary), bytes);
+        let _ = self.poll_output(cx)?;
         Poll::Ready(Ok(bytes.len()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_out(cx))?;
+        ready!(self.poll_output(cx))?;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.say(Opcode::Close, &DONE.to_be_bytes());
-        ready!(self.poll_out(cx))?;
+        self.queue(CLOSE, &u16::from(CloseCode::Normal).to_be_bytes());
+        ready!(self.poll_output(cx))?;
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
@@ -210,6 +174,16 @@ mod tests {
         assert_eq!(heard, [&first, &[0x82, 3, 5, 5, 5, 0x88, 2, 3, 232][..]].concat());
     }
 
+    #[tokio::test]
+    async fn a_huge_frame_is_read_in_a_small_buffer() {
+        let (stream, mut client) = duplex(100_000);
+        let header = [0x82, 0xFF, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        let mut socket = WebSocket::new(stream, header.as_slice().into());
+        client.write_all(&vec![5; 90_000]).await.unwrap();
+        socket.read_exact(&mut vec![0; 90_000]).await.unwrap();
+        assert!(socket.input.capacity() <= READ_BYTES && !socket.input.try_reclaim(2 * READ_BYTES));
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_client_that_pings_and_never_reads_takes_no_room() {
         let (stream, mut client) = duplex(4096);
@@ -219,6 +193,6 @@ mod tests {
         let mut byte = [0];
         let read = async { tokio::join!(pings, socket.read(&mut byte)) };
         assert!(timeout(Duration::from_secs(60), read).await.is_err());
-        assert!(socket.out.len() <= PONGS_MAX * 102, "{}", socket.out.len());
+        assert!(socket.output.len() <= PONGS_MAX * 102, "{}", socket.output.len());
     }
 }
