@@ -4,23 +4,19 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use twin_mqtt_client::{Client, Login, Transport, Version};
 
 /// How long a connection or an answer may take.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The keep-alive that devices ask for: long, since pings would distort the measurement.
 const KEEP_ALIVE_S: u16 = 600;
-
-pub(crate) trait AsyncByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncByteStream for T {}
 
 /// The broker that devices connect to.
 #[derive(Clone)]
@@ -46,26 +42,7 @@ impl BrokerEndpoint {
 }
 
 /// A connection.
-pub(crate) struct MqttDevice {
-    stream: Box<dyn AsyncByteStream>,
-    packet: u16,
-}
-
-fn text(text: &str) -> Vec<u8> {
-    [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
-}
-
-fn packet(first: u8, body: &[u8]) -> Vec<u8> {
-    let (mut packet, mut length) = (vec![first], body.len());
-    // Seven bits a byte.
-    while length >= 128 {
-        packet.push((length % 128) as u8 | 0x80);
-        length /= 128;
-    }
-    packet.push(length as u8);
-    packet.extend_from_slice(body);
-    packet
-}
+pub(crate) struct MqttDevice(Client);
 
 impl MqttDevice {
     /// Connects, and signs in.
@@ -78,46 +55,22 @@ impl MqttDevice {
     }
 
     /// Signs in over a connection.
-    pub(crate) async fn sign_in(stream: impl AsyncByteStream + 'static, id: &str, key: &str) -> anyhow::Result<Self> {
-        let signing_in = async {
-            let mut device = Self { stream: Box::new(stream), packet: 0 };
-            // A clean session, with name and password.
-            let head = [&text("MQTT")[..], &[4, 0xC2], &KEEP_ALIVE_S.to_be_bytes()].concat();
-            let connect = [head, text(id), text(id), text(key)].concat();
-            device.stream.write_all(&packet(0x10, &connect)).await?;
-            device.answer([0x20, 2, 0, 0]).await?;
-            anyhow::Ok(device)
+    pub(crate) async fn sign_in(stream: impl Transport + 'static, id: &str, key: &str) -> anyhow::Result<Self> {
+        let login = Login {
+            version: Version::V3,
+            client_id: id,
+            is_clean: true,
+            keep_alive_s: KEEP_ALIVE_S,
+            user: Some(id),
+            password: Some(key.as_bytes()),
         };
-        timeout(PATIENCE, signing_in).await.context("an MQTT broker does not answer a CONNECT")?
+        let connected = timeout(PATIENCE, Client::connect(Box::new(stream), login)).await;
+        Ok(Self(connected.context("an MQTT broker does not answer a CONNECT")??))
     }
 
     /// Publishes, and waits for the PUBACK.
     pub(crate) async fn publish(&mut self, topic: &str, payload: &str) -> anyhow::Result<()> {
-        self.packet = self.packet.checked_add(1).unwrap_or(1);
-        let [high, low] = self.packet.to_be_bytes();
-        let body = [&text(topic)[..], &[high, low], payload.as_bytes()].concat();
-        let publishing = async {
-            self.stream.write_all(&packet(0x32, &body)).await?;
-            self.answer([0x40, 2, high, low]).await
-        };
-        timeout(PATIENCE, publishing).await.context("a message has no PUBACK")?
-    }
-
-    async fn answer(&mut self, expected: [u8; 4]) -> anyhow::Result<()> {
-        let mut answer = [0; 4];
-        self.stream.read_exact(&mut answer).await?;
-        ensure!(answer == expected, "the broker answered {answer:02x?}, not {expected:02x?}");
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_packet_says_its_length_in_seven_bits_a_byte() {
-        assert_eq!(packet(0x30, b"ab"), [0x30, 2, b'a', b'b']);
-        assert_eq!(packet(0x30, &[7; 321])[..4], [0x30, 0xC1, 2, 7]);
+        self.0.publish(topic, payload.to_owned().into())?;
+        Ok(timeout(PATIENCE, self.0.wait_until_accepted()).await.context("a message has no PUBACK")??)
     }
 }

@@ -152,19 +152,11 @@ pub(crate) const MODBUS_INPUT_BYTES_MAX: usize = 2080;
 /// Interval at which unchanged values are reported again, for series, sinks and nodes of earlier releases.
 pub(crate) const MODBUS_HEARTBEAT: Duration = Duration::from_secs(300);
 
-/// Largest MQTT packet that is read. Zigbee2MQTT's device list may be larger, and is skipped.
-pub(crate) const MQTT_PACKET_BYTES_MAX: usize = 256 << 10;
 /// Largest file of certificates: a system's bundle fits.
 pub(crate) const PEM_BYTES_MAX: u64 = 1 << 20;
-/// Size of a read from the broker. Its messages share one write to the outbox.
-pub(crate) const MQTT_BUFFER_BYTES: usize = 16 << 10;
-/// Most commands, and most acknowledgements, that wait to be sent: as many as MQTT has packet ids.
-pub(crate) const MQTT_REQUESTS_MAX: usize = u16::MAX as usize;
-/// Time without a packet to the broker after which it is pinged.
-pub(crate) const MQTT_PING: Duration = Duration::from_secs(10);
-/// Time without a byte from the broker after which the connection has failed.
-pub(crate) const MQTT_SILENCE_MAX: Duration = Duration::from_secs(30);
-/// Longest wait to connect or write to the broker.
+/// The keep-alive that is announced to the broker, in seconds: six of the client's pings.
+pub(crate) const MQTT_KEEP_ALIVE_S: u16 = 60;
+/// Longest wait to connect to the broker.
 pub(crate) const MQTT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that a device has to carry out a command, before a report of another value counts as a failure.
 pub(crate) const MQTT_COMMAND_GRACE: Duration = Duration::from_secs(2);

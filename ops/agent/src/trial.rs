@@ -12,7 +12,7 @@ use crate::limits::MAPS_BYTES_MAX;
 use crate::maps::Maps;
 use crate::maps_file::as_desired;
 use crate::modbus::{Link, Unit, read_once};
-use crate::mqtt::{Broker, Connection, Rule};
+use crate::mqtt::{Broker, Rule};
 use crate::twins::Object;
 
 /// Returns whether everything could be read.
@@ -59,8 +59,7 @@ async fn try_unit(link: &mut Link, unit: &Unit) -> bool {
 
 async fn try_topics(broker: &Broker, rules: &[Rule], listen: Duration) -> anyhow::Result<bool> {
     let client_id = format!("twin-agent-try-{}", std::process::id());
-    let mut connection =
-        Connection::open(broker, &client_id, true, rules).await.context("cannot connect to the broker")?;
+    let mut connection = broker.connect(&client_id, true, rules).await.context("cannot connect to the broker")?;
     let (until, mut is_well, mut is_heard) = (Instant::now() + listen, true, false);
     eprintln!("listening for {} s", listen.as_secs());
     while let Ok(messages) = timeout_at(until, connection.receive()).await {

@@ -10,6 +10,8 @@ pub const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 pub const IDLE_MAX: Duration = Duration::from_secs(30);
 /// The keep-alive that an MQTT client announces, in seconds.
 pub const MQTT_KEEP_ALIVE_S: u16 = 60;
+/// Longest wait for a broker to answer a login. Two logins fit in a request's time, one for each MQTT version.
+pub const MQTT_LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest URL or token.
 pub const URL_BYTES_MAX: usize = 2048;
 /// Most bytes of a response that are read, so that its connection can be reused.

@@ -179,3 +179,26 @@ async fn a_broker_that_has_accepted_mqtt_5_is_never_asked_for_3_1_1() {
         results = async { [send(&client, "a").await, send(&client, "a").await] } => assert!(results.iter().all(Result::is_err)),
     }
 }
+
+#[tokio::test]
+async fn a_broker_without_mqtt_5_gets_the_message_by_3_1_1() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    let server = Server::start(200, "").await;
+    let client = server.client(&format!("mqtt://{addr}"), json!({"format": "mqtt"}), &addr.to_string()).unwrap();
+    let broker = async {
+        // A refusal of the version, and then a CONNACK and the PUBACK of the first message.
+        for (level, answers) in [(5, &[0x20, 2, 0, 1][..]), (4, &[0x20, 2, 0, 0, 0x40, 2, 0, 1])] {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut connect = [0; 9];
+            stream.read_exact(&mut connect).await.unwrap();
+            assert_eq!(connect[8], level);
+            stream.write_all(answers).await.unwrap();
+            drop(stream.read_to_end(&mut Vec::new()).await);
+        }
+    };
+    tokio::select! {
+        () = broker => panic!("the client has left"),
+        result = send(&client, "a") => assert_eq!(result, Ok(None)),
+    }
+}

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use serde_json::Value;
 use tokio::time::Instant;
 use twin_core::limits::AVAILABILITY_CAUSE_BYTES_MAX;
+use twin_mqtt_client::Message;
 
-use super::connection::Message;
 use super::payload::is_online;
 use super::template::TopicPattern;
 use crate::limits::{MQTT_BRIDGES_MAX, MQTT_OUTAGE_AFTER};

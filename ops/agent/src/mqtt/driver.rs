@@ -5,12 +5,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use futures_util::future::join_all;
 use serde_json::Value;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 use twin_gateway::{Availability, Clock as _, SystemClock, TwinId, TwinLink};
+use twin_mqtt_client::{Client, Message};
 
-use super::connection::{Broker, Connection, Message};
+use super::broker::Broker;
 use super::intake::{Arrival, Intake};
 use super::roster::{self, Review};
 use super::rule::Rule;
@@ -56,7 +58,7 @@ pub(crate) fn drive(
         let mut driver = Driver { agent: &agent, intake, down_since: None, dead_bridges: BTreeSet::new() };
         let client_id = format!("twin-agent-{}", agent.own_id);
         loop {
-            let error = match Connection::open(&broker, &client_id, false, &rules).await {
+            let error = match broker.connect(&client_id, false, &rules).await {
                 Ok(connection) => {
                     let Err(error) = Session { agent: &agent, driver: &mut driver, connection }.run().await;
                     error
@@ -118,7 +120,7 @@ impl Driver<'_> {
 struct Session<'a, 'b> {
     agent: &'a Agent,
     driver: &'b mut Driver<'a>,
-    connection: Connection,
+    connection: Client,
 }
 
 impl Session<'_, '_> {
@@ -153,7 +155,10 @@ impl Session<'_, '_> {
         for (topic, reason) in &batch.unreadable {
             self.agent.health.unreadable(&format!("mqtt topic {topic}"), reason);
         }
-        self.store(std::mem::take(&mut batch.reports), std::mem::take(&mut batch.events)).await;
+        tokio::select! {
+            () = Self::store(self.agent, std::mem::take(&mut batch.reports), std::mem::take(&mut batch.events)) => {}
+            never = self.connection.keep_alive() => match never {},
+        }
         let heard = batch.commit(&mut self.agent.twins.lock());
         self.connection.acknowledge(messages)?;
         for (twin, news) in heard {
@@ -163,8 +168,7 @@ impl Session<'_, '_> {
     }
 
     /// Puts reports and events into the outbox, and waits for as long as it is full.
-    async fn store(&self, mut reports: Vec<(TwinId, ReportPatch)>, mut events: Vec<(TwinId, String, Value)>) {
-        let agent = self.agent;
+    async fn store(agent: &Agent, mut reports: Vec<(TwinId, ReportPatch)>, mut events: Vec<(TwinId, String, Value)>) {
         loop {
             if reports.is_empty() || agent.report_from_driver(reports.clone()).await.is_ok() {
                 reports.clear();
@@ -187,14 +191,15 @@ impl Session<'_, '_> {
     }
 
     /// Sends the commands that are due for a twin. `news` are the properties that its device has just reported.
-    fn send_commands(&self, id: &TwinId, news: &BTreeSet<String>) -> anyhow::Result<()> {
+    fn send_commands(&mut self, id: &TwinId, news: &BTreeSet<String>) -> anyhow::Result<()> {
         let writes =
             roster::due_writes(self.driver.intake.rules, &mut self.agent.twins.lock(), id, news, Instant::now());
         for (property, revision, reason) in writes.rejections {
             self.agent.reject(id, &property, revision, &reason);
         }
+        // A command is never retained, or the device would repeat it whenever it reconnects.
         for (topic, payload) in writes.commands {
-            self.connection.publish(&topic, payload)?;
+            self.connection.publish(&topic, payload.into()).with_context(|| format!("cannot publish on {topic}"))?;
         }
         Ok(())
     }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::connection::Message;
+use twin_mqtt_client::Message;
+
 use super::rule::Rule;
 
 /// A broker may deliver a message once for each subscription that matches it, so no filter is wanted that another covers.

@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 use twin_gateway::{Path, ReportOrigin, TwinId, WallTime};
+use twin_mqtt_client::Message;
 
 use super::bridges::Bridges;
-use super::connection::Message;
 use super::evidence::{is_unchanged, missing};
 use super::filters::check_matched;
 use super::identity::find_clash;

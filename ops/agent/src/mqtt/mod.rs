@@ -3,11 +3,11 @@
 //! `map` parses maps and the `presets.json` into rules, with the placeholders of `template`. A `rule` reads one message, with `payload` and
 //! `validity`. `intake` weighs these readings: `identity` keeps devices apart, and `evidence` tells news from cached and unknown values.
 //! `roster` follows each device's `presence` and the `bridges`, and `commands` decides what to send. None of them does I/O: `driver` runs
-//! them over a `connection` that subscribes to the `filters`, and whose bytes pass the `relay`.
+//! them over a connection to the `broker`, which subscribes to the `filters`.
 
 mod bridges;
+mod broker;
 mod commands;
-mod connection;
 mod driver;
 mod evidence;
 mod filters;
@@ -16,7 +16,6 @@ mod intake;
 mod map;
 mod payload;
 mod presence;
-mod relay;
 mod roster;
 mod rule;
 mod template;
@@ -25,7 +24,7 @@ mod tests;
 mod tls;
 mod validity;
 
-pub(crate) use connection::{Broker, Connection};
+pub(crate) use broker::Broker;
 pub(crate) use driver::{drive, follow_rules};
 pub(crate) use filters::check_matched;
 pub(crate) use map::{check_property, parse_map};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use twin_gateway::{Path, TwinId, WallTime};
+use twin_mqtt_client::Message;
 
 use super::bridges::Bridge;
-use super::connection::Message;
 use super::map::is_name_char;
 use super::payload::{is_online, parse_json, parse_time};
 use super::presence::Expectation;

@@ -2,17 +2,12 @@
 
 use anyhow::{Context as _, anyhow};
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use twin_mqtt_client::Transport;
 use twin_tls_client::{Trusted, client_config, explain};
 
 use crate::limits::PEM_BYTES_MAX;
-
-/// A connection with or without TLS.
-pub(super) trait BrokerStream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> BrokerStream for T {}
 
 #[derive(Clone)]
 pub(super) struct BrokerTls {
@@ -29,7 +24,7 @@ impl BrokerTls {
         Ok(Self { connector: client_config(trusted, None).into(), name })
     }
 
-    pub(super) async fn connect(&self, stream: TcpStream) -> anyhow::Result<Box<dyn BrokerStream>> {
+    pub(super) async fn connect(&self, stream: TcpStream) -> anyhow::Result<Box<dyn Transport>> {
         // The handshake's state is large, and most brokers need none.
         let stream = Box::pin(self.connector.connect(self.name.clone(), stream)).await;
         Ok(Box::new(stream.map_err(|error| anyhow!(explain(&error, "the file of ?ca=")))?))

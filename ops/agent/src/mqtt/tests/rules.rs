@@ -1,8 +1,8 @@
 //! Maps, and what their rules read.
 
 use serde_json::{Value, json};
+use twin_mqtt_client::Message;
 
-use crate::mqtt::connection::Message;
 use crate::mqtt::parse_map;
 use crate::mqtt::rule::Reading;
 use crate::twins::{Object, Placeholders};

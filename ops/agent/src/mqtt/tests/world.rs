@@ -6,10 +6,10 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 use twin_gateway::{Availability, AvailabilityState, TwinId, WallTime};
+use twin_mqtt_client::Message;
 
 use crate::limits::TICK;
 use crate::maps::Maps;
-use crate::mqtt::connection::Message;
 use crate::mqtt::intake::{Arrival, Intake};
 use crate::mqtt::{Rule, roster};
 use crate::twins::{LocalTwin, LocalTwins, Object, ReportPatch};

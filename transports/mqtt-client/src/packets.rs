@@ -1,0 +1,149 @@
+//! The packets of both protocol versions, in the client's terms.
+
+use bytes::Bytes;
+use mqtt_proto::v5::{ConnackProperties, ConnectReasonCode, PubackReasonCode};
+use mqtt_proto::{Pid, QosPid, TopicName, VarBytes, v3, v5};
+
+use crate::error::Error;
+use crate::limits::PACKET_BYTES_MAX;
+use crate::wire::Frame;
+
+/// A version of MQTT.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Version {
+    /// MQTT 3.1.1.
+    V3,
+    /// MQTT 5, in which a broker can refuse a message.
+    V5,
+}
+
+/// The contents of a CONNECT packet. Each text must be shorter than 64 KiB.
+#[derive(Clone, Copy)]
+pub struct Login<'a> {
+    /// The protocol version.
+    pub version: Version,
+    /// A broker closes the older of two connections with one id.
+    pub client_id: &'a str,
+    /// Unless set, an MQTT 3.1.1 broker keeps the subscriptions and queues messages while the client is offline.
+    pub is_clean: bool,
+    /// The time in seconds after which the broker may close an idle connection.
+    pub keep_alive_s: u16,
+    /// The user name.
+    pub user: Option<&'a str>,
+    /// The password. Without a user name, an empty name is sent.
+    pub password: Option<&'a [u8]>,
+}
+
+/// A message from the broker.
+#[derive(Debug)]
+pub struct Message {
+    /// The topic.
+    pub topic: String,
+    /// `None` if the packet exceeded 256 KiB, and its payload was skipped.
+    pub payload: Option<Bytes>,
+    /// Set if the broker had stored the message before the subscription.
+    pub is_retained: bool,
+    /// The id to acknowledge, unless the message has QoS 0.
+    pub id: Option<Pid>,
+}
+
+/// A packet from the broker.
+pub(crate) enum Incoming {
+    Connected(Box<ConnackProperties>),
+    Message(Message),
+    Accepted(Pid),
+    Refused { id: Pid, code: String, reason: String },
+    Other,
+}
+
+impl Login<'_> {
+    pub(crate) fn encode(&self) -> Result<VarBytes, mqtt_proto::Error> {
+        let username = self.user.or(self.password.map(|_| "")).map(Into::into);
+        let password = self.password.map(Bytes::copy_from_slice);
+        match self.version {
+            Version::V3 => {
+                let connect = v3::Connect::new(self.client_id.into(), self.keep_alive_s);
+                v3::Packet::from(v3::Connect { clean_session: self.is_clean, username, password, ..connect }).encode()
+            }
+            Version::V5 => {
+                let mut connect = v5::Connect::new(self.client_id.into(), self.keep_alive_s);
+                connect.properties.max_packet_size = Some(PACKET_BYTES_MAX as u32);
+                v5::Packet::from(v5::Connect { clean_start: self.is_clean, username, password, ..connect }).encode()
+            }
+        }
+    }
+}
+
+impl Version {
+    pub(crate) fn publish(self, id: Pid, topic: TopicName, payload: Bytes) -> Result<VarBytes, mqtt_proto::Error> {
+        match self {
+            Self::V3 => v3::Packet::from(v3::Publish::new(QosPid::Level1(id), topic, payload)).encode(),
+            Self::V5 => v5::Packet::from(v5::Publish::new(QosPid::Level1(id), topic, payload)).encode(),
+        }
+    }
+
+    /// Decodes a packet. One that refuses the connection or a subscription, or that disconnects, is an error.
+    pub(crate) fn decode(self, frame: &Frame) -> Result<Incoming, Error> {
+        match self {
+            Self::V3 => decode_v3(frame),
+            Self::V5 => decode_v5(frame),
+        }
+    }
+}
+
+fn decode_v3(Frame { type_and_flags, body, is_oversized }: &Frame) -> Result<Incoming, Error> {
+    let header = v3::Header::new_with(*type_and_flags, body.len() as u32, 0)?;
+    Ok(match (header.typ, &body[..]) {
+        (v3::PacketType::Connack, _) => match v3::Connack::decode(body, &mut 0)?.code {
+            v3::ConnectReturnCode::Accepted => Incoming::Connected(Box::default()),
+            code => return Err(Error::ConnectionRefused(format!("{code:?}"))),
+        },
+        (v3::PacketType::Publish, _) => {
+            let publish = v3::Publish::decode(body, &mut 0, header)?;
+            Incoming::Message(Message {
+                topic: publish.topic_name.to_string(),
+                payload: (!is_oversized).then_some(publish.payload),
+                is_retained: publish.retain,
+                id: publish.qos_pid.pid(),
+            })
+        }
+        (v3::PacketType::Puback, &[high, low]) => Incoming::Accepted(u16::from_be_bytes([high, low]).try_into()?),
+        (v3::PacketType::Suback, _) => {
+            if v3::Suback::decode(body, &mut 0, header)?.topics.contains(&v3::SubscribeReturnCode::Failure) {
+                return Err(Error::SubscriptionRefused);
+            }
+            Incoming::Other
+        }
+        (v3::PacketType::Unsuback | v3::PacketType::Pingresp, _) => Incoming::Other,
+        (other, _) => return Err(Error::Malformed(format!("unexpected {other:?}"))),
+    })
+}
+
+fn decode_v5(Frame { type_and_flags, body, .. }: &Frame) -> Result<Incoming, Error> {
+    let header = v5::Header::new_with(*type_and_flags, body.len() as u32, 0)?;
+    match header.typ {
+        v5::PacketType::Connack => {
+            let connack = v5::Connack::decode(body, &mut 0, header)?;
+            match connack.reason_code {
+                ConnectReasonCode::Success => Ok(Incoming::Connected(Box::new(connack.properties))),
+                ConnectReasonCode::UnsupportedProtocolVersion => Err(Error::UnsupportedVersion),
+                code => Err(Error::ConnectionRefused(format!("{code:?}"))),
+            }
+        }
+        v5::PacketType::Puback => {
+            let v5::Puback { pid: id, reason_code, properties } = v5::Puback::decode(body, &mut 0, header)?;
+            if matches!(reason_code, PubackReasonCode::Success | PubackReasonCode::NoMatchingSubscribers) {
+                return Ok(Incoming::Accepted(id));
+            }
+            let reason = properties.reason_string.as_deref().unwrap_or_default().to_owned();
+            Ok(Incoming::Refused { id, code: format!("{reason_code:?}"), reason })
+        }
+        v5::PacketType::Disconnect => {
+            let v5::Disconnect { reason_code, properties } = v5::Disconnect::decode(body, &mut 0, header)?;
+            let reason = properties.reason_string.map(|reason| format!(": {reason}")).unwrap_or_default();
+            Err(Error::Disconnected(format!("{reason_code:?}{reason}")))
+        }
+        v5::PacketType::Pingresp => Ok(Incoming::Other),
+        other => Err(Error::Malformed(format!("unexpected {other:?}"))),
+    }
+}

@@ -1,0 +1,122 @@
+//! The two directions of a connection. All waits are cancel-safe.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::io;
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::error::Error;
+use crate::limits::{PACKET_BYTES_MAX, PING_INTERVAL, QUEUED_MAX, READ_BYTES, SILENCE_MAX};
+
+const PINGREQ: [u8; 2] = [0xc0, 0];
+
+/// A connection to a broker, with or without TLS.
+pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
+
+/// An undecoded packet.
+pub(crate) struct Frame {
+    pub(crate) type_and_flags: u8,
+    /// Cut to [`PACKET_BYTES_MAX`]. A message keeps its topic and its id, so it can be acknowledged.
+    pub(crate) body: BytesMut,
+    pub(crate) is_oversized: bool,
+}
+
+pub(crate) struct Reader {
+    stream: ReadHalf<Box<dyn Transport>>,
+    input: BytesMut,
+    /// Bytes of an oversized packet that are still to be discarded.
+    excess: usize,
+    /// The deadline of the current read, which outlives a cancelled wait.
+    deadline: Option<Instant>,
+}
+
+impl Reader {
+    pub(crate) fn new(stream: ReadHalf<Box<dyn Transport>>) -> Self {
+        Self { stream, input: BytesMut::new(), excess: 0, deadline: None }
+    }
+
+    /// Reads once.
+    pub(crate) async fn fill(&mut self) -> Result<(), Error> {
+        let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + SILENCE_MAX);
+        self.input.reserve(READ_BYTES);
+        let read = timeout_at(deadline, (&mut self.stream).take(READ_BYTES as u64).read_buf(&mut self.input)).await;
+        self.deadline = None;
+        if read.map_err(|_| Error::Silent)?? == 0 { Err(Error::Closed) } else { Ok(()) }
+    }
+
+    /// Takes the next packet, if it has been read.
+    pub(crate) fn take(&mut self) -> Result<Option<Frame>, Error> {
+        let discarded = self.excess.min(self.input.len());
+        self.input.advance(discarded);
+        self.excess -= discarded;
+
+        // The body's length follows the first byte, in up to four groups of seven bits, the lowest first.
+        let Some(last) = self.input.iter().skip(1).take(4).position(|byte| byte & 0x80 == 0) else {
+            return if self.input.len() < 5 { Ok(None) } else { Err(mqtt_proto::Error::InvalidVarByteInt.into()) };
+        };
+        let header = &self.input[..last + 2];
+        let length = header[1..].iter().rev().fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f));
+        let kept = length.min(PACKET_BYTES_MAX);
+        if self.input.len() < header.len() + kept {
+            return Ok(None);
+        }
+        self.excess = length - kept;
+        let header = self.input.split_to(header.len());
+        let is_oversized = header.len() + length > PACKET_BYTES_MAX;
+        Ok(Some(Frame { type_and_flags: header[0], body: self.input.split_to(kept), is_oversized }))
+    }
+}
+
+pub(crate) struct Writer {
+    stream: WriteHalf<Box<dyn Transport>>,
+    output: BytesMut,
+    /// Packets queued since `output` was last empty.
+    queued: usize,
+    last_queued_at: Instant,
+    pub(crate) ping_interval: Duration,
+}
+
+impl Writer {
+    pub(crate) fn new(stream: WriteHalf<Box<dyn Transport>>) -> Self {
+        Self {
+            stream,
+            output: BytesMut::new(),
+            queued: 0,
+            last_queued_at: Instant::now(),
+            ping_interval: PING_INTERVAL,
+        }
+    }
+
+    pub(crate) fn queue(&mut self, packet: &[u8]) -> Result<(), Error> {
+        if self.queued == QUEUED_MAX {
+            return Err(Error::QueueFull);
+        }
+        self.output.extend_from_slice(packet);
+        self.queued += 1;
+        self.last_queued_at = Instant::now();
+        Ok(())
+    }
+
+    /// Writes the queued packets, and then pings.
+    ///
+    /// A failure is left for the reader to notice, after the broker's last messages, such as the wills at its shutdown.
+    pub(crate) async fn run(&mut self) -> Infallible {
+        while self.flush().await.is_ok() {
+            sleep_until(self.last_queued_at + self.ping_interval).await;
+            self.queue(&PINGREQ).expect("the queue is empty");
+        }
+        pending().await
+    }
+
+    async fn flush(&mut self) -> io::Result<()> {
+        self.stream.write_all_buf(&mut self.output).await?;
+        self.queued = 0;
+        self.stream.flush().await
+    }
+}

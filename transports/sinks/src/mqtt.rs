@@ -1,0 +1,107 @@
+//! Publishes to a broker at QoS 1: by MQTT 5, in which a broker can refuse a message, or else by MQTT 3.1.1.
+//!
+//! Each batch has a clean session to itself, so a cancelled batch only closes its own.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+use twin_mqtt_client::{Client, Error, Login, Version};
+
+use crate::connect::Route;
+use crate::error::SendError;
+use crate::limits::{IDLE_MAX, MQTT_KEEP_ALIVE_S, MQTT_LOGIN_TIMEOUT};
+use crate::reason::Secrets;
+
+/// A topic and its payload.
+type Message = (String, String);
+
+pub(crate) struct MqttClient {
+    route: Route,
+    /// Makes the next client id. A broker closes the older of two sessions with one id.
+    next_id: AtomicU64,
+    /// Set once the broker has accepted MQTT 5. A failed handshake must not lead to 3.1.1 then, which hides refusals.
+    has_v5: AtomicBool,
+    /// Sessions that no batch uses, each with the time of its last use.
+    idle: Mutex<Vec<(Client, Instant)>>,
+}
+
+impl MqttClient {
+    pub(crate) fn new(route: Route, nonce: u64) -> Self {
+        Self { route, next_id: AtomicU64::new(nonce >> 4), has_v5: AtomicBool::new(false), idle: Mutex::default() }
+    }
+
+    /// Publishes the messages, and waits until the broker has accepted them all.
+    pub(crate) async fn publish(&self, messages: &[Message], secrets: &Secrets) -> Result<(), SendError> {
+        if let Some(session) = self.take_idle() {
+            match self.publish_in(session, messages, secrets).await {
+                // The broker may have closed the idle connection.
+                Err(SendError::Connection(_)) => {}
+                result => return result,
+            }
+        }
+        let session = self.open(secrets).await?;
+        self.publish_in(session, messages, secrets).await
+    }
+
+    async fn open(&self, secrets: &Secrets) -> Result<Client, SendError> {
+        // Brokers must accept 23 letters and digits.
+        let id = format!("twinmesh{:015x}", self.next_id.fetch_add(1, Ordering::Relaxed) % (1 << 60));
+        let credentials = self.route.endpoint.credentials();
+        let mut login = Login {
+            version: Version::V5,
+            client_id: &id,
+            is_clean: true,
+            keep_alive_s: MQTT_KEEP_ALIVE_S,
+            user: credentials.as_ref().map(|(user, _)| user.as_str()),
+            password: credentials.as_ref().map(|(_, password)| password.as_bytes()),
+        };
+        loop {
+            let stream = Box::new(self.route.connect().await?);
+            match timeout(MQTT_LOGIN_TIMEOUT, Client::connect(stream, login)).await.unwrap_or(Err(Error::Silent)) {
+                Ok(session) => {
+                    self.has_v5.fetch_or(login.version == Version::V5, Ordering::Relaxed);
+                    return Ok(session);
+                }
+                // An older broker answers in its own format, or just closes the connection.
+                Err(
+                    Error::UnsupportedVersion
+                    | Error::Malformed(_)
+                    | Error::Closed
+                    | Error::Io(_)
+                    | Error::Disconnected(_),
+                ) if login.version == Version::V5 && !self.has_v5.load(Ordering::Relaxed) => {
+                    login.version = Version::V3;
+                }
+                Err(error) => return Err(send_error(&error, secrets)),
+            }
+        }
+    }
+
+    fn take_idle(&self) -> Option<Client> {
+        let mut idle = self.idle.lock();
+        idle.retain(|(_, used_at)| used_at.elapsed() < IDLE_MAX);
+        idle.pop().map(|(session, _)| session)
+    }
+
+    async fn publish_in(&self, mut session: Client, messages: &[Message], secrets: &Secrets) -> Result<(), SendError> {
+        for (topic, payload) in messages {
+            session.publish(topic, payload.clone().into()).map_err(|error| send_error(&error, secrets))?;
+        }
+        session.wait_until_accepted().await.map_err(|error| send_error(&error, secrets))?;
+        self.idle.lock().push((session, Instant::now()));
+        Ok(())
+    }
+}
+
+/// Masks the secrets wherever the error may quote the broker.
+fn send_error(error: &Error, secrets: &Secrets) -> SendError {
+    match error {
+        Error::InvalidTopic(_) => SendError::Configuration(error.to_string()),
+        Error::MessageRefused { reason, .. } => SendError::Configuration(format!("{error}{}", secrets.reason(reason))),
+        Error::ConnectionRefused(_) => SendError::Connection(error.to_string()),
+        _ => {
+            SendError::Connection(format!("the connection to the broker failed{}", secrets.reason(&error.to_string())))
+        }
+    }
+}
