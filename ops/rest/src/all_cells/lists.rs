@@ -8,9 +8,10 @@ use actix_web::{HttpRequest, HttpResponse};
 use futures_util::stream::{self, Stream};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use twin_api::MissingCell;
 
 use super::pages::{CellPage, merge};
-use super::{MissingCell, OldestCopyAge, ask_each, not_read, query};
+use super::{OldestCopyAge, ask_each, not_read, query};
 use crate::RestState;
 use crate::limits::SITES_PART;
 use crate::request::body::JSON;

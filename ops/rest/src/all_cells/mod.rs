@@ -25,6 +25,7 @@ use actix_web::http::header::HeaderValue;
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::future::try_join_all;
 use tokio::time::{interval, timeout};
+use twin_api::MissingCell;
 use twin_core::numbers::CellId;
 
 use self::partial::Omissions;
@@ -38,7 +39,7 @@ pub(crate) use backups::{OpenParts, PartRequest, back_up_all_cells, continues_ba
 pub(crate) use events::{EVENTS, EXISTENCE, observe};
 pub(crate) use exports::export;
 pub(crate) use lists::{list_sites, list_twins, summarize_sites};
-pub(crate) use partial::{MissingCell, PARTIAL, missing_cells, suggest_partial};
+pub(crate) use partial::{PARTIAL, missing_cells, suggest_partial};
 pub(crate) use queries::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
 
 /// Age of the oldest copy that an answer was read from.

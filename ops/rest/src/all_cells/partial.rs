@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 
 use actix_web::HttpRequest;
 use actix_web::http::StatusCode;
-use serde::Serialize;
+use twin_api::MissingCell;
 use twin_core::numbers::CellId;
-use utoipa::ToSchema;
 
 use crate::RestState;
 use crate::request::problem::HttpProblem;
@@ -16,14 +15,6 @@ use crate::route::API;
 
 /// The query parameter.
 pub(crate) const PARTIAL: &str = "partial";
-
-/// A cell that is missing from a partial answer.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-pub(crate) struct MissingCell {
-    name: String,
-    /// Number of sites in the cell.
-    sites: usize,
-}
 
 /// The cells that one answer has to do without.
 pub(super) struct Omissions {

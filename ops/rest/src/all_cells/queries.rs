@@ -5,13 +5,14 @@ use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, FuturesUnordered, Stream};
 use serde_json::json;
+use twin_api::MissingCell;
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 use twin_query::{QueriedCollection, QueryResultError, ScanScope};
 use twin_query_engine::{MergedAnswer, MergedRow, PartialAnswer, QueryError, QueryRequest, QueryRow};
 
 use super::partial::Omissions;
-use super::{MissingCell, OldestCopyAge, not_read, whole};
+use super::{OldestCopyAge, not_read, whole};
 use crate::RestState;
 use crate::request::document::render;
 use crate::request::problem::HttpProblem;

@@ -50,6 +50,8 @@ pub(super) fn description() -> Value {
     let text = serde_json::to_string(&openapi).unwrap_or_default();
     let mut description: Value = serde_json::from_str(&text).unwrap_or_default();
     description["paths"] = paths;
+    // Requests refuse unknown members here. The type cannot say so, because clients read responses with it.
+    description["components"]["schemas"]["ChangeMethod"]["additionalProperties"] = false.into();
     description
 }
 

@@ -121,6 +121,11 @@ pub(crate) enum ConvergenceState {
     Superseded,
 }
 
+/// Copies a value into the type that the bodies of `twin-api` hold. Both sort their members, so the JSON is the same.
+pub(crate) fn json_value(value: &Value) -> serde_json::Value {
+    serde_json::to_value(value).unwrap_or_default()
+}
+
 /// Data for people; null where nothing ever happened.
 pub(crate) fn time(at: WallTime) -> Option<String> {
     (at.get() != 0).then(|| rfc3339(at))

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
+use twin_api::cluster::Nodes;
 use twin_client::{ApiPath, NO_ACTIVE_NODE};
 
 use crate::cli::{AuditArgs, AuditKind};
@@ -44,11 +44,6 @@ struct AuditLogEntry {
     code: Option<String>,
     count: Option<u64>,
     kind: String,
-}
-
-#[derive(Deserialize)]
-struct NodeListResponse {
-    nodes: Vec<IgnoredAny>,
 }
 
 /// The start of a page.
@@ -103,7 +98,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: &AuditArgs) -
 /// Are there logs of several nodes?
 fn has_several_nodes(client: &Client) -> Result<bool, CommandError> {
     match client.get(ApiPath::new("nodes")) {
-        Ok(answer) => Ok(answer.read::<NodeListResponse>()?.nodes.len() > 1),
+        Ok(answer) => Ok(answer.read::<Nodes>()?.nodes.len() > 1),
         // None is active, so there are others; each still reads its own log.
         Err(CommandError::Refused(problem)) if problem.code.as_deref() == Some(NO_ACTIVE_NODE) => Ok(true),
         Err(failure) => Err(failure),

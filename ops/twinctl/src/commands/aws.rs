@@ -1,7 +1,7 @@
 //! `twinctl aws`: clients that speak AWS IoT's device shadows.
 
-use serde::Deserialize;
 use serde_json::json;
+use twin_api::sites::AwsThing;
 use twin_client::{ApiPath, Method, Request};
 
 use super::certificate_file;
@@ -10,12 +10,6 @@ use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct RegisteredAwsThing {
-    certificate_sha256: String,
-}
 
 /// Carries out `twinctl aws ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: AwsCommand) -> Result<(), CommandError> {
@@ -28,7 +22,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AwsCommand) -
             if output.json {
                 return output::line(answer.body.trim_end());
             }
-            let RegisteredAwsThing { certificate_sha256 } = answer.read()?;
+            let AwsThing { certificate_sha256, .. } = answer.read()?;
             output::line(&printable(&certificate_sha256))
         }
         AwsCommand::Revoke { sha256, site } => {

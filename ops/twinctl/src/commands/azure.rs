@@ -1,31 +1,17 @@
 //! `twinctl azure` and `twinctl device`: MQTT devices, and back offices that use the Azure IoT SDKs.
 
-use serde::Deserialize;
 use serde_json::json;
+use twin_api::access::NewToken;
+use twin_api::sites::{DeviceKeysRotated, MqttDevice};
 use twin_client::http::Uri;
 use twin_client::{ApiPath, Method, Request};
 
 use super::certificate_file;
 use super::credentials_file::CredentialsFile;
-use super::token::NewToken;
 use crate::cli::{AzureCommand, DeviceArgs};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
-
-#[derive(Deserialize)]
-struct RegisteredAzureDevice {
-    key: Option<String>,
-    /// Absent from nodes that disable no devices.
-    #[serde(default)]
-    status: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct KeyRotationResponse {
-    old_keys_end_at: String,
-}
 
 /// Carries out `twinctl azure ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand) -> Result<(), CommandError> {
@@ -49,7 +35,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
             let host = host_of(client, host)?;
             let file = out.as_deref().map(CredentialsFile::create).transpose()?;
             let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
-            let RegisteredAzureDevice { key, status } = answer.read()?;
+            let MqttDevice { key, status, .. } = answer.read()?;
             let by = key.as_ref().map_or_else(|| "x509=true".to_owned(), |key| format!("SharedAccessKey={key}"));
             let connection = format!("HostName={host};DeviceId={id};{by}");
             if status.as_deref() == Some("disabled") && !output.json {
@@ -78,7 +64,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
             let body = json!({ "name": name, "scope": scope, "expiresInSeconds": expires_in, "azureSite": site });
             let answer = client.ask(Request::new(Method::POST, ApiPath::new("tokens")).json(body.to_string()))?;
             // The answer holds a secret, which goes into no message.
-            let Some(NewToken { token: key }) = serde_json::from_str(&answer.body).ok() else {
+            let Some(NewToken { token: key, .. }) = serde_json::from_str(&answer.body).ok() else {
                 return Err(answer
                     .not_understood(format!("the node's response has no key; revoke policy {name} and try again")));
             };
@@ -104,7 +90,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
             let body = json!({ "overlapSeconds": overlap });
             let answer =
                 client.ask(Request::new(Method::POST, ApiPath::new("device-keys:rotate")).json(body.to_string()))?;
-            let KeyRotationResponse { old_keys_end_at } = answer.read()?;
+            let DeviceKeysRotated { old_keys_end_at } = answer.read()?;
             let text = format!("device keys rotated; the old keys are valid until {old_keys_end_at}");
             output::line(if output.json { &answer.body } else { &text })
         }

@@ -1,37 +1,16 @@
 //! `twinctl cell`: the groups of nodes that store the twins of sites.
 
-use serde::Deserialize;
 use serde_json::json;
-use serde_json::value::RawValue;
+use twin_api::cluster::{Cell, Cells};
 use twin_client::{ApiPath, Method, Request};
 
-use super::list_item;
+use super::{list_item, raw_items};
 use crate::cli::CellCommand;
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::limits::RECOVERY_LOOK_INTERVAL;
 use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
-
-/// All cells, each as it was sent.
-#[derive(Deserialize)]
-struct CellListResponse {
-    cells: Vec<Box<RawValue>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct CellView {
-    name: String,
-    leader: Option<String>,
-    nodes: Vec<String>,
-    #[serde(default)]
-    away: Vec<String>,
-    recovering_from: Option<String>,
-    zone: Option<String>,
-    within: Option<String>,
-    sites: u64,
-}
 
 /// Carries out `twinctl cell ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) -> Result<(), CommandError> {
@@ -50,7 +29,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) 
                 body["within"] = within.into();
             }
             let answer = client.ask(Request::new(Method::POST, ApiPath::new("cells")).json(body.to_string()))?;
-            let added: CellView = answer.read()?;
+            let added: Cell = answer.read()?;
             if output.json {
                 return output::line(&answer.body);
             }
@@ -69,9 +48,10 @@ fn recover(client: &Client, output: ResultPrinter, name: &str, from: &str) -> Re
     eprintln!("cell {name} is being recovered from {from}; recovery continues if you interrupt this command");
     loop {
         let answer = client.get(ApiPath::new("cells"))?;
-        let CellListResponse { cells } = answer.read()?;
-        let read = cells.iter().filter_map(|sent| Some((sent, serde_json::from_str::<CellView>(sent.get()).ok()?)));
-        let Some((sent, cell)) = read.into_iter().find(|(_, cell)| cell.name == name) else {
+        let Cells { cells } = answer.read()?;
+        let Some((sent, cell)) =
+            raw_items::read(&answer, "cells")?.into_iter().zip(cells).find(|(_, cell)| cell.name == name)
+        else {
             return Err(CommandError::Usage(format!("cell {name} was removed during recovery")));
         };
         if let (Some(leader), None) = (&cell.leader, &cell.recovering_from) {
@@ -89,14 +69,11 @@ fn recover(client: &Client, output: ResultPrinter, name: &str, from: &str) -> Re
 
 fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
     let answer = client.get(ApiPath::new("cells"))?;
-    let CellListResponse { cells } = answer.read()?;
     if output.json {
-        return cells.iter().try_for_each(|cell| output::line(cell.get()));
+        return raw_items::print(&answer, "cells");
     }
     let mut table = TextTable::new(&["CELL", "LED BY", "NODES", "SITES", "ZONE", "WITHIN"]);
-    for cell in &cells {
-        let cell: CellView =
-            serde_json::from_str(cell.get()).map_err(|error| answer.not_understood(error.to_string()))?;
+    for cell in answer.read::<Cells>()?.cells {
         let recovering = cell.recovering_from.map(|from| format!("(being recovered from {from})"));
         let leader = recovering.or(cell.leader).unwrap_or_else(|| "-".to_owned());
         let [zone, within] = [cell.zone, cell.within].map(|zone| zone.unwrap_or_else(|| "-".to_owned()));

@@ -1,6 +1,6 @@
 //! `twinctl reload-certificates`.
 
-use serde::Deserialize;
+use twin_api::cluster::Certificates;
 use twin_client::{ApiPath, Method, Request};
 
 use crate::client::Client;
@@ -8,21 +8,13 @@ use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct CertificateReloadResponse {
-    ca_changed: bool,
-    quic_sha256: String,
-    rest_sha256: String,
-}
-
 /// Carries out `twinctl reload-certificates`.
 pub(crate) fn reload(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("certificates:reload")))?;
     if output.json {
         return output.document(&answer.body);
     }
-    let now: CertificateReloadResponse = answer.read()?;
+    let now: Certificates = answer.read()?;
     output::line(&format!("gateway listener  sha256 {}", printable(&now.quic_sha256)))?;
     output::line(&format!("REST listener     sha256 {}", printable(&now.rest_sha256)))?;
     if now.ca_changed {

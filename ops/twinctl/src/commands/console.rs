@@ -1,25 +1,18 @@
 //! `twinctl console`: a link that signs a browser in.
 
-use serde::Deserialize;
 use serde_json::json;
+use twin_api::console::ConsoleCode;
 use twin_client::{ApiPath, Method, Request};
 
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ConsoleSignInCode {
-    code: String,
-    expires_in_seconds: u64,
-}
-
 /// Carries out `twinctl console`. The code stands behind the `#`, which browsers send to nobody.
 pub(crate) fn run(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("console:invite")))?;
     // The answer holds a secret, and goes into no message.
-    let Ok(ConsoleSignInCode { code, expires_in_seconds }) = serde_json::from_str(&answer.body) else {
+    let Ok(ConsoleCode { code, expires_in_seconds }) = serde_json::from_str(&answer.body) else {
         return Err(answer.not_understood("the node's response has no sign-in code".to_owned()));
     };
     let link = format!("{}/#code={code}", client.base());

@@ -1,7 +1,7 @@
 //! `twinctl site devices`: the ids that may be attached where a site's enrolment is `list`.
 
-use serde::Deserialize;
 use serde_json::{Value, json};
+use twin_api::sites::{DevicesChanged, DevicesPage};
 use twin_client::{ApiPath, Method, Request};
 
 use super::body::read_given_bytes;
@@ -11,19 +11,6 @@ use crate::failure::CommandError;
 use crate::limits::{DEVICES_FILE_BYTES_MAX, DEVICES_PATIENCE, DEVICES_SENT_MAX};
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
-
-#[derive(Default, Deserialize)]
-struct DeviceListUpdate {
-    added: u64,
-    removed: u64,
-    total: u64,
-}
-
-#[derive(Deserialize)]
-struct DeviceIdPage {
-    devices: Vec<String>,
-    next: Option<String>,
-}
 
 /// Adds and removes ids, or lists those that there are.
 pub(super) fn devices(
@@ -41,7 +28,7 @@ pub(super) fn devices(
     let (mut remove, add) = (remove.map_or(Ok(Vec::new()), ids)?, add.map_or(Ok(Vec::new()), ids)?);
     // An id that is in both files ends up on the list.
     remove.retain(|id| add.binary_search(id).is_err());
-    let DeviceListUpdate { added, removed, total } = change(client, &path()?, [("remove", &remove), ("add", &add)])?;
+    let DevicesChanged { added, removed, total } = change(client, &path()?, [("remove", &remove), ("add", &add)])?;
     if output.json {
         output::line(&json!({ "added": added, "removed": removed, "total": total }).to_string())
     } else {
@@ -50,7 +37,7 @@ pub(super) fn devices(
 }
 
 /// Sends a change in one request, so that the node takes all of it or nothing.
-fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Result<DeviceListUpdate, CommandError> {
+fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Result<DevicesChanged, CommandError> {
     let post = || Request::new(Method::POST, path.clone());
     if lists.iter().map(|(_, ids)| ids.len()).sum::<usize>() <= DEVICES_SENT_MAX {
         let body: Value = lists.into_iter().filter(|(_, ids)| !ids.is_empty()).collect();
@@ -65,10 +52,10 @@ fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Res
         Ok(_) => send_lines(parts.map(|part| part + "\n").collect())?.read(),
         // A node of an earlier release takes no lines, and each part by itself.
         Err(CommandError::Refused(problem)) if problem.status == 415 => {
-            let mut sum = DeviceListUpdate::default();
+            let mut sum = DevicesChanged::default();
             for part in parts {
-                let DeviceListUpdate { added, removed, total } = client.ask(post().json(part))?.read()?;
-                sum = DeviceListUpdate { added: sum.added + added, removed: sum.removed + removed, total };
+                let DevicesChanged { added, removed, total } = client.ask(post().json(part))?.read()?;
+                sum = DevicesChanged { added: sum.added + added, removed: sum.removed + removed, total };
             }
             Ok(sum)
         }
@@ -94,7 +81,7 @@ fn list(
     let mut after: Option<String> = None;
     loop {
         let page = after.as_ref().map_or_else(&path, |after| Ok(path()?.query("after", after)))?;
-        let page: DeviceIdPage = client.get(page)?.read()?;
+        let page: DevicesPage = client.get(page)?.read()?;
         for id in &page.devices {
             if output.json {
                 output::line(&json!(id).to_string())?;

@@ -2,48 +2,20 @@
 
 use std::path::Path;
 
-use serde::Deserialize;
 use serde_json::json;
-use serde_json::value::RawValue;
+use twin_api::fleet::{BoxAccepted, BoxInvitation, WaitingBox, WaitingBoxes};
 use twin_client::{ApiPath, Method, Request};
 
 use super::body::read_given_bytes;
 use super::box_list::{ListedBox, boxes_of};
 use super::credentials_file::CredentialsFile;
+use super::raw_items;
 use crate::cli::AcceptArgs;
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::limits::INPUT_BYTES_MAX;
 use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Invitation {
-    expires_at: String,
-}
-
-#[derive(Deserialize)]
-struct Waiting<T> {
-    boxes: Vec<T>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct WaitingBox {
-    serial: String,
-    key: String,
-    reason: String,
-    site: Option<String>,
-    name: Option<String>,
-    peer: String,
-    self_test: String,
-}
-
-#[derive(Deserialize)]
-struct Accepted {
-    changed: bool,
-}
 
 pub(super) fn invite(
     client: &Client,
@@ -54,7 +26,7 @@ pub(super) fn invite(
     let file = CredentialsFile::create(out)?;
     let body = json!({ "count": count, "expiresInSeconds": life_s, "revokeOthers": revokes_others });
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("gateways:invite")).json(body))?;
-    let Invitation { expires_at } = answer.read()?;
+    let BoxInvitation { expires_at, .. } = answer.read()?;
     file.keep(&answer.body).map_err(|error| {
         CommandError::Usage(format!("can't write {}: {error}; create another invitation", out.display()))
     })?;
@@ -67,9 +39,9 @@ pub(super) fn invite(
 pub(super) fn waiting(client: &Client, output: ResultPrinter, as_csv: bool) -> Result<(), CommandError> {
     let answer = client.get(ApiPath::new("gateways:waiting"))?;
     if output.json {
-        return answer.read::<Waiting<Box<RawValue>>>()?.boxes.iter().try_for_each(|one| output::line(one.get()));
+        return raw_items::print(&answer, "boxes");
     }
-    let boxes = answer.read::<Waiting<WaitingBox>>()?.boxes;
+    let boxes = answer.read::<WaitingBoxes>()?.boxes;
     if as_csv {
         // The node allows no separators or quotes in these values.
         output::line("serial,site,name,key,reason")?;
@@ -80,7 +52,7 @@ pub(super) fn waiting(client: &Client, output: ResultPrinter, as_csv: bool) -> R
         });
     }
     let mut table = TextTable::new(&["SERIAL", "REASON", "WAS", "ADDRESS", "KEY", "SELF-TEST"]);
-    for WaitingBox { serial, key, reason, site, name, peer, self_test } in boxes {
+    for WaitingBox { serial, key, reason, site, name, peer, self_test, .. } in boxes {
         let former = site.zip(name).map_or_else(|| "-".to_owned(), |(site, name)| format!("{site}/{name}"));
         table.row([serial, reason, former, peer, key, self_test]);
     }
@@ -108,7 +80,7 @@ pub(super) fn accept(client: &Client, output: ResultPrinter, args: AcceptArgs) -
                 );
             }
         })?;
-        let Accepted { changed } = answer.read()?;
+        let BoxAccepted { changed } = answer.read()?;
         if output.json {
             output::line(&json!({ "serial": serial, "site": site, "name": name, "changed": changed }).to_string())?;
         } else {

@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use twin_client::{ApiPath, Method, Request};
 
 use super::credentials_file::CredentialsFile;
 use super::site::gateway_table;
-use super::{certificate_file, enrolment, list_item, remote, removal};
+use super::{certificate_file, enrolment, list_item, raw_items, remote, removal};
 use crate::cli::{GatewayCertificate, GatewayCommand};
 use crate::client::{Client, SuccessResponse};
 use crate::failure::CommandError;
@@ -22,12 +21,6 @@ use crate::table::printable;
 struct GatewayCredentialFields {
     secret: Option<String>,
     certificate_file: Option<String>,
-}
-
-/// A site's gateways, each as it was sent.
-#[derive(Deserialize)]
-struct GatewayListResponse {
-    gateways: Vec<Box<RawValue>>,
 }
 
 /// Carries out `twinctl gateway ...`.
@@ -88,8 +81,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: GatewayComman
         GatewayCommand::List { site } => {
             let answer = client.get(ApiPath::new("sites").segment(&site)?)?;
             if output.json {
-                let site: GatewayListResponse = answer.read()?;
-                return site.gateways.iter().try_for_each(|gateway| output::line(gateway.get()));
+                return raw_items::print(&answer, "gateways");
             }
             output::text(&gateway_table(&answer.read()?))
         }

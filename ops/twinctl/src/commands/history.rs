@@ -1,50 +1,23 @@
 //! `twinctl twin history`: who changed a twin, a line for each property.
 
-use serde::Deserialize;
-use serde_json::value::RawValue;
-use serde_json::{Map, Value};
-use twin_client::ApiPath;
+use serde_json::Value;
+use twin_client::{ApiPath, Author, HistoryEntry};
 
+use super::raw_items;
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::TextTable;
 
-/// The entries, each as it was sent.
-#[derive(Deserialize)]
-struct TwinHistoryResponse {
-    history: Vec<Box<RawValue>>,
-}
-
-#[derive(Deserialize)]
-struct TwinHistoryEntry {
-    version: u64,
-    at: String,
-    by: Map<String, Value>,
-    tags: Option<TwinSectionDiff>,
-    desired: Option<TwinSectionDiff>,
-}
-
-#[derive(Deserialize)]
-struct TwinSectionDiff {
-    patch: Map<String, Value>,
-    before: Map<String, Value>,
-    #[serde(default)]
-    shortened: bool,
-    #[serde(default)]
-    omitted: Vec<String>,
-}
-
 /// Shows a twin's history, oldest first.
 pub(super) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<(), CommandError> {
     let answer = client.get(ApiPath::new("twins").segment(id)?.segment("history")?)?;
-    let TwinHistoryResponse { history } = answer.read()?;
     if output.json {
-        return history.iter().try_for_each(|entry| output::line(entry.get()));
+        return raw_items::print(&answer, "history");
     }
     let mut table = TextTable::new(&["VERSION", "TIME", "BY", "PROPERTY", "BEFORE", "AFTER"]);
-    for entry in &history {
-        let entry: TwinHistoryEntry =
+    for entry in raw_items::read(&answer, "history")? {
+        let entry: HistoryEntry =
             serde_json::from_str(entry.get()).map_err(|error| answer.not_understood(error.to_string()))?;
         let mut lines = Vec::new();
         for (section, diff) in [("tags", &entry.tags), ("desired", &entry.desired)] {
@@ -64,27 +37,30 @@ pub(super) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<()
 }
 
 /// Adds place, old value and new value of each property that a patch changes.
-fn properties(at: &str, patch: &Map<String, Value>, before: &Map<String, Value>, lines: &mut Vec<[String; 3]>) {
+fn properties(at: &str, patch: &Value, before: &Value, lines: &mut Vec<[String; 3]>) {
     let shown = |value: &Value| if value.is_null() { "-".to_owned() } else { value.to_string() };
-    for (key, new) in patch {
+    for (key, new) in patch.as_object().into_iter().flatten() {
         let place = format!("{at}/{}", key.replace('~', "~0").replace('/', "~1"));
-        match (before.get(key).unwrap_or(&Value::Null), new) {
-            (Value::Object(old), Value::Object(new)) => properties(&place, new, old, lines),
+        match (&before[key], new) {
+            (old @ Value::Object(_), Value::Object(_)) => properties(&place, new, old, lines),
             (old, new) => lines.push([place, shown(old), shown(new)]),
         }
     }
 }
 
 /// Names an author in a few words, such as `change prices, token ci`.
-fn author(by: &Map<String, Value>) -> String {
-    let part = |name: &str| {
-        let text = by.get(name)?.as_str()?;
-        Some(format!("{name} {}", if name == "certificate" { text.get(..12)? } else { text }))
-    };
-    let parts: Vec<String> =
-        ["rule", "behaviour", "change", "token", "gateway", "parent", "policy", "client", "certificate"]
-            .into_iter()
-            .filter_map(part)
-            .collect();
+fn author(by: &Author) -> String {
+    let parts = [
+        ("rule", by.rule.as_deref()),
+        ("behaviour", by.behaviour.as_deref()),
+        ("change", by.change.as_deref()),
+        ("token", by.token.as_deref()),
+        ("gateway", by.gateway.as_deref()),
+        ("parent", by.parent.as_deref()),
+        ("policy", by.policy.as_deref()),
+        ("client", by.client.as_deref()),
+        ("certificate", by.certificate.as_deref().and_then(|sha256| sha256.get(..12))),
+    ];
+    let parts: Vec<String> = parts.into_iter().filter_map(|(name, text)| Some(format!("{name} {}", text?))).collect();
     if parts.is_empty() { "-".to_owned() } else { parts.join(", ") }
 }

@@ -26,6 +26,7 @@ mod list_item;
 mod node;
 mod partial;
 mod query;
+mod raw_items;
 mod remote;
 mod removal;
 mod site;

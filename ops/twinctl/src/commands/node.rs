@@ -2,14 +2,13 @@
 
 use std::path::Path;
 
-use serde::Deserialize;
 use serde_json::json;
-use serde_json::value::RawValue;
+use twin_api::cluster::{JoinToken, Node, Nodes};
 use twin_client::{ApiPath, Method, NO_ACTIVE_NODE, Request};
 use twin_small_file::read_small_text;
 
 use super::credentials_file::CredentialsFile;
-use super::list_item;
+use super::{list_item, raw_items};
 use crate::cli::NodeCommand;
 use crate::client::{Client, SuccessResponse};
 use crate::failure::CommandError;
@@ -19,52 +18,6 @@ use crate::table::{TextTable, printable};
 
 /// The prefix of join tokens.
 const JOIN_TOKEN_PREFIX: &str = "twj.";
-
-/// All nodes, each as it was sent.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct NodeListResponse {
-    nodes: Vec<Box<RawValue>>,
-    /// Missing: the node is of a release without clusters, or no node leads.
-    losses_survived: Option<u64>,
-}
-
-#[derive(Deserialize)]
-struct NodeInvitation {
-    token: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct NodeView {
-    name: String,
-    role: String,
-    zone: Option<String>,
-    http: Option<String>,
-    quic: Option<String>,
-    started_at: Option<String>,
-    groups: Vec<RaftGroupView>,
-    state: Option<String>,
-    /// Missing: the node is of an earlier release, or has not said so lately.
-    disk: Option<String>,
-    voter: Option<bool>,
-    /// Missing: the node is of an earlier release.
-    needed: Option<bool>,
-    draining: Option<bool>,
-    lag_entries: Option<u64>,
-    lag_ms: Option<u64>,
-    peer: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct RaftGroupView {
-    name: String,
-    leader: bool,
-    term: u64,
-    last_log: u64,
-    applied: u64,
-}
 
 /// Carries out `twinctl node ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: NodeCommand) -> Result<(), CommandError> {
@@ -155,7 +108,7 @@ fn invite(
 ) -> Result<(), CommandError> {
     let nodes = if replace.is_none() { ClusterListing::of_active_node(client)?.nodes } else { Vec::new() };
     // A node of a release without clusters says nothing of its state.
-    let has_peers = !matches!(nodes.as_slice(), [NodeView { state: Some(_), peer: None, .. }]);
+    let has_peers = !matches!(nodes.as_slice(), [Node { state: Some(_), peer: None, .. }]);
     if let Some(name) = newcomer {
         if nodes.iter().any(|node| node.name == name) {
             let is_member = json!({ "node": name, "member": true }).to_string();
@@ -172,8 +125,7 @@ fn invite(
     let body = json!({ "replace": replace });
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("nodes:invite")).json(body.to_string()))?;
     // The answer holds a secret: it goes to the file, and into no message.
-    let Some(made) = serde_json::from_str::<NodeInvitation>(&answer.body).ok().filter(|made| !made.token.is_empty())
-    else {
+    let Some(made) = serde_json::from_str::<JoinToken>(&answer.body).ok().filter(|made| !made.token.is_empty()) else {
         return Err(answer.not_understood("the node's response has no join token".to_owned()));
     };
     file.keep(&format!("{}\n", made.token))
@@ -196,10 +148,9 @@ struct ClusterListing {
     answer: SuccessResponse,
     /// The list comes from one node's copy, as none leads.
     is_copy: bool,
-    /// Each node as it was sent.
-    sent: Vec<Box<RawValue>>,
-    losses_survived: Option<u64>,
-    nodes: Vec<NodeView>,
+
+    losses_survived: Option<usize>,
+    nodes: Vec<Node>,
 }
 
 impl ClusterListing {
@@ -220,17 +171,15 @@ impl ClusterListing {
     }
 
     fn read(answer: SuccessResponse) -> Result<Self, CommandError> {
-        let NodeListResponse { nodes: sent, losses_survived } = answer.read()?;
-        let nodes: Result<_, _> = sent.iter().map(|node| serde_json::from_str(node.get())).collect();
-        let nodes = nodes.map_err(|error| answer.not_understood(error.to_string()))?;
-        Ok(Self { answer, is_copy: false, sent, losses_survived, nodes })
+        let Nodes { nodes, losses_survived, .. } = answer.read()?;
+        Ok(Self { answer, is_copy: false, losses_survived, nodes })
     }
 
     /// Describes which losses the cluster survives, or why that is unknown. `None` if the node's release has no clusters.
     fn outlook(&self, base: &str) -> Option<String> {
         if self.is_copy {
             let age = self.answer.staleness_ms.map(|ms| format!("{} s old", ms.div_ceil(1000)));
-            let is_unheard = |node: &&NodeView| node.voter != Some(false) && node.state.as_deref() == Some("away");
+            let is_unheard = |node: &&Node| node.voter != Some(false) && node.state.as_deref() == Some("away");
             let unheard: Vec<String> = self.nodes.iter().filter(is_unheard).map(|node| printable(&node.name)).collect();
             let lead = match self.nodes.iter().find(|node| node.state.as_deref() == Some("active")) {
                 Some(active) => format!(
@@ -267,7 +216,7 @@ fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
         if let Some(outlook) = outlook.filter(|_| listed.is_copy) {
             eprintln!("twinctl: {outlook}");
         }
-        return listed.sent.iter().try_for_each(|node| output::line(node.get()));
+        return raw_items::print(&listed.answer, "nodes");
     }
     let mut nodes = TextTable::new(&["NODE", "ROLE", "HTTP", "QUIC", "STARTED"]);
     let mut groups = TextTable::new(&["GROUP", "NODE", "LEADS", "TERM", "LAST LOG", "APPLIED"]);
@@ -323,16 +272,12 @@ fn remove_join_token(path: &Path) {
 }
 
 /// Is it one of three nodes?
-fn leaves_two(nodes: &[NodeView], name: &str) -> bool {
+fn leaves_two(nodes: &[Node], name: &str) -> bool {
     nodes.len() == 3 && nodes.iter().any(|node| node.name == name)
 }
 
 /// Describes what would stop while the node is away, if anything.
-fn broken_by_restart(
-    nodes: &[NodeView],
-    losses_survived: u64,
-    name: &str,
-) -> Result<Option<&'static str>, CommandError> {
+fn broken_by_restart(nodes: &[Node], losses_survived: usize, name: &str) -> Result<Option<&'static str>, CommandError> {
     let Some(node) = nodes.iter().find(|node| node.name == name) else {
         return Err(CommandError::Usage(format!("node {name} not found; list nodes with `twinctl node list`")));
     };

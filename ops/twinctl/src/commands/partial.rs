@@ -3,17 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde::Deserialize;
+use twin_api::MissingCell;
 use twin_client::ApiPath;
 
 use crate::client::SuccessResponse;
 use crate::table::printable;
-
-/// A cell that a page lacks.
-#[derive(Deserialize)]
-pub(super) struct MissingCell {
-    pub(super) name: String,
-    pub(super) sites: u64,
-}
 
 #[derive(Deserialize)]
 struct PartialPage {

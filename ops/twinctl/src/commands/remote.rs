@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use twin_api::fleet::{self, TunnelData};
 use twin_client::{ApiPath, Method, Request};
 
 use crate::client::{Client, SuccessResponse};
@@ -25,17 +26,6 @@ struct LogPage {
     /// The number of the first of the lines.
     first: u64,
     lines: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct Opened {
-    tunnel: String,
-}
-
-#[derive(Deserialize)]
-struct Received {
-    data: String,
-    ended: bool,
 }
 
 fn post(client: &Client, path: ApiPath, body: &Value) -> Result<SuccessResponse, CommandError> {
@@ -89,7 +79,7 @@ pub(super) fn forward(
     let gateway = ApiPath::new("sites").segment(site)?.segment("gateways")?.segment(name)?;
     let (open_path, use_path) = (gateway.clone().segment("tunnels")?, gateway.segment("tunnels")?.segment("io")?);
     let open = || -> Result<Tunnel<'_>, CommandError> {
-        let Opened { tunnel: id } = post(client, open_path.clone(), &json!({ "target": target }))?.read()?;
+        let fleet::Tunnel { tunnel: id } = post(client, open_path.clone(), &json!({ "target": target }))?.read()?;
         Ok(Tunnel { client, path: &use_path, id })
     };
     let cannot_listen = |error: std::io::Error| CommandError::Usage(format!("can't listen on {listen}: {error}"));
@@ -121,7 +111,7 @@ struct Tunnel<'a> {
 }
 
 impl Tunnel<'_> {
-    fn act(&self, action: &str, data: &[u8]) -> Result<Received, String> {
+    fn act(&self, action: &str, data: &[u8]) -> Result<TunnelData, String> {
         let body = json!({ "tunnel": self.id, "action": action, "data": BASE64.encode(data) });
         post(self.client, self.path.clone(), &body).and_then(|answer| answer.read()).map_err(|error| error.to_string())
     }
@@ -153,7 +143,7 @@ impl Tunnel<'_> {
 
     fn receive_into(&self, mut socket: &TcpStream) -> Result<(), String> {
         loop {
-            let Received { data, ended } = self.act("read", &[])?;
+            let TunnelData { data, ended } = self.act("read", &[])?;
             let data = BASE64.decode(data).map_err(|error| error.to_string())?;
             socket.write_all(&data).map_err(|error| error.to_string())?;
             if ended {

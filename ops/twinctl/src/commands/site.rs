@@ -2,140 +2,78 @@
 
 use std::collections::HashMap;
 
-use serde::Deserialize;
 use serde_json::json;
+use twin_api::sites::{Gateway, GatewayStatus, Site};
 use twin_client::{ApiPath, Method, Request};
 
 use super::devices::devices;
 use super::removal;
 use super::site_list::list;
-use super::site_move::{self, SitePlacement};
+use super::site_move::{self, describe_place};
 use crate::cli::{EnrolmentMode, GatewayConflictPolicy, SiteCommand, UplinkMode};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
 
-/// The fields of a site that the tables show.
-#[derive(Debug, Deserialize)]
-pub(crate) struct SiteView {
-    id: String,
-    /// Nodes of earlier releases do not say.
-    title: Option<String>,
-    enrolment: String,
-    #[serde(default)]
-    deleting: bool,
-    cell: serde_json::Value,
-    epoch: u64,
-    /// Only where there are several cells.
-    place: Option<SitePlacement>,
-    /// Nodes of earlier releases do not say.
-    uplink: Option<UplinkView>,
-    gateways: Vec<GatewayView>,
+/// Charge, and whether it goes down.
+fn battery(status: &GatewayStatus) -> String {
+    let charge = status.battery_percent.map_or_else(String::new, |percent| format!("{percent}%"));
+    let word = if status.on_battery == Some(true) { "on battery" } else { "" };
+    let text = [charge.as_str(), word].join(" ").trim().to_owned();
+    if text.is_empty() { "-".to_owned() } else { text }
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct UplinkView {
-    mode: String,
-    proxy: Option<String>,
-    holder: Option<String>,
-    /// Nodes of earlier releases do not say.
-    proxy_lacks: Option<String>,
+/// Describes which gateway holds the uplink and which should, if one holds it for all.
+fn uplink_in_words(site: &Site) -> String {
+    let Some(uplink) = site.uplink.as_ref().filter(|uplink| uplink.mode == "one") else { return String::new() };
+    let nobody = || "no gateway yet (needs a connected gateway with a LAN address)".to_owned();
+    let holder = uplink.holder.as_deref().map_or_else(nobody, printable);
+    let is_held_by_other = uplink.holder.is_some() && uplink.holder != uplink.proxy;
+    let is_proxy = |gateway: &Gateway| uplink.proxy.as_ref() == Some(&gateway.name);
+    let is_connected = site.gateways.iter().any(|gateway| gateway.connected == Some(true) && is_proxy(gateway));
+    let lack = match uplink.proxy_lacks.as_deref() {
+        None if is_held_by_other && is_connected => ", which will take over within a minute".to_owned(),
+        None => String::new(),
+        Some("session") => ", which is not connected".to_owned(),
+        Some("lan-address") => ", which has no LAN address".to_owned(),
+        Some("reached-by-fewer") => ", which fewer gateways can reach".to_owned(),
+        Some(other) => format!(", which lacks {}", printable(other)),
+    };
+    let pinned =
+        uplink.proxy.as_deref().map_or_else(String::new, |name| format!(", pinned to {}{lack}", printable(name)));
+    format!("  one uplink, held by {holder}{pinned}")
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct GatewayView {
-    name: String,
-    title: Option<String>,
-    connected: bool,
-    peer: Option<String>,
-    link: Option<String>,
-    agent: Option<String>,
-    last_seen: Option<String>,
-    status: Option<GatewayStatus>,
-    certificate_sha256: Option<String>,
+/// Describes the uplink after it was set, also confirming when each gateway has its own.
+fn uplink_as_set(site: &Site) -> String {
+    let Some(uplink) = site.uplink.as_ref().filter(|uplink| uplink.mode == "each") else {
+        return uplink_in_words(site);
+    };
+    let pinned = uplink
+        .proxy
+        .as_deref()
+        .map_or_else(String::new, |name| format!("; with `--uplink one`, the proxy would be {}", printable(name)));
+    format!("  each gateway has its own uplink{pinned}")
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct GatewayStatus {
-    backlog_messages: u64,
-    backlog_bytes: u64,
-    backlog_bytes_max: u64,
-    dead_letters: u64,
-    devices: u64,
-    oldest_message_ms: Option<u64>,
-    load_average: Option<f64>,
-    round_trip_ms: Option<f64>,
-    rssi_dbm: Option<i16>,
-    battery_percent: Option<u8>,
-    on_battery: Option<bool>,
+/// The site's row in the table of all sites.
+pub(super) fn row(site: &Site, health: &HashMap<String, String>) -> [String; 7] {
+    let connected = site.gateways.iter().filter(|gateway| gateway.connected == Some(true)).count();
+    [
+        site.id.clone(),
+        state(site).to_owned(),
+        site.place.as_ref().map_or_else(|| site.cell.to_string(), |place| place.cell.clone()),
+        site.epoch.to_string(),
+        site.gateways.len().to_string(),
+        connected.to_string(),
+        health.get(&site.id).map_or("unknown", String::as_str).to_owned(),
+    ]
 }
 
-impl GatewayStatus {
-    /// Charge, and whether it goes down.
-    fn battery(&self) -> String {
-        let charge = self.battery_percent.map_or_else(String::new, |percent| format!("{percent}%"));
-        let word = if self.on_battery == Some(true) { "on battery" } else { "" };
-        let text = [charge.as_str(), word].join(" ").trim().to_owned();
-        if text.is_empty() { "-".to_owned() } else { text }
-    }
-}
-
-impl SiteView {
-    /// Describes which gateway holds the uplink and which should, if one holds it for all.
-    fn uplink_in_words(&self) -> String {
-        let Some(uplink) = self.uplink.as_ref().filter(|uplink| uplink.mode == "one") else { return String::new() };
-        let nobody = || "no gateway yet (needs a connected gateway with a LAN address)".to_owned();
-        let holder = uplink.holder.as_deref().map_or_else(nobody, printable);
-        let is_held_by_other = uplink.holder.is_some() && uplink.holder != uplink.proxy;
-        let is_proxy = |gateway: &GatewayView| uplink.proxy.as_ref() == Some(&gateway.name);
-        let is_connected = self.gateways.iter().any(|gateway| gateway.connected && is_proxy(gateway));
-        let lack = match uplink.proxy_lacks.as_deref() {
-            None if is_held_by_other && is_connected => ", which will take over within a minute".to_owned(),
-            None => String::new(),
-            Some("session") => ", which is not connected".to_owned(),
-            Some("lan-address") => ", which has no LAN address".to_owned(),
-            Some("reached-by-fewer") => ", which fewer gateways can reach".to_owned(),
-            Some(other) => format!(", which lacks {}", printable(other)),
-        };
-        let pinned =
-            uplink.proxy.as_deref().map_or_else(String::new, |name| format!(", pinned to {}{lack}", printable(name)));
-        format!("  one uplink, held by {holder}{pinned}")
-    }
-
-    /// Describes the uplink after it was set, also confirming when each gateway has its own.
-    fn uplink_as_set(&self) -> String {
-        let Some(uplink) = self.uplink.as_ref().filter(|uplink| uplink.mode == "each") else {
-            return self.uplink_in_words();
-        };
-        let pinned = uplink
-            .proxy
-            .as_deref()
-            .map_or_else(String::new, |name| format!("; with `--uplink one`, the proxy would be {}", printable(name)));
-        format!("  each gateway has its own uplink{pinned}")
-    }
-
-    /// The site's row in the table of all sites.
-    pub(super) fn row(&self, health: &HashMap<String, String>) -> [String; 7] {
-        let connected = self.gateways.iter().filter(|gateway| gateway.connected).count();
-        [
-            self.id.clone(),
-            self.state().to_owned(),
-            self.place.as_ref().map_or_else(|| self.cell.to_string(), |place| place.cell.clone()),
-            self.epoch.to_string(),
-            self.gateways.len().to_string(),
-            connected.to_string(),
-            health.get(&self.id).map_or("unknown", String::as_str).to_owned(),
-        ]
-    }
-
-    /// The site's enrolment, or that it is being deleted and accepts no new twins.
-    fn state(&self) -> &str {
-        if self.deleting { "being deleted" } else { &self.enrolment }
-    }
+/// The site's enrolment, or that it is being deleted and accepts no new twins.
+fn state(site: &Site) -> &str {
+    if site.deleting { "being deleted" } else { &site.enrolment }
 }
 
 /// Carries out `twinctl site ...`.
@@ -147,11 +85,11 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
             if output.json {
                 return output.document(&answer.body);
             }
-            let site: SiteView = answer.read()?;
-            let (id, state) = (printable(&site.id), printable(site.state()));
-            let uplink = site.uplink_in_words();
+            let site: Site = answer.read()?;
+            let (id, state) = (printable(&site.id), printable(state(&site)));
+            let uplink = uplink_in_words(&site);
             let title = site.title.as_deref().map_or_else(String::new, |title| format!(" ({})", printable(title)));
-            let cell = site.place.as_ref().map_or_else(|| site.cell.to_string(), SitePlacement::in_words);
+            let cell = site.place.as_ref().map_or_else(|| site.cell.to_string(), describe_place);
             output::line(&format!("site {id}{title}  enrolment {state}{uplink}  cell {cell}  epoch {}\n", site.epoch))?;
             output::text(&gateway_table(&site))?;
             let health = super::site_health::read(client, Some(&site.id));
@@ -219,8 +157,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
             }
             let alarms = system_alarms.map_or_else(String::new, |setting| format!("  system alarms {setting}"));
             let created = if answer.status == 201 { ", created" } else { "" };
-            let site: SiteView = answer.read()?;
-            let (enrolment, uplink) = (printable(&site.enrolment), site.uplink_as_set());
+            let site: Site = answer.read()?;
+            let (enrolment, uplink) = (printable(&site.enrolment), uplink_as_set(&site));
             let title = site.title.as_deref().map_or_else(String::new, |title| format!(" ({})", printable(title)));
             output::line(&format!("site {id}{title}: enrolment {enrolment}{uplink}{alarms}{edits}{rate}{created}"))
         }
@@ -233,7 +171,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
 }
 
 /// A site's gateways with their links and backlogs.
-pub(crate) fn gateway_table(site: &SiteView) -> String {
+pub(crate) fn gateway_table(site: &Site) -> String {
     let mut table = TextTable::new(&[
         "GATEWAY",
         "LINK",
@@ -259,7 +197,7 @@ pub(crate) fn gateway_table(site: &SiteView) -> String {
             |get: &dyn Fn(&GatewayStatus) -> Option<String>| status.and_then(get).unwrap_or_else(|| "-".to_owned());
         table.row([
             gateway.title.as_ref().map_or_else(|| gateway.name.clone(), |title| format!("{} ({title})", gateway.name)),
-            match (gateway.connected, &gateway.link) {
+            match (gateway.connected == Some(true), &gateway.link) {
                 (true, Some(link)) => link.clone(),
                 // Nodes of earlier releases do not say.
                 (true, None) => "up".to_owned(),
@@ -273,7 +211,7 @@ pub(crate) fn gateway_table(site: &SiteView) -> String {
             told(&|s| s.load_average.map(|load| format!("{load:.2}"))),
             told(&|s| s.round_trip_ms.map(|ms| format!("{ms:.1} ms"))),
             told(&|s| s.rssi_dbm.map(|dbm| format!("{dbm} dBm"))),
-            told(&|s| Some(s.battery())),
+            told(&|s| Some(battery(s))),
             or_dash(&gateway.last_seen),
             or_dash(&gateway.peer),
             if gateway.certificate_sha256.is_some() { "certificate" } else { "secret" }.to_owned(),

@@ -1,7 +1,7 @@
 //! `twinctl site content`, and the content rate of `twinctl site put`.
 
-use serde::Deserialize;
 use serde_json::json;
+use twin_api::content::SiteContent;
 use twin_client::{ApiPath, Method, Request};
 
 use crate::cli::ContentRate;
@@ -10,37 +10,13 @@ use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct SiteContentView {
-    bytes_per_second: Option<u64>,
-    since: String,
-    line_bytes: u64,
-    copied_bytes: u64,
-    items: Vec<TransferView>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct TransferView {
-    sha256: String,
-    name: Option<String>,
-    size_bytes: Option<u64>,
-    gateway: String,
-    have_bytes: u64,
-    prefetch: bool,
-    state: String,
-    from: Option<String>,
-    free_bytes: Option<u64>,
-}
-
 /// Shows the unfinished contents of a site's gateways.
 pub(super) fn show(client: &Client, output: ResultPrinter, id: &str) -> Result<(), CommandError> {
     let answer = client.get(ApiPath::new("sites").segment(id)?.segment("content")?)?;
     if output.json {
         return output.document(&answer.body);
     }
-    let site: SiteContentView = answer.read()?;
+    let site: SiteContent = answer.read()?;
     let mut table = TextTable::new(&["CONTENT", "SIZE", "GATEWAY", "HAS", "STATE"]);
     for item in site.items {
         let state = match (item.from, item.free_bytes) {

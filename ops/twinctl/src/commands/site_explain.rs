@@ -1,34 +1,13 @@
 //! `twinctl site explain`: why a site is in its cell.
 
-use serde::Deserialize;
+use twin_api::sites::{CellDistance, PlaceExplanation};
 use twin_client::ApiPath;
 
-use super::site_move::SitePlacement;
+use super::site_move::describe_place;
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct PlacementExplanation {
-    place: Option<SitePlacement>,
-    rule: String,
-    detail: String,
-    measured_by: Option<String>,
-    measured_at: Option<String>,
-    cells: Vec<CellLatency>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct CellLatency {
-    name: String,
-    leader: Option<String>,
-    to_leader_ms: Option<f64>,
-    to_voter_ms: Option<f64>,
-    total_ms: Option<f64>,
-}
 
 /// Carries out `twinctl site explain ID`.
 pub(super) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<(), CommandError> {
@@ -36,13 +15,13 @@ pub(super) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<()
     if output.json {
         return output::line(answer.body.trim_end());
     }
-    let PlacementExplanation { place, rule, detail, measured_by, measured_at, cells } = answer.read()?;
+    let PlaceExplanation { place, rule, detail, measured_by, measured_at, cells } = answer.read()?;
     let Some(place) = place else { return output::line(&format!("site {}: {}", printable(id), printable(&detail))) };
-    output::line(&format!("site {}: in cell {}", printable(id), place.in_words()))?;
+    output::line(&format!("site {}: in cell {}", printable(id), describe_place(&place)))?;
     output::line(&format!("{}: {}\n", printable(&rule), printable(&detail)))?;
     let mut table = TextTable::new(&["CELL", "LED BY", "STORE TO LEADER", "LEADER TO VOTER", "TOTAL"]);
     let ms = |ms: Option<f64>| ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1} ms"));
-    for CellLatency { name, leader, to_leader_ms, to_voter_ms, total_ms } in cells {
+    for CellDistance { name, leader, to_leader_ms, to_voter_ms, total_ms } in cells {
         table.row([name, leader.unwrap_or_else(|| "-".to_owned()), ms(to_leader_ms), ms(to_voter_ms), ms(total_ms)]);
     }
     output::text(&table.render())?;

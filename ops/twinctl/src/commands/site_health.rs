@@ -1,6 +1,7 @@
 //! The node's verdict on the health of sites, for `twinctl site` and `twinctl doctor`.
 
 use serde::Deserialize;
+use twin_api::sites::SiteProblem;
 use twin_client::ApiPath;
 
 use crate::client::Client;
@@ -13,13 +14,6 @@ pub(super) struct SiteHealth {
     /// Null while the twins are being counted.
     twins: Option<serde::de::IgnoredAny>,
     pub(super) problems: Vec<SiteProblem>,
-}
-
-#[derive(Deserialize)]
-pub(super) struct SiteProblem {
-    pub(super) kind: String,
-    pub(super) message: String,
-    pub(super) remedy: String,
 }
 
 #[derive(Deserialize)]

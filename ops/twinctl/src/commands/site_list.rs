@@ -1,24 +1,16 @@
 //! `twinctl site list`, and the pages in which all sites are read.
 
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use twin_api::sites::Sites;
 use twin_client::ApiPath;
 
 use super::partial::PartialList;
-use super::site::SiteView;
-use super::site_health;
+use super::site::row;
+use super::{raw_items, site_health};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::limits::PAGE_SITES;
 use crate::output::{self, ResultPrinter};
 use crate::table::TextTable;
-
-/// A page of sites, each as it was sent.
-#[derive(Deserialize)]
-struct SitePage {
-    sites: Vec<Box<RawValue>>,
-    next: Option<String>,
-}
 
 /// The path of the page behind this cursor; `None`: of the first.
 pub(super) fn page_path(cursor: Option<&str>) -> ApiPath {
@@ -44,15 +36,11 @@ pub(super) fn list(client: &Client, output: ResultPrinter, partial: bool) -> Res
             answer => answer?,
         };
         partial.report(&answer);
-        let page: SitePage = answer.read()?;
-        for site in &page.sites {
-            if output.json {
-                output::line(site.get())?;
-                continue;
-            }
-            let site: SiteView =
-                serde_json::from_str(site.get()).map_err(|error| answer.not_understood(error.to_string()))?;
-            sites.push(site);
+        let page: Sites = answer.read()?;
+        if output.json {
+            raw_items::print(&answer, "sites")?;
+        } else {
+            sites.extend(page.sites);
         }
         // The same cursor twice would never end.
         if page.next.is_none() || page.next == cursor {
@@ -67,7 +55,7 @@ pub(super) fn list(client: &Client, output: ResultPrinter, partial: bool) -> Res
     let health = health.iter().map(|site| (site.id.clone(), site.in_brief())).collect();
     let mut table = TextTable::new(&["SITE", "ENROLMENT", "CELL", "EPOCH", "GATEWAYS", "CONNECTED", "HEALTH"]);
     for site in &sites {
-        table.row(site.row(&health));
+        table.row(row(site, &health));
     }
     output::text(&table.render())
 }

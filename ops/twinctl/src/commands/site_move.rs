@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::thread;
 
-use serde::Deserialize;
 use serde_json::json;
+use twin_api::cluster::Cells;
+use twin_api::sites::{Place, Site, Sites};
 use twin_client::{ApiPath, Method, Request};
 
 use crate::cli::SiteMoveArgs;
@@ -14,46 +15,12 @@ use crate::limits::{MOVE_LOOK_PAUSE, PAGE_SITES};
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
-#[derive(Deserialize)]
-struct SiteView {
-    id: String,
-    place: Option<SitePlacement>,
-}
-
-/// A site's placement.
-#[derive(Debug, Deserialize)]
-pub(super) struct SitePlacement {
-    pub(super) cell: String,
-    node: Option<String>,
-    moving: Option<String>,
-    reason: Option<String>,
-}
-
-impl SitePlacement {
-    /// The cell, whose node serves the site, and why it is there.
-    pub(super) fn in_words(&self) -> String {
-        let node = self.node.as_deref().map_or_else(|| "no node".to_owned(), printable);
-        let moving = self.moving.as_deref().map_or_else(String::new, |cell| format!(", moving to {}", printable(cell)));
-        let reason = self.reason.as_deref().map_or_else(String::new, |reason| format!(": {}", printable(reason)));
-        format!("{} (led by {node}{moving}{reason})", printable(&self.cell))
-    }
-}
-
-#[derive(Deserialize)]
-struct SitePage {
-    sites: Vec<SiteView>,
-    next: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct CellListResponse {
-    cells: Vec<CellView>,
-}
-
-#[derive(Deserialize)]
-struct CellView {
-    name: String,
-    sites: u64,
+/// The cell, whose node serves the site, and why it is there.
+pub(super) fn describe_place(place: &Place) -> String {
+    let node = place.node.as_deref().map_or_else(|| "no node".to_owned(), printable);
+    let moving = place.moving.as_deref().map_or_else(String::new, |cell| format!(", moving to {}", printable(cell)));
+    let reason = place.reason.as_deref().map_or_else(String::new, |reason| format!(": {}", printable(reason)));
+    format!("{} (led by {node}{moving}{reason})", printable(&place.cell))
 }
 
 /// The cell that each cluster has.
@@ -93,7 +60,7 @@ fn move_site(
 ) -> Result<(), CommandError> {
     let path = ApiPath::new("sites").segment(id)?;
     // A PUT would make it.
-    let before: SiteView = client.get(path.clone())?.read()?;
+    let before: Site = client.get(path.clone())?.read()?;
     let Some(before) = before.place else {
         return Err(CommandError::Usage(format!("cannot move site {}: the cluster has only one cell", printable(id))));
     };
@@ -111,7 +78,7 @@ fn move_site(
         );
         answer = moved(client, &path)?;
     }
-    let site: SiteView = answer.read()?;
+    let site: Site = answer.read()?;
     let Some(place) = site.place else {
         return Err(answer.not_understood("the node's response does not name the site's cell".to_owned()));
     };
@@ -135,7 +102,7 @@ fn moved(client: &Client, path: &ApiPath) -> Result<SuccessResponse, CommandErro
         thread::sleep(MOVE_LOOK_PAUSE);
         match client.get(path.clone()) {
             Ok(answer) => {
-                let site: SiteView = answer.read()?;
+                let site: Site = answer.read()?;
                 if site.place.as_ref().is_none_or(|place| place.moving.is_none()) {
                     return Ok(answer);
                 }
@@ -155,14 +122,14 @@ fn empty(
     to: Option<&str>,
     wish: SiteMoveOptions<'_>,
 ) -> Result<(), CommandError> {
-    let CellListResponse { cells } = client.get(ApiPath::new("cells"))?.read()?;
+    let Cells { cells } = client.get(ApiPath::new("cells"))?.read()?;
     if cells.iter().all(|cell| cell.name != from) {
         return Err(CommandError::Usage(format!(
             "cell {} not found; list cells with `twinctl cell list`",
             printable(from)
         )));
     }
-    let mut others: BTreeMap<String, u64> = cells.into_iter().map(|cell| (cell.name, cell.sites)).collect();
+    let mut others: BTreeMap<String, usize> = cells.into_iter().map(|cell| (cell.name, cell.sites)).collect();
     others.remove(from);
     // It has the registry to itself where it can.
     if others.len() > 1 {
@@ -186,7 +153,7 @@ fn sites_of(client: &Client, cell: &str) -> Result<Vec<String>, CommandError> {
     loop {
         let path = ApiPath::new("sites").query("cell", cell).query("limit", &PAGE_SITES.to_string());
         let path = if let Some(cursor) = &cursor { path.query("cursor", cursor) } else { path };
-        let page: SitePage = client.get(path)?.read()?;
+        let page: Sites = client.get(path)?.read()?;
         ids.extend(page.sites.into_iter().map(|site| site.id).filter(|id| id != DEFAULT_SITE));
         if page.next.is_none() || page.next == cursor {
             return Ok(ids);

@@ -1,7 +1,7 @@
 //! `twinctl device replace` and `twinctl device move`.
 
-use serde::Deserialize;
 use serde_json::{Value, json};
+use twin_api::twins::{DeviceMoved, DeviceReplaced};
 use twin_client::{ApiPath, Method, Request};
 
 use super::body;
@@ -10,16 +10,6 @@ use crate::client::{Client, SuccessResponse};
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
-
-#[derive(Deserialize)]
-struct DeviceReplaced {
-    omitted: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct DeviceMoved {
-    moved: bool,
-}
 
 /// Carries out a swap. Its request is retried, since that is how an interrupted swap is finished.
 pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCommand) -> Result<(), CommandError> {

@@ -1,41 +1,16 @@
 //! `twinctl token`: who may ask what.
 
-use serde::Deserialize;
 use serde_json::json;
-use serde_json::value::RawValue;
+use twin_api::access::{NewToken, Tokens};
 use twin_client::{ApiPath, Method, Request};
 
 use super::credentials_file::CredentialsFile;
-use super::list_item;
+use super::{list_item, raw_items};
 use crate::cli::{TokenCommand, TokenScope};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
-
-#[derive(Deserialize)]
-pub(super) struct NewToken {
-    pub(super) token: String,
-}
-
-/// All tokens, each as it was sent.
-#[derive(Deserialize)]
-struct TokenListResponse {
-    tokens: Vec<Box<RawValue>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct TokenView {
-    name: String,
-    scope: String,
-    created_at: Option<String>,
-    expires_at: Option<String>,
-    expired: bool,
-    azure_site: Option<String>,
-    console_of: Option<String>,
-    site: Option<String>,
-}
 
 /// Carries out `twinctl token ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand) -> Result<(), CommandError> {
@@ -74,14 +49,11 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
         }
         TokenCommand::List => {
             let answer = client.get(ApiPath::new("tokens"))?;
-            let list: TokenListResponse = answer.read()?;
             if output.json {
-                return list.tokens.iter().try_for_each(|token| output::line(token.get()));
+                return raw_items::print(&answer, "tokens");
             }
             let mut table = TextTable::new(&["TOKEN", "SCOPE", "MADE", "ENDS"]);
-            for token in &list.tokens {
-                let token: TokenView =
-                    serde_json::from_str(token.get()).map_err(|error| answer.not_understood(error.to_string()))?;
+            for token in answer.read::<Tokens>()?.tokens {
                 let ends = token.expires_at.unwrap_or_else(|| "never".to_owned());
                 let scope = of_site(&token.scope, token.site.as_deref());
                 table.row([

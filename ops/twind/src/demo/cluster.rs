@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::json;
+use twin_api::cluster::{JoinToken, Nodes};
 use twin_client::{ApiPath, Client, Method, Request};
 use twin_core::clock::{Clock as _, SystemClock};
 use twin_sim::store::rest_client;
@@ -180,14 +181,14 @@ pub(super) fn client(urls: &[String], first: &Path) -> anyhow::Result<Client> {
 /// Invites a node: returns the address to join and the file of a new token.
 pub(super) fn invitation(rest: &Client, folder: &Path, name: &str) -> anyhow::Result<(String, PathBuf)> {
     let invite = Request::new(Method::POST, ApiPath::new("nodes:invite")).json(json!({})).repeatable();
-    let made: Value = rest.send(&invite).context("failed to invite a node")?.json()?;
+    let made: JoinToken = rest.send(&invite).context("failed to invite a node")?.json()?;
     let nodes = read_nodes(rest)?;
     let file = folder.join(format!("{name}.token"));
-    std::fs::write(&file, made["token"].as_str().unwrap_or_default())?;
-    Ok((nodes["nodes"][0]["peer"].as_str().unwrap_or_default().to_owned(), file))
+    std::fs::write(&file, made.token)?;
+    Ok((nodes.nodes.into_iter().next().and_then(|node| node.peer).unwrap_or_default(), file))
 }
 
-fn read_nodes(rest: &Client) -> anyhow::Result<Value> {
+fn read_nodes(rest: &Client) -> anyhow::Result<Nodes> {
     Ok(rest.send(&Request::get(ApiPath::new("nodes"))).context("failed to list the nodes")?.json()?)
 }
 
@@ -196,9 +197,9 @@ fn until_together(rest: &Client) -> anyhow::Result<()> {
     let begun = clock.monotonic();
     loop {
         match read_nodes(rest) {
-            Ok(nodes) if nodes["lossesSurvived"] == 1 => return Ok(()),
+            Ok(nodes) if nodes.losses_survived == Some(1) => return Ok(()),
             _ if clock.monotonic().saturating_sub(begun) < TOGETHER_WITHIN => std::thread::sleep(LOOK_EVERY / 5),
-            Ok(nodes) => return Err(anyhow!("the nodes did not form a cluster in time: {nodes}")),
+            Ok(nodes) => return Err(anyhow!("the nodes did not form a cluster in time: {}", json!(nodes))),
             Err(error) => return Err(error),
         }
     }
@@ -221,17 +222,17 @@ fn look(rest: Client, seen: std::sync::Weak<Mutex<ClusterStatus>>) {
 
 fn look_once(rest: &Client) -> Option<ClusterStatus> {
     let all = read_nodes(rest).ok()?;
-    let active = all["active"].as_str()?.to_owned();
-    let nodes = all["nodes"].as_array()?.iter().map(|node| {
-        let state = match (node["state"].as_str().unwrap_or_default(), node["lagEntries"].as_u64()) {
+    let active = all.active?;
+    let nodes = all.nodes.iter().map(|node| {
+        let state = match (node.state.as_deref().unwrap_or_default(), node.lag_entries) {
             (state @ ("standby" | "learner" | "joining" | "draining"), Some(lag @ 1..)) => {
                 format!("{state}, {lag} behind")
             }
             (state, _) => state.to_owned(),
         };
-        (node["name"].as_str().unwrap_or_default().to_owned(), state)
+        (node.name.clone(), state)
     });
-    let active_url = all["nodes"].as_array()?.iter().find(|node| node["name"] == *active)?["http"].as_str()?;
+    let active_url = all.nodes.iter().find(|node| node.name == active)?.http.as_deref()?;
     let metrics = rest.at(active_url.parse().ok()?).send(&Request::get(ApiPath::root("metrics"))).ok()?;
     let metrics = String::from_utf8_lossy(&metrics.body);
     let metric = |name: &str| {

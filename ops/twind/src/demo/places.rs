@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
+use twin_api::sites::PlaceExplanation;
 use twin_client::{ApiPath, Client, Method, Request};
 use twin_core::clock::{Clock as _, SystemClock};
 use twin_core::ids::TwinId;
@@ -118,13 +119,14 @@ async fn show(places: &MultiZoneCluster, workplace: &DemoDataDir) -> anyhow::Res
         "\nNow the store is placed automatically, the default for new stores. Its gateway measures the round-trip time to each cell.\n  $ twinctl site move {SITE} --auto"
     ));
     let said = leave_to_rule(rest, &path).await?;
-    for cell in said["cells"].as_array().into_iter().flatten() {
-        let ms = |member: &str| cell[member].as_f64().map_or_else(|| "?".to_owned(), |ms| format!("{ms:.1}"));
-        let (name, to_leader, to_voter) =
-            (cell["name"].as_str().unwrap_or_default(), ms("toLeaderMs"), ms("toVoterMs"));
+    for cell in &said.cells {
+        let name = &cell.name;
+        let [to_leader, to_voter] =
+            [cell.to_leader_ms, cell.to_voter_ms].map(|ms| ms.map_or_else(|| "?".to_owned(), |ms| format!("{ms:.1}")));
         say(&format!("  {name:8}{to_leader:>5} ms to its leader, {to_voter:>5} ms from there to a second voter"));
     }
-    let (cell, after) = (said["place"]["cell"].as_str().unwrap_or_default(), median_ack_ms(&gateway, &label).await?);
+    let cell = said.place.map(|place| place.cell).unwrap_or_default();
+    let after = median_ack_ms(&gateway, &label).await?;
     say(&format!("  The store is in cell {cell}. A report is acknowledged after {after:.1} ms."));
     gateway.shutdown().await;
     say(&format!("\ncell={cell} before_ms={before:.1} after_ms={after:.1}"));
@@ -133,7 +135,7 @@ async fn show(places: &MultiZoneCluster, workplace: &DemoDataDir) -> anyhow::Res
 
 /// Has the rule place the site at this path, and gives the explanation. Asks again while that shows Tokyo to be clearly nearer: on a busy machine one
 /// slow survey may settle a new site where it is.
-async fn leave_to_rule(rest: &Client, path: &str) -> anyhow::Result<Value> {
+async fn leave_to_rule(rest: &Client, path: &str) -> anyhow::Result<PlaceExplanation> {
     let is_placed = |_, said: &Value| {
         said["place"]["why"] == "nearest" && said["place"]["moving"].is_null() && said["measuredBy"].is_string()
     };
@@ -142,10 +144,12 @@ async fn leave_to_rule(rest: &Client, path: &str) -> anyhow::Result<Value> {
     loop {
         until(rest, (Method::PUT, path, Some(json!({"place": {"auto": true}}))), |status, _| status < 300).await?;
         let said = until(rest, (Method::GET, &format!("{path}/place"), None), is_placed).await?;
-        let ms = |name: &str| said["cells"].as_array()?.iter().find(|cell| cell["name"] == name)?["totalMs"].as_f64();
+        let said: PlaceExplanation = serde_json::from_value(said)?;
+        let ms = |name: &str| said.cells.iter().find(|cell| cell.name == name)?.total_ms;
         let margin_ms = ROUND_TRIP.as_secs_f64() * 1e3 / 2.0;
         let is_tokyo_nearer = ms("tokyo").zip(ms("berlin")).is_some_and(|(tokyo, berlin)| tokyo + margin_ms < berlin);
-        if said["place"]["cell"] == "tokyo" || !is_tokyo_nearer || clock.monotonic().saturating_sub(begun) > PATIENCE {
+        let is_in_tokyo = said.place.as_ref().is_some_and(|place| place.cell == "tokyo");
+        if is_in_tokyo || !is_tokyo_nearer || clock.monotonic().saturating_sub(begun) > PATIENCE {
             return Ok(said);
         }
     }

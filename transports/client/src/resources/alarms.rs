@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::Value;
+use twin_api::automation::AlarmStamp;
 
 use super::{Pages, twins};
 use crate::{ApiPath, Client, Error, Method, Request};
@@ -35,16 +36,6 @@ pub struct Alarm {
     pub acknowledged: Option<AlarmStamp>,
     /// When and by whom the alarm was cleared; `None` while it is open.
     pub cleared: Option<AlarmStamp>,
-}
-
-/// When an alarm was acknowledged or cleared, and by whom.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct AlarmStamp {
-    /// The time, in RFC 3339.
-    pub at: String,
-    /// The name of the operator's token; `None` if the alarm's source did it.
-    pub by: Option<String>,
 }
 
 /// Selects alarms. The default is all open ones.

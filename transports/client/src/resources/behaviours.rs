@@ -1,56 +1,10 @@
 //! Behaviours and messages. [`Client::put_definition`] uploads a behaviour.
 
-use serde::Deserialize;
 use serde_json::{Value, json};
+use twin_api::automation::{BehaviourLog, BehaviourLogLine, BehaviourTest, TwinBehaviour};
 
-use super::{Definition, DefinitionKind, Items, twins};
+use super::{Definition, DefinitionKind, twins};
 use crate::{Client, Error, Key, Method, Request};
-
-/// A twin's behaviour.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct TwinBehaviour {
-    /// The behaviour's name; `None` if none selects the twin.
-    pub behaviour: Option<String>,
-    /// The state that the code last returned.
-    pub state: Value,
-    /// The number of turns that succeeded.
-    pub turns: u64,
-    /// The error of the latest turn that failed.
-    pub last_error: Option<String>,
-    /// When that turn failed, in RFC 3339.
-    pub last_error_at: Option<String>,
-}
-
-/// The result of a turn that was not committed.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-#[non_exhaustive]
-pub struct BehaviourTest {
-    /// The input that the code was called with.
-    pub input: Value,
-    /// The output; null if there is none.
-    pub output: Value,
-    /// Why the turn would fail.
-    pub error: Option<String>,
-    /// The lines that the code logged.
-    pub logs: Vec<String>,
-}
-
-/// A line that a behaviour logged, or the error that ended a turn.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct BehaviourLogLine {
-    /// When the turn ran, in RFC 3339.
-    pub at: String,
-    /// The twin.
-    pub device_id: String,
-    /// Whether the line is an error.
-    pub error: bool,
-    /// The text.
-    pub text: String,
-}
 
 impl Client {
     /// Reads the state and the last error of a twin's behaviour.
@@ -67,7 +21,7 @@ impl Client {
     /// Reads a behaviour's latest log lines, oldest first.
     pub fn behaviour_log(&self, name: &str) -> Result<Vec<BehaviourLogLine>, Error> {
         let path = DefinitionKind::Behaviour.path().segment(name)?.segment("logs")?;
-        Ok(self.send(&Request::get(path))?.json::<Items<_>>()?.items)
+        Ok(self.send(&Request::get(path))?.json::<BehaviourLog>()?.items)
     }
 
     /// Restores the version before a behaviour's last edit.

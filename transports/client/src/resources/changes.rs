@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::Value;
+use twin_api::changes::{ChangeState, LateDevice, ListFault, SitePrefetch};
 use ureq::http::Method;
 
 use super::{ChangePlan, RolloutOptions, Update, WaveGates, found};
@@ -42,41 +43,6 @@ pub struct Change {
     /// [`Client::revert_change`], these are twins of the reverted change.
     #[serde(default, rename = "withoutPrevious")]
     pub without_previous: u64,
-}
-
-/// The progress of a prefetch in one site.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct SitePrefetch {
-    /// The site's id.
-    pub site: String,
-    /// Connected gateways that have all of the content.
-    pub complete: u32,
-    /// Connected gateways that can fetch content.
-    pub gateways: u32,
-}
-
-/// The state of a change of many twins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ChangeState {
-    /// The change is waiting for its list.
-    Listing,
-    /// The change is waiting for its start time.
-    Scheduled,
-    /// The change is selecting its twins.
-    Preparing,
-    /// The change is updating twins or waiting for their devices.
-    Running,
-    /// The change was paused by its thresholds or by an operator.
-    Paused,
-    /// All waves have finished.
-    Completed,
-    /// The change was cancelled.
-    Cancelled,
-    /// A state that this version does not know.
-    #[serde(other)]
-    Other,
 }
 
 /// The number of a change's twins in each state.
@@ -120,23 +86,6 @@ pub struct SiteCounts {
     pub counts: Counts,
 }
 
-/// A device that has not applied a change.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct LateDevice {
-    /// The twin's id.
-    pub device_id: String,
-    /// The site's id.
-    pub site: String,
-    /// The gateway that serves the device.
-    pub gateway: Option<String>,
-    /// The device's state, named like a field of [`Counts`].
-    pub state: String,
-    /// The reason for a rejection.
-    pub reason: Option<String>,
-}
-
 /// The response to a change's list.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
@@ -147,21 +96,6 @@ pub struct Listed {
     pub refused: u64,
     /// The first refused lines.
     pub faults: Vec<ListFault>,
-}
-
-/// A refused line of a change's list.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct ListFault {
-    /// The line's number, from 1.
-    pub line: u64,
-    /// The twin that the line names.
-    pub device_id: Option<String>,
-    /// The machine-readable error code.
-    pub code: String,
-    /// A human-readable explanation.
-    pub detail: String,
 }
 
 impl Client {

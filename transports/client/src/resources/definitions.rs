@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use twin_api::automation::{DefinitionInCell, SinkTest};
 
 use super::{Items, found};
 use crate::limits::QUESTION_TIMEOUT;
@@ -61,51 +62,6 @@ pub struct Definition {
     pub body: Map<String, Value>,
 }
 
-/// The state of a definition in one cell.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct DefinitionInCell {
-    /// The revision of the definitions that the cell uses.
-    pub revision: u64,
-    /// Sites whose twins have not all been evaluated since a rule or a series was edited.
-    pub sites_to_sweep: u64,
-    /// A sink's queue.
-    pub queue: Option<SinkQueue>,
-}
-
-/// A sink's queue in one cell.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct SinkQueue {
-    /// The number of items awaiting delivery.
-    pub items: u64,
-    /// The size of those items, in bytes.
-    pub bytes: u64,
-    /// Dropped items that no `gap` has reported yet.
-    pub dropped: u64,
-    /// The latest error, while deliveries are failing.
-    pub error: Option<String>,
-    /// When deliveries started failing, in RFC 3339.
-    pub failing_since: Option<String>,
-    /// The dropped items, if one was dropped within the last 24 hours.
-    pub drops: Option<SinkDrops>,
-}
-
-/// The items that a sink has dropped in one cell.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct SinkDrops {
-    /// The number of items dropped since the sink was created.
-    pub total: u64,
-    /// When the latest was dropped, in RFC 3339.
-    pub last_at: String,
-    /// Why the latest was dropped, unless the cell's leader has changed since.
-    pub reason: Option<String>,
-}
-
 /// The result of a rule's dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -127,18 +83,6 @@ pub struct RuleTest {
     /// Some twins for which a store rule would not run, because no `twin-agent` serves them.
     #[serde(default)]
     pub without_agent: Vec<String>,
-}
-
-/// The outcome of sending a sample to a sink.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct SinkTest {
-    /// Whether the receiver accepted the test message.
-    pub delivered: bool,
-    /// The receiver's HTTP status.
-    pub status: Option<u16>,
-    /// Why the sample was not delivered.
-    pub error: Option<String>,
 }
 
 impl Client {

@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::Value;
+use twin_api::twins::Author;
 
 use super::twins;
 use crate::{Client, Error, Request};
@@ -20,30 +21,6 @@ pub struct HistoryEntry {
     pub tags: Option<SectionDiff>,
     /// The change of `desired`, if it changed.
     pub desired: Option<SectionDiff>,
-}
-
-/// The author of a change.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct Author {
-    /// The admin token's name.
-    pub token: Option<String>,
-    /// The admin token that issued the console token.
-    pub parent: Option<String>,
-    /// The id of a change of many twins.
-    pub change: Option<String>,
-    /// The name of a rule.
-    pub rule: Option<String>,
-    /// The box on which the change was made, as an edit in the store.
-    pub gateway: Option<String>,
-    /// The name of a behaviour.
-    pub behaviour: Option<String>,
-    /// The access policy's name, for writes through Azure's service API.
-    pub policy: Option<String>,
-    /// The client id of an AWS shadow client.
-    pub client: Option<String>,
-    /// The SHA-256 of that client's public key.
-    pub certificate: Option<String>,
 }
 
 /// The change of one section.

@@ -15,19 +15,23 @@ mod sites;
 mod transactions;
 mod twins;
 
-pub use alarms::{Alarm, AlarmFilter, AlarmStamp};
+pub use alarms::{Alarm, AlarmFilter};
 pub use batch::{Batch, Updated};
-pub use behaviours::{BehaviourLogLine, BehaviourTest, TwinBehaviour};
 pub use change_plan::{ChangeMethod, ChangePlan, RolloutOptions, Wave, WaveGates};
-pub use changes::{Change, ChangeState, Counts, LateDevice, ListFault, Listed, SiteCounts, SitePrefetch};
-pub use definitions::{Definition, DefinitionInCell, DefinitionKind, RuleTest, SinkDrops, SinkQueue, SinkTest};
-pub use history::{Author, HistoryEntry, SectionDiff};
+pub use changes::{Change, Counts, Listed, SiteCounts};
+pub use definitions::{Definition, DefinitionKind, RuleTest};
+pub use history::{HistoryEntry, SectionDiff};
 pub use methods::MethodAnswer;
 pub use pages::{Pages, TwinFilter};
-pub use reminders::{NewReminder, Reminder};
+pub use reminders::NewReminder;
 pub use series::{Series, SeriesPoint};
 pub use sites::{Enrolment, Site, SiteGateway, SiteSettings};
-pub use transactions::{Transacted, TransactedTwin};
+pub use twin_api::automation::{
+    AlarmStamp, BehaviourLogLine, BehaviourTest, DefinitionInCell, Reminder, SinkDrops, SinkQueue, SinkTest,
+    TwinBehaviour,
+};
+pub use twin_api::changes::{ChangeState, LateDevice, ListFault, SitePrefetch};
+pub use twin_api::twins::{Author, Transacted, TransactedTwin};
 pub use twins::{Convergence, ConvergenceState, Properties, Twin, Update, WaitFor, Written};
 
 use crate::error::Error;

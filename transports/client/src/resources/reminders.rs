@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde_json::{Value, json};
+use twin_api::automation::{Reminder, Reminders};
 
-use super::{Items, found, twins};
+use super::{found, twins};
 use crate::{Client, Error, Method, Request};
 
 /// A reminder to set. It needs `first`, `every` or both, which are rounded up to whole seconds.
@@ -32,25 +32,10 @@ impl NewReminder {
     }
 }
 
-/// A scheduled reminder.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct Reminder {
-    /// The name.
-    pub name: String,
-    /// The next firing, in RFC 3339.
-    pub due_at: String,
-    /// The period in ISO 8601; `None`: the reminder fires once.
-    pub every: Option<String>,
-    /// The payload.
-    pub payload: Value,
-}
-
 impl Client {
     /// Lists a twin's reminders.
     pub fn reminders(&self, id: &str) -> Result<Vec<Reminder>, Error> {
-        Ok(self.send(&Request::get(twins::path(id)?.segment("reminders")?))?.json::<Items<_>>()?.items)
+        Ok(self.send(&Request::get(twins::path(id)?.segment("reminders")?))?.json::<Reminders>()?.items)
     }
 
     /// Creates or replaces a reminder.

@@ -1,36 +1,10 @@
 //! Atomic patches of several twins.
 
-use std::collections::BTreeMap;
-
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use twin_api::twins::Transacted;
 
 use super::Update;
 use crate::{ApiPath, Client, Error, Key, Method, Request};
-
-/// The result of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct Transacted {
-    /// The twins' versions after the transaction, by id. Empty if it was [replayed](Self::replayed).
-    pub twins: BTreeMap<String, TransactedTwin>,
-    /// Whether an earlier attempt, or an earlier call with the same key, had already committed the transaction.
-    #[serde(skip)]
-    pub replayed: bool,
-}
-
-/// A twin's versions after a transaction.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct TransactedTwin {
-    /// The version of the whole twin.
-    pub version: u64,
-    /// The version of `desired`.
-    pub desired_version: u64,
-    /// The entity tag, for [`Update::if_match`].
-    pub etag: String,
-}
 
 impl Client {
     /// Patches up to 32 existing twins of one site atomically: if one twin refuses its update, none changes.
@@ -53,7 +27,8 @@ impl Client {
         }
         let request = Request::new(Method::POST, ApiPath::new("twins:transact")).json(json!({ "twins": twins }));
         let response = self.send(&request.key(key))?;
-        let transacted: Transacted = response.json()?;
-        Ok(Transacted { replayed: response.is_replayed(), ..transacted })
+        let mut transacted: Transacted = response.json()?;
+        transacted.replayed = response.is_replayed();
+        Ok(transacted)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::access as api;
 use twin_cluster::tokens::{NewToken, TokenError, TokenRequest, TokenScope, TokenView};
 use twin_core::ids::SiteId;
 use twin_core::value::{Members, Number, Value};
@@ -30,7 +30,7 @@ routes! {
         scope: Read, cell: First, site_tokens: OwnToken, idempotency: Ignored,
         openapi(
             tag = "access", operation_id = "getOwnToken", summary = "Reads the name and permissions of the request's own token",
-            responses((status = 200, description = "The token", body = TokenBody)),
+            responses((status = 200, description = "The token", body = api::Token)),
         )
     }
 
@@ -38,7 +38,7 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
         openapi(
             tag = "access", operation_id = "listTokens", summary = "Lists all admin tokens, without their secrets",
-            responses((status = 200, description = "The tokens", body = TokensBody)),
+            responses((status = 200, description = "The tokens", body = api::Tokens)),
         )
     }
 
@@ -48,7 +48,7 @@ routes! {
             tag = "access", operation_id = "addToken", summary = "Creates an admin token",
             request_body(content = PostBody, content_type = "application/json"),
             responses(
-                (status = 201, description = "The token, shown once", body = NewTokenBody),
+                (status = 201, description = "The token, shown once", body = api::NewToken),
                 (status = 404, description = "Site not found"),
                 (status = 409, description = "The name is taken, the site is being deleted, the limit of tokens is reached, or a node runs a release that does not support scope `edit`"),
             ),
@@ -71,32 +71,6 @@ routes! {
     }
 }
 
-/// The permissions of a token. Each scope but `edit` includes those before it.
-#[derive(Clone, Copy, Serialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-#[schema(as = Scope)]
-pub(crate) enum ScopeBody {
-    /// Read twins and sites.
-    Read,
-    /// Also update twins and call device methods.
-    Steer,
-    /// Also manage sites, gateways and tokens, and read nodes and the audit log.
-    Operate,
-    /// For a handheld: edit twins on the boxes of the token's `site`. Nodes refuse such a token.
-    Edit,
-}
-
-impl From<TokenScope> for ScopeBody {
-    fn from(scope: TokenScope) -> Self {
-        match scope {
-            TokenScope::Read => Self::Read,
-            TokenScope::Steer => Self::Steer,
-            TokenScope::Operate => Self::Operate,
-            TokenScope::Edit => Self::Edit,
-        }
-    }
-}
-
 /// The request body for creating a token.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
@@ -107,7 +81,7 @@ pub(crate) struct PostBody {
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     name: String,
     /// The token's permissions.
-    scope: ScopeBody,
+    scope: api::Scope,
     /// The token expires this many seconds from now, by the node's clock; never by default.
     #[schema(minimum = 1, maximum = 316_224_000)]
     expires_in_seconds: Option<u64>,
@@ -121,71 +95,21 @@ pub(crate) struct PostBody {
     site: Option<String>,
 }
 
-/// A token's metadata, without its secret.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = Token)]
-pub(crate) struct TokenBody {
-    name: String,
-    scope: ScopeBody,
-    #[schema(format = DateTime)]
-    created_at: Option<String>,
-    /// When the token expires; null if it never does.
-    #[schema(format = DateTime)]
-    expires_at: Option<String>,
-    /// Whether the token has expired.
-    expired: bool,
-    /// Only for an Azure policy: the site in which it registers devices.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(required = false)]
-    azure_site: Option<String>,
-    /// Only for a console token: the admin token that it was derived from, and that it is revoked with.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(required = false)]
-    console_of: Option<String>,
-    /// The only site that the token can access; absent if it can access all sites.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(required = false)]
-    site: Option<String>,
+/// Builds the body that shows a token's secret.
+pub(crate) fn new_token_body(made: NewToken) -> api::NewToken {
+    api::NewToken { about: token_body(made.view), token: made.text }
 }
 
-/// A new token.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = NewToken)]
-pub(crate) struct NewTokenBody {
-    #[serde(flatten)]
-    about: TokenBody,
-    /// The token's secret. It is shown only once and is not stored.
-    token: String,
-}
-
-impl From<NewToken> for NewTokenBody {
-    fn from(made: NewToken) -> Self {
-        Self { about: made.view.into(), token: made.text }
-    }
-}
-
-/// All tokens.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Tokens)]
-pub(crate) struct TokensBody {
-    /// The tokens, ordered by name.
-    tokens: Vec<TokenBody>,
-}
-
-impl From<TokenView> for TokenBody {
-    fn from(token: TokenView) -> Self {
-        Self {
-            name: token.name.to_string(),
-            scope: token.scope.into(),
-            created_at: time(token.created_at),
-            expires_at: token.expires_at.and_then(time),
-            expired: token.expired,
-            azure_site: token.policy_site.map(|site| site.to_string()),
-            console_of: token.console_of.map(|name| name.to_string()),
-            site: token.site.map(|site| site.to_string()),
-        }
+fn token_body(token: TokenView) -> api::Token {
+    api::Token {
+        name: token.name.to_string(),
+        scope: token.scope.as_str().to_owned(),
+        created_at: time(token.created_at),
+        expires_at: token.expires_at.and_then(time),
+        expired: token.expired,
+        azure_site: token.policy_site.map(|site| site.to_string()),
+        console_of: token.console_of.map(|name| name.to_string()),
+        site: token.site.map(|site| site.to_string()),
     }
 }
 
@@ -208,13 +132,13 @@ async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespon
     QueryParameters::read(&request, &[])?;
     let admin = admitted(&rest, &request)?;
     let own = rest.cluster.own_token(&admin).await?;
-    json(StatusCode::OK, &TokenBody::from(own.ok_or(TokenError::NotFound { name: admin.name })?))
+    json(StatusCode::OK, &token_body(own.ok_or(TokenError::NotFound { name: admin.name })?))
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let tokens = rest.cluster.registry()?.tokens().await?.into_iter().map(Into::into).collect();
-    json(StatusCode::OK, &TokensBody { tokens })
+    let tokens = rest.cluster.registry()?.tokens().await?.into_iter().map(token_body).collect();
+    json(StatusCode::OK, &api::Tokens { tokens })
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -256,7 +180,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     }
     let made =
         rest.cluster.registry()?.add_token(TokenRequest { name, scope, lives_for, policy_site, site }, once).await?;
-    let body = NewTokenBody::from(made);
+    let body = new_token_body(made);
     Ok(HttpResponse::build(StatusCode::CREATED)
         .insert_header((header::CACHE_CONTROL, "no-store"))
         .content_type(crate::request::body::JSON)

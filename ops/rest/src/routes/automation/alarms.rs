@@ -4,6 +4,8 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
+use twin_api::MissingCell;
+use twin_api::automation as api;
 use twin_automation::{AlarmAction, AlarmSelector, AlarmSource, Stamp};
 use twin_automation_engine::limits::ALARM_PAGE_MAX;
 use twin_automation_engine::{AlarmQuery, ListedAlarm};
@@ -14,7 +16,7 @@ use twin_core::value::Value;
 use utoipa::ToSchema;
 
 use crate::RestState;
-use crate::all_cells::{MissingCell, PARTIAL, missing_cells, suggest_partial};
+use crate::all_cells::{PARTIAL, missing_cells, suggest_partial};
 use crate::request::body::bodiless;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
@@ -110,18 +112,8 @@ pub(crate) struct AlarmBody<'a> {
     details: &'a Value,
     /// Whether `details` is null because it exceeded 256 bytes.
     details_cut: bool,
-    acknowledged: Option<StampBody<'a>>,
-    cleared: Option<StampBody<'a>>,
-}
-
-/// When an alarm was acknowledged or cleared, and by whom.
-#[derive(Serialize, ToSchema)]
-#[schema(as = AlarmStamp)]
-struct StampBody<'a> {
-    /// The time of the action.
-    at: String,
-    /// The operator's token; null if the alarm's source cleared it.
-    by: Option<&'a str>,
+    acknowledged: Option<api::AlarmStamp>,
+    cleared: Option<api::AlarmStamp>,
 }
 
 /// A page of alarms.
@@ -140,7 +132,8 @@ pub(crate) struct AlarmPageBody<'a> {
 
 impl<'a> From<&'a ListedAlarm> for AlarmBody<'a> {
     fn from(ListedAlarm { site, twin, alarm }: &'a ListedAlarm) -> Self {
-        let stamp = |stamp: &'a Stamp| StampBody { at: rfc3339(stamp.at), by: stamp.by.as_deref() };
+        let stamp =
+            |stamp: &Stamp| api::AlarmStamp { at: rfc3339(stamp.at), by: stamp.by.as_deref().map(str::to_owned) };
         Self {
             site: site.as_str(),
             device_id: twin.as_ref().map(TwinId::as_str),

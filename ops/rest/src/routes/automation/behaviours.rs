@@ -5,8 +5,8 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde::Serialize;
 use serde_json::Value as Json;
+use twin_api::automation as api;
 use twin_automation::{DefinitionKind, invalid};
 use twin_automation_engine::{Automation, Code, PutOutcome};
 use twin_core::ids::DefinitionName;
@@ -15,7 +15,6 @@ use twin_core::refusal::Refusal;
 use twin_core::rules::check_name;
 use twin_core::time_text::rfc3339;
 use twin_core::value::{Members, Value};
-use utoipa::ToSchema;
 
 use super::definitions::{DefinitionBody, not_found};
 use crate::RestState;
@@ -47,7 +46,7 @@ routes! {
         openapi(
             tag = "automation", operation_id = "getBehaviourLog",
             summary = "Reads a behaviour's latest log lines", description = "The lines are kept in the memory of each cell's leader, and are lost at a failover.",
-            responses((status = 200, description = "The log lines", body = LogBody), (status = 404, description = "Behaviour not found")),
+            responses((status = 200, description = "The log lines", body = api::BehaviourLog), (status = 404, description = "Behaviour not found")),
         )
     }
 
@@ -56,7 +55,7 @@ routes! {
         openapi(
             tag = "automation", operation_id = "getTwinBehaviour",
             summary = "Reads the state and the last error of a twin's behaviour",
-            responses((status = 200, description = "The twin's behaviour", body = TwinBehaviourBody), (status = 404, description = "Twin not found")),
+            responses((status = 200, description = "The twin's behaviour", body = api::TwinBehaviour), (status = 404, description = "Twin not found")),
         )
     }
 
@@ -67,7 +66,7 @@ routes! {
             tag = "automation", operation_id = "testBehaviour",
             summary = "Tests behaviour code on a copy of a twin, and commits nothing",
             request_body(content = super::description::BehaviourTestInput, content_type = "application/json"),
-            responses((status = 200, description = "The test's result, even if the code failed", body = DryRunBody), (status = 404, description = "Twin not found")),
+            responses((status = 200, description = "The test's result, even if the code failed", body = api::BehaviourTest), (status = 404, description = "Twin not found")),
         )
     }
 
@@ -78,7 +77,7 @@ routes! {
             summary = "Sends a message to a twin's behaviour", description = "An accepted message runs exactly once. Without an idempotency key, repeating the request sends a second message.",
             request_body(content = super::description::MessageInput, content_type = "application/json"),
             responses(
-                (status = 202, description = "The message is durably queued for the behaviour", body = MessageBody),
+                (status = 202, description = "The message is durably queued for the behaviour", body = api::AcceptedMessage),
                 (status = 404, description = "Twin not found"),
                 (status = 409, description = "The twin has no behaviour (user script) that handles messages"),
             ),
@@ -96,71 +95,6 @@ const PUT_MEMBERS: [&str; 10] =
     ["where", "on", "fromSites", "run", "script", "code", "module", "language", "sha256", "previous"];
 const TEST_MEMBERS: [&str; 10] =
     ["script", "code", "module", "state", "reported", "desired", "tags", "event", "reminder", "message"];
-
-/// A twin's behaviour.
-#[derive(Serialize, ToSchema)]
-#[schema(as = TwinBehaviour)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct TwinBehaviourBody {
-    /// The behaviour's name; null if none selects the twin.
-    behaviour: Option<String>,
-    /// The state that the code last returned; null if it runs in the store, where the box keeps it.
-    #[schema(value_type = serde_json::Value)]
-    state: Json,
-    /// The number of turns (runs of the code) that succeeded.
-    turns: u64,
-    /// The error of the latest turn that failed.
-    last_error: Option<String>,
-    /// When that turn failed.
-    last_error_at: Option<String>,
-}
-
-/// The result of a test run, which commits nothing.
-#[derive(Serialize, ToSchema)]
-#[schema(as = BehaviourTest)]
-pub(crate) struct DryRunBody {
-    /// The input that the code was called with.
-    #[schema(value_type = serde_json::Value)]
-    input: Json,
-    /// The output; null if there is none.
-    #[schema(value_type = serde_json::Value)]
-    output: Json,
-    /// Why the turn would fail; null if the output is valid.
-    error: Option<String>,
-    /// The lines that the code logged.
-    logs: Vec<String>,
-}
-
-/// A line that a behaviour logged, or the error that ended a turn.
-#[derive(Serialize, ToSchema)]
-#[schema(as = BehaviourLogLine)]
-#[serde(rename_all = "camelCase")]
-struct LogLineBody {
-    /// When the turn ran.
-    at: String,
-    /// The twin.
-    device_id: String,
-    /// Whether the line is an error.
-    error: bool,
-    /// The text.
-    text: String,
-}
-
-/// A behaviour's latest log lines.
-#[derive(Serialize, ToSchema)]
-#[schema(as = BehaviourLog)]
-pub(crate) struct LogBody {
-    /// The lines, oldest first.
-    items: Vec<LogLineBody>,
-}
-
-/// A message that is durably queued for a twin's behaviour.
-#[derive(Serialize, ToSchema)]
-#[schema(as = AcceptedMessage)]
-pub(crate) struct MessageBody {
-    /// The id that the behaviour sees.
-    id: String,
-}
 
 /// Stores the behaviour in the body of a PUT.
 pub(super) async fn put(
@@ -211,20 +145,20 @@ async fn logs(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     QueryParameters::read(&request, &[])?;
     let (name, automation) = (definition_name(&request)?, rest.cluster.automation().of_all_sites()?);
     let lines = automation.behaviour_logs(&name).await?.ok_or_else(|| not_found(DefinitionKind::Behaviour, &name))?;
-    let items = lines.into_iter().map(|line| LogLineBody {
+    let items = lines.into_iter().map(|line| api::BehaviourLogLine {
         at: rfc3339(line.at),
         device_id: line.twin.to_string(),
         error: line.is_error,
         text: line.text,
     });
-    json(StatusCode::OK, &LogBody { items: items.collect() })
+    json(StatusCode::OK, &api::BehaviourLog { items: items.collect() })
 }
 
 async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let view = rest.cluster.automation().behaviour(&twin_id(&request)?).await?;
     let (view, error) = (view.as_ref(), view.as_ref().and_then(|view| view.last_error.as_ref()));
-    let body = TwinBehaviourBody {
+    let body = api::TwinBehaviour {
         behaviour: view.map(|view| view.name.to_string()),
         state: parsed(view.and_then(|view| view.state.as_deref()).map(str::as_bytes)),
         turns: view.map_or(0, |view| view.turns),
@@ -242,7 +176,7 @@ async fn dry_run(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
         .ok_or_else(|| invalid("/code", "a test needs `code` (JavaScript) or `module` (WebAssembly)"))?;
     let run = rest.cluster.automation().of_this_cell()?.dry_run(&twin, &code, &Value::Object(trial)).await?;
     let (input, output) = (parsed(Some(run.input.as_bytes())), parsed(run.output.as_deref()));
-    json(StatusCode::OK, &DryRunBody { input, output, error: run.error, logs: run.logs })
+    json(StatusCode::OK, &api::BehaviourTest { input, output, error: run.error, logs: run.logs })
 }
 
 async fn send(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -259,7 +193,7 @@ async fn send(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     })?;
     // An id contains neither quotes nor backslashes.
     let outcome = format!("id=\"{id}\"");
-    let mut response = json(StatusCode::ACCEPTED, &MessageBody { id })?;
+    let mut response = json(StatusCode::ACCEPTED, &api::AcceptedMessage { id })?;
     if has_key {
         tell_outcome(&mut response, &outcome, is_replayed);
     }

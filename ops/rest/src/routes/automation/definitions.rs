@@ -6,6 +6,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
+use twin_api::automation as api;
 use twin_automation::{DefinitionKind, StoredDefinition};
 use twin_automation_engine::CellStatus;
 use twin_core::ids::DefinitionName;
@@ -109,59 +110,13 @@ pub(crate) struct DefinitionBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     secret: Option<&'a str>,
     /// The state in each cell, by the cell's name.
-    cells: BTreeMap<&'a str, MaybeCellBody<'a>>,
+    cells: BTreeMap<&'a str, MaybeCellBody>,
 }
 
 /// The state of a definition in one cell; null if the cell did not respond.
 #[derive(Serialize, ToSchema)]
 #[schema(as = DefinitionInCellOrNull)]
-struct MaybeCellBody<'a>(Option<CellBody<'a>>);
-
-/// The state of a definition in one cell.
-#[derive(Serialize, ToSchema)]
-#[schema(as = DefinitionInCell)]
-#[serde(rename_all = "camelCase")]
-struct CellBody<'a> {
-    /// The latest revision of the definitions that the cell has loaded.
-    revision: u64,
-    /// Number of sites whose twins still have to be re-evaluated after a rule or a series was edited.
-    sites_to_sweep: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    queue: Option<QueueBody<'a>>,
-}
-
-/// A sink's queue in one cell.
-#[derive(Serialize, ToSchema)]
-#[schema(as = SinkQueue)]
-#[serde(rename_all = "camelCase")]
-struct QueueBody<'a> {
-    /// Number of items queued for delivery.
-    items: u64,
-    /// Size of the queued items in bytes.
-    bytes: u64,
-    /// Number of dropped items that the receiver has not yet been notified of (by an item of type `gap`).
-    dropped: u64,
-    /// The latest error; null unless deliveries are failing.
-    error: Option<&'a str>,
-    /// When deliveries started failing.
-    failing_since: Option<String>,
-    /// The dropped items; null unless one was dropped within the last 24 hours.
-    drops: Option<DropsBody<'a>>,
-}
-
-/// The items that a sink has dropped in one cell.
-#[derive(Serialize, ToSchema)]
-#[schema(as = SinkDrops)]
-#[serde(rename_all = "camelCase")]
-struct DropsBody<'a> {
-    /// Number of items that the cell's sites have dropped since the sink was created.
-    total: u64,
-    /// When the latest item was dropped.
-    last_at: String,
-    /// Why the latest item was dropped; null if the cell's leader has changed since.
-    reason: Option<&'a str>,
-}
+struct MaybeCellBody(Option<api::DefinitionInCell>);
 
 /// All definitions of one kind.
 #[derive(Serialize, ToSchema)]
@@ -173,22 +128,22 @@ pub(crate) struct DefinitionsBody<'a> {
 
 impl<'a> DefinitionBody<'a> {
     pub(super) fn new(definition: &'a StoredDefinition, cells: &'a [(String, Option<CellStatus>)]) -> Self {
-        let in_cell = |cell: &'a CellStatus| {
+        let in_cell = |cell: &CellStatus| {
             let sink =
                 cell.sinks.iter().find(|sink| definition.kind == DefinitionKind::Sink && sink.name == definition.name);
-            let queue = sink.map(|sink| QueueBody {
+            let queue = sink.map(|sink| api::SinkQueue {
                 items: sink.queued_items,
                 bytes: sink.queued_bytes,
                 dropped: sink.dropped_items,
-                error: sink.failure.as_ref().map(|(error, _)| error.as_str()),
+                error: sink.failure.as_ref().map(|(error, _)| error.clone()),
                 failing_since: sink.failure.as_ref().map(|(_, since)| rfc3339(*since)),
-                drops: sink.drops.as_ref().map(|drops| DropsBody {
+                drops: sink.drops.as_ref().map(|drops| api::SinkDrops {
                     total: drops.total,
                     last_at: rfc3339(drops.last_at),
-                    reason: drops.reason.as_deref(),
+                    reason: drops.reason.clone(),
                 }),
             });
-            CellBody { revision: cell.revision, sites_to_sweep: cell.sites_to_sweep, queue }
+            api::DefinitionInCell { revision: cell.revision, sites_to_sweep: cell.sites_to_sweep, queue }
         };
         Self {
             name: definition.name.as_str(),

@@ -3,17 +3,15 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::automation as api;
 use twin_automation::{NewReminder, ReminderView};
 use twin_core::duration_text;
 use twin_core::ids::DefinitionName;
 use twin_core::time_text::rfc3339;
-use twin_core::value::Value;
-use utoipa::ToSchema;
 
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
-use crate::request::document::json;
+use crate::request::document::{json, json_value};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{twin_id, twin_item_name};
@@ -24,7 +22,7 @@ routes! {
         scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
         openapi(
             tag = "automation", operation_id = "listReminders", summary = "Lists a twin's reminders (persistent timers)",
-            responses((status = 200, description = "The reminders", body = RemindersBody<'_>), (status = 404, description = "Twin not found")),
+            responses((status = 200, description = "The reminders", body = api::Reminders), (status = 404, description = "Twin not found")),
         )
     }
 
@@ -32,7 +30,7 @@ routes! {
         scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
         openapi(
             tag = "automation", operation_id = "getReminder", summary = "Reads a reminder",
-            responses((status = 200, description = "The reminder", body = ReminderBody<'_>), (status = 404, description = "Twin or reminder not found")),
+            responses((status = 200, description = "The reminder", body = api::Reminder), (status = 404, description = "Twin or reminder not found")),
         )
     }
 
@@ -43,8 +41,8 @@ routes! {
             summary = "Creates or replaces a reminder: a persistent timer on a twin", description = "Each firing publishes a `reminder` event, and is delivered to the sinks that send reminders.",
             request_body(content = super::description::ReminderInput, content_type = "application/json"),
             responses(
-                (status = 200, description = "The reminder was replaced, and its timer restarts now", body = ReminderBody<'_>),
-                (status = 201, description = "Created", body = ReminderBody<'_>),
+                (status = 200, description = "The reminder was replaced, and its timer restarts now", body = api::Reminder),
+                (status = 201, description = "Created", body = api::Reminder),
                 (status = 404, description = "Twin not found"),
                 (status = 409, description = "A node runs an older release that does not support rules, alarms and sinks"),
             ),
@@ -60,33 +58,12 @@ routes! {
     }
 }
 
-/// A scheduled reminder.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Reminder)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ReminderBody<'a> {
-    /// The reminder's name.
-    name: &'a str,
-    /// When the reminder fires next, by the node's clock. An outage delays the firing.
-    due_at: String,
-    /// The period in ISO 8601; null if the reminder fires once.
-    every: Option<String>,
-    /// The payload.
-    #[schema(value_type = serde_json::Value)]
-    payload: &'a Value,
-}
-
-/// A twin's reminders.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Reminders)]
-pub(crate) struct RemindersBody<'a> {
-    /// The reminders; at most 16.
-    items: Vec<ReminderBody<'a>>,
-}
-
-impl<'a> From<&'a ReminderView> for ReminderBody<'a> {
-    fn from(ReminderView { name, due_at, every_ms, payload }: &'a ReminderView) -> Self {
-        Self { name: name.as_str(), due_at: rfc3339(*due_at), every: every_ms.map(duration_text::write), payload }
+fn reminder_body(ReminderView { name, due_at, every_ms, payload }: &ReminderView) -> api::Reminder {
+    api::Reminder {
+        name: name.to_string(),
+        due_at: rfc3339(*due_at),
+        every: every_ms.map(duration_text::write),
+        payload: json_value(payload),
     }
 }
 
@@ -97,7 +74,7 @@ fn not_found(name: &DefinitionName) -> HttpProblem {
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let reminders = rest.cluster.automation().reminders(&twin_id(&request)?).await?;
-    json(StatusCode::OK, &RemindersBody { items: reminders.iter().map(ReminderBody::from).collect() })
+    json(StatusCode::OK, &api::Reminders { items: reminders.iter().map(reminder_body).collect() })
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -105,7 +82,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
     let reminders = rest.cluster.automation().reminders(&twin).await?;
     let reminder = reminders.iter().find(|reminder| reminder.name == name).ok_or_else(|| not_found(&name))?;
-    json(StatusCode::OK, &ReminderBody::from(reminder))
+    json(StatusCode::OK, &reminder_body(reminder))
 }
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -113,7 +90,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
     let reminder = NewReminder::parse(name, &read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     let (reminder, is_created) = rest.cluster.automation().put_reminder(&twin, reminder).await?;
-    json(if is_created { StatusCode::CREATED } else { StatusCode::OK }, &ReminderBody::from(&reminder))
+    json(if is_created { StatusCode::CREATED } else { StatusCode::OK }, &reminder_body(&reminder))
 }
 
 async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

@@ -3,10 +3,9 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::automation as api;
 use twin_automation::DefinitionKind;
 use twin_core::ids::DefinitionName;
-use utoipa::ToSchema;
 
 use super::definitions::not_found;
 use crate::RestState;
@@ -23,7 +22,7 @@ routes! {
         openapi(
             tag = "automation", operation_id = "testSink", summary = "Sends a test message to a sink, such as a webhook",
             description = "The active node immediately sends one item of type `test`, bypassing the queue, even if the sink is paused. If the receiver accepts it, failed deliveries are retried at once.",
-            responses((status = 200, description = "Whether the test message was delivered", body = SinkTestBody), (status = 404, description = "Sink not found")),
+            responses((status = 200, description = "Whether the test message was delivered", body = api::SinkTest), (status = 404, description = "Sink not found")),
         )
     }
 
@@ -41,29 +40,9 @@ routes! {
         openapi(
             tag = "automation", operation_id = "getSinkHosts",
             summary = "Lists the hosts that sinks on this node may connect to",
-            responses((status = 200, description = "The allowed hosts", body = SinkHostsBody)),
+            responses((status = 200, description = "The allowed hosts", body = api::SinkHosts)),
         )
     }
-}
-
-/// The outcome of sending a test message.
-#[derive(Serialize, ToSchema)]
-#[schema(as = SinkTest)]
-pub(crate) struct SinkTestBody {
-    /// Whether the receiver accepted the test message.
-    delivered: bool,
-    /// The receiver's HTTP status; null without a response, and for MQTT.
-    status: Option<u16>,
-    /// Why the test message was not delivered.
-    error: Option<String>,
-}
-
-/// A node's `--sink-hosts`.
-#[derive(Serialize, ToSchema)]
-#[schema(as = SinkHosts)]
-pub(crate) struct SinkHostsBody {
-    /// The allowed hosts, each as `HOST` or `HOST:PORT`, sorted.
-    hosts: Vec<String>,
 }
 
 async fn sink_of_action(request: &HttpRequest, payload: Payload) -> Result<DefinitionName, HttpProblem> {
@@ -76,8 +55,8 @@ async fn test(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let name = sink_of_action(&request, payload).await?;
     let outcome = rest.cluster.automation().of_all_sites()?.test_sink(&name).await?;
     let body = match outcome.ok_or_else(|| not_found(DefinitionKind::Sink, &name))? {
-        Ok(status) => SinkTestBody { delivered: true, status, error: None },
-        Err(error) => SinkTestBody { delivered: false, status: error.status(), error: Some(error.to_string()) },
+        Ok(status) => api::SinkTest { delivered: true, status, error: None },
+        Err(error) => api::SinkTest { delivered: false, status: error.status(), error: Some(error.to_string()) },
     };
     json(StatusCode::OK, &body)
 }
@@ -93,5 +72,5 @@ async fn hosts(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespon
     let mut hosts: Vec<String> =
         rest.cluster.automation().settings()?.sink_hosts.iter().map(ToString::to_string).collect();
     hosts.sort_unstable();
-    json(StatusCode::OK, &SinkHostsBody { hosts })
+    json(StatusCode::OK, &api::SinkHosts { hosts })
 }

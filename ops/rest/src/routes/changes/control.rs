@@ -3,11 +3,12 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
+use twin_api::changes as api;
 use twin_changes::{ChangeError, ChangeView};
 use twin_core::ids::ChangeId;
 
 use super::plan::{self, PlanBody};
-use super::view::{ChangeBody, ChangesBody};
+use super::view::{brief_body, change_body, prefetch_body, with_counts};
 use crate::RestState;
 use crate::limits::CHANGE_WAVES_MAX;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
@@ -25,7 +26,7 @@ routes! {
         openapi(
             tag = "changes", operation_id = "listChanges", summary = "Lists bulk changes (rollouts to many twins), newest first",
             responses((status = 200, description = "All unfinished changes, and recently finished ones (the last 100, or those of the last \
-                week)", body = ChangesBody)),
+                week)", body = api::Changes)),
         )
     }
 
@@ -38,8 +39,8 @@ routes! {
                            once for each twin. Retrying the request changes nothing, and returns the current progress.",
             request_body(content = PlanBody, content_type = "application/json"),
             responses(
-                (status = 200, description = "The change had already been started", body = ChangeBody),
-                (status = 201, description = "Started", body = ChangeBody),
+                (status = 200, description = "The change had already been started", body = api::Change),
+                (status = 201, description = "Started", body = api::Change),
                 (status = 409, description = "A different change has this id, the limit of running changes is reached, or a node runs a release \
                     that does not support changes or one of their options"),
                 (status = 404, description = "A wave names a site that does not exist"),
@@ -56,7 +57,7 @@ routes! {
                 ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
                 ("by" = Option<String>, Query, description = "`site`: include the counts for each site", pattern = "^(site)?$"),
             ),
-            responses((status = 200, description = "The change", body = ChangeBody), (status = 404, description = "Change not found")),
+            responses((status = 200, description = "The change", body = api::Change), (status = 404, description = "Change not found")),
         )
     }
 
@@ -67,7 +68,7 @@ routes! {
             tag = "changes", operation_id = "pauseChange", summary = "Pauses a change",
             params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
             responses(
-                (status = 200, description = "Paused; a few hundred twins in flight may still be changed", body = ChangeBody),
+                (status = 200, description = "Paused; a few hundred twins in flight may still be changed", body = api::Change),
                 (status = 404, description = "Change not found"), (status = 409, description = "The change has ended"),
             ),
         )
@@ -82,7 +83,7 @@ routes! {
                            If the change waits for approval, this approves its next wave.",
             params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
             responses(
-                (status = 200, description = "Resumed", body = ChangeBody), (status = 404, description = "Change not found"),
+                (status = 200, description = "Resumed", body = api::Change), (status = 404, description = "Change not found"),
                 (status = 409, description = "The change has ended"),
             ),
         )
@@ -99,7 +100,7 @@ routes! {
                 ("wave" = Option<u32>, Query, description = "Approve only if this is the change's current `wave`, the one that has passed", minimum = 1, maximum = 16),
             ),
             responses(
-                (status = 200, description = "Approved", body = ChangeBody), (status = 404, description = "Change not found"),
+                (status = 200, description = "Approved", body = api::Change), (status = 404, description = "Change not found"),
                 (status = 409, description = "The change is not waiting for this approval, or has ended"),
             ),
         )
@@ -112,7 +113,7 @@ routes! {
             tag = "changes", operation_id = "cancelChange", summary = "Cancels a change",
             params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
             responses(
-                (status = 200, description = "Cancelled; twins that were already changed keep their values", body = ChangeBody), (status = 404, description = "Change not found"),
+                (status = 200, description = "Cancelled; twins that were already changed keep their values", body = api::Change), (status = 404, description = "Change not found"),
                 (status = 409, description = "The change has already completed"),
             ),
         )
@@ -127,7 +128,7 @@ routes! {
                            not been modified since.",
             params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
             responses(
-                (status = 200, description = "The revert had already been started", body = ChangeBody), (status = 201, description = "Started", body = ChangeBody),
+                (status = 200, description = "The revert had already been started", body = api::Change), (status = 201, description = "Started", body = api::Change),
                 (status = 404, description = "Change not found"),
                 (status = 409, description = "The change cannot be reverted, because it calls a method or was archived; or the limit of running changes is reached"),
             ),
@@ -159,9 +160,9 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     let changes = changes
         .into_iter()
         .map(|change| (counts.get(&change.id), change))
-        .map(|(counts, change)| ChangeBody::brief(change, counts))
+        .map(|(counts, change)| brief_body(change, counts))
         .collect();
-    json(StatusCode::OK, &ChangesBody { changes })
+    json(StatusCode::OK, &api::Changes { changes })
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -170,7 +171,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     audit_detail(&request, format!("change {id}"));
     let by = started_by(&rest, &request)?;
     let (change, is_new) = rest.cluster.changes()?.start(&id, plan, &by).await?;
-    json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &ChangeBody::new(change))
+    json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &change_body(change))
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -186,10 +187,10 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     let id = change_id(&request)?;
     let change = rest.cluster.changes()?.get(&id).await?;
     let counts = rest.cluster.changes()?.counts(&id).await?;
-    let mut body = ChangeBody::new(change).counted(&counts, rest.cluster.changes()?.timeline(&id)?, by_site);
+    let mut body = with_counts(change_body(change), &counts, rest.cluster.changes()?.timeline(&id)?, by_site);
     if by_site {
         let sites = rest.cluster.changes()?.prefetched(&id);
-        body.prefetched = (!sites.is_empty()).then(|| sites.into_iter().map(Into::into).collect());
+        body.prefetched = (!sites.is_empty()).then(|| sites.into_iter().map(prefetch_body).collect());
     }
     json(StatusCode::OK, &body)
 }
@@ -203,7 +204,7 @@ async fn steered(request: &HttpRequest, payload: Payload) -> Result<ChangeId, Ht
 }
 
 fn shown(change: Result<ChangeView, ChangeError>) -> Result<HttpResponse, HttpProblem> {
-    json(StatusCode::OK, &ChangeBody::new(change?))
+    json(StatusCode::OK, &change_body(change?))
 }
 
 async fn pause(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -233,7 +234,7 @@ async fn revert(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     let by = started_by(&rest, &request)?;
     let without_previous = rest.cluster.changes()?.count_without_previous(&id).await;
     let (change, is_new) = rest.cluster.changes()?.revert(&id, &by).await?;
-    let mut body = ChangeBody::new(change);
+    let mut body = change_body(change);
     body.without_previous = without_previous.filter(|twins| *twins > 0);
     json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &body)
 }

@@ -4,13 +4,13 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt as _;
-use serde::Serialize;
 use tokio::time::timeout;
+use twin_api::changes as api;
 use twin_changes::{ChangeList, ListFault, ListedTwin};
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
-use super::view::ChangeBody;
+use super::view::change_body;
 use crate::RestState;
 use crate::limits::{BODY_TIMEOUT, CHANGE_FAULTS_SHOWN_MAX, CHANGE_LINE_BYTES_MAX, CHANGE_LINES_AT_ONCE};
 use crate::openapi::section_schema::SectionInput;
@@ -42,7 +42,7 @@ routes! {
             ),
             request_body(content = LineBody, content_type = "application/x-ndjson", description = "NDJSON: one JSON object per line, at most 64 KiB each"),
             responses(
-                (status = 200, description = "The change, and the list's invalid lines (`faults`)", body = ListedBody), (status = 404, description = "Change not found"),
+                (status = 200, description = "The change, and the list's invalid lines (`faults`)", body = api::ChangeListed), (status = 404, description = "Change not found"),
                 (status = 409, description = "The change does not accept an uploaded list of twins, or has already started"),
             ),
         )
@@ -64,44 +64,18 @@ pub(crate) struct LineBody {
     tags: Option<SectionInput>,
 }
 
-/// The result of uploading a twin list.
-#[derive(Serialize, ToSchema)]
-#[schema(as = ChangeListed)]
-pub(crate) struct ListedBody {
-    change: ChangeBody,
-    /// Number of refused lines.
-    refused: u64,
-    /// The first 100 refused lines.
-    faults: Vec<FaultBody>,
-}
-
-/// A refused line, which changes no twin.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = ChangeListFault)]
-pub(crate) struct FaultBody {
-    /// The line number, starting at 1.
-    line: u64,
-    /// The twin that the line names; null if it names none.
-    device_id: Option<String>,
-    /// `twin-not-found`, `listed-twice`, `text-for-number`, or another error code.
-    code: &'static str,
-    /// Human-readable explanation.
-    detail: String,
-}
-
 /// Faults of a list, all counted and some kept.
 #[derive(Default)]
 struct ListFaults {
     count: u64,
-    kept: Vec<FaultBody>,
+    kept: Vec<api::ListFault>,
 }
 
 impl ListFaults {
     fn add(&mut self, line: u64, device_id: Option<String>, code: &'static str, detail: String) {
         self.count += 1;
         if self.kept.len() < CHANGE_FAULTS_SHOWN_MAX {
-            self.kept.push(FaultBody { line, device_id, code, detail });
+            self.kept.push(api::ListFault { line, device_id, code: code.to_owned(), detail });
         }
     }
 }
@@ -139,7 +113,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     add(&mut list, &mut part, &mut faults).await?;
     let change = list.end(begins && faults.count == 0).await?;
     audit_detail(&request, format!("{} twins listed, {} lines refused", change.twins, faults.count));
-    json(StatusCode::OK, &ListedBody { change: ChangeBody::new(change), refused: faults.count, faults: faults.kept })
+    json(StatusCode::OK, &api::ChangeListed { change: change_body(change), refused: faults.count, faults: faults.kept })
 }
 
 /// Reads a line into the part that is sent on next.

@@ -8,6 +8,7 @@ use futures_util::StreamExt;
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
+use twin_api::changes as api;
 use twin_changes::{ChangePreview, ListReport, wave_sizes};
 use twin_core::refusal::Refusal;
 use twin_price_list::limits::FILE_BYTES_MAX;
@@ -15,8 +16,8 @@ use twin_price_list::{ColumnReading, DecimalSeparator, ListOptions, ListProblem,
 use utoipa::{IntoParams, ToSchema};
 
 use super::plan;
-use super::preview::{PreviewBody, WaveSizeBody};
-use super::view::ChangeBody;
+use super::preview::{PreviewBody, wave_size_body};
+use super::view::change_body;
 use crate::RestState;
 use crate::limits::{BODY_TIMEOUT, LIST_FILE_TIMEOUT, LIST_FILES_MAX};
 use crate::request::body::malformed;
@@ -46,7 +47,7 @@ routes! {
             ),
             request_body(content = String, content_type = "text/csv", description = "The file, at most 128 MiB. An xlsx file is recognised by its content"),
             responses(
-                (status = 200, description = "The result of parsing the list", body = OutcomeBody<'_>), (status = 404, description = "Change not found"),
+                (status = 200, description = "The result of parsing the list", body = api::ChangeListFileOutcome), (status = 404, description = "Change not found"),
                 (status = 409, description = "The change does not accept an uploaded list of twins, or has already started"),
             ),
         )
@@ -93,108 +94,41 @@ struct ListParameters {
     remove_marker: Option<String>,
 }
 
-/// The result of parsing a list file.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = ListReport)]
-pub(crate) struct ReportBody<'a> {
-    /// Errors and ambiguities in the file or its columns. If there are any, the whole list is refused.
-    problems: Vec<ProblemBody<'a>>,
-    /// Number of refused lines, which change no twin.
-    refused: u64,
-    /// The first 100 refused lines.
-    faults: Vec<ProblemBody<'a>>,
-    /// How each column was interpreted; empty if there are problems.
-    #[schema(inline)]
-    columns: Vec<ColumnBody<'a>>,
-    /// True if a line names content, such as a firmware.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(required = false)]
-    names_content: Option<bool>,
-}
-
-/// The reason why a list or a line is refused.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = ListProblem)]
-struct ProblemBody<'a> {
-    /// An error code, such as `type-conflict`, `decimal-mark`, `unclosed-quote` or `twin-not-found`.
-    code: &'a str,
-    /// The line of a CSV file or the row of a sheet, starting at 1.
-    line: Option<u64>,
-    /// The column's header.
-    column: Option<&'a str>,
-    device_id: Option<&'a str>,
-    detail: &'a str,
-    /// Query parameters, any one of which would resolve the problem.
-    #[schema(inline)]
-    options: Vec<OptionBody<'a>>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct OptionBody<'a> {
-    name: &'a str,
-    value: &'a str,
-}
-
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-struct ColumnBody<'a> {
-    header: &'a str,
-    /// `id`, `site`, `key`, `value` or `ignored`.
-    role: &'a str,
-    /// The property that the column refers to, such as `desired.price`.
-    property: Option<&'a str>,
-    /// `text`, `number`, `decimal-point`, `decimal-comma`, `boolean`, `day-first` or `month-first`.
-    r#type: Option<&'a str>,
-    /// How the column's type was determined: by an `option`, from the `twins`' current values, or from the file's `cells`.
-    type_from: Option<&'a str>,
-}
-
-/// The result of uploading a list file.
-#[derive(Serialize, ToSchema)]
-#[schema(as = ChangeListFileOutcome)]
-pub(crate) struct OutcomeBody<'a> {
-    change: ChangeBody,
-    /// The size of each wave, based on the twins that the list selects now.
-    waves: Vec<WaveSizeBody>,
-    #[serde(flatten)]
-    report: ReportBody<'a>,
-}
-
 /// The result of a price list's dry run.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ListPreview)]
 pub(crate) struct ListPreviewBody<'a> {
     preview: PreviewBody<'a>,
     #[serde(flatten)]
-    report: ReportBody<'a>,
+    report: api::ListReport,
 }
 
-impl<'a> From<&'a ListReport> for ReportBody<'a> {
-    fn from(report: &'a ListReport) -> Self {
-        let problem = |problem: &'a ListProblem| ProblemBody {
-            code: &problem.code,
-            line: problem.line,
-            column: problem.column.as_deref(),
-            device_id: problem.twin.as_deref(),
-            detail: &problem.detail,
-            options: problem.options.iter().map(|(name, value)| OptionBody { name, value }).collect(),
-        };
-        let column = |column: &'a ColumnReading| ColumnBody {
-            header: &column.header,
-            role: column.role,
-            property: column.property.as_deref(),
-            r#type: column.value_type.map(|(value_type, _)| value_type.name()),
-            type_from: column.value_type.map(|(_, source)| source),
-        };
-        Self {
-            problems: report.problems.iter().map(problem).collect(),
-            refused: report.faults.count(),
-            faults: report.faults.first().iter().map(problem).collect(),
-            columns: report.columns.iter().map(column).collect(),
-            names_content: report.names_content.then_some(true),
-        }
+fn report_body(report: &ListReport) -> api::ListReport {
+    let problem = |problem: &ListProblem| api::ListProblem {
+        code: problem.code.to_string(),
+        line: problem.line,
+        column: problem.column.as_deref().map(str::to_owned),
+        device_id: problem.twin.as_deref().map(str::to_owned),
+        detail: problem.detail.clone(),
+        options: problem
+            .options
+            .iter()
+            .map(|(name, value)| api::ListOption { name: name.to_string(), value: value.clone() })
+            .collect(),
+    };
+    let column = |column: &ColumnReading| api::ListColumn {
+        header: column.header.clone(),
+        role: column.role.to_owned(),
+        property: column.property.clone(),
+        r#type: column.value_type.map(|(value_type, _)| value_type.name().to_owned()),
+        type_from: column.value_type.map(|(_, source)| source.to_owned()),
+    };
+    api::ListReport {
+        problems: report.problems.iter().map(problem).collect(),
+        refused: report.faults.count(),
+        faults: report.faults.first().iter().map(problem).collect(),
+        columns: report.columns.iter().map(column).collect(),
+        names_content: report.names_content.then_some(true),
     }
 }
 
@@ -210,8 +144,11 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     };
     let change = list.end(begins && report.problems.is_empty() && report.faults.count() == 0).await?;
     audit_detail(&request, format!("{} twins listed, {} lines refused", change.twins, report.faults.count()));
-    let waves = wave_sizes(&change.plan.waves, &report.sites).into_iter().map(Into::into).collect();
-    json(StatusCode::OK, &OutcomeBody { change: ChangeBody::new(change), waves, report: (&report).into() })
+    let waves = wave_sizes(&change.plan.waves, &report.sites).into_iter().map(wave_size_body).collect();
+    json(
+        StatusCode::OK,
+        &api::ChangeListFileOutcome { change: change_body(change), waves, report: report_body(&report) },
+    )
 }
 
 async fn preview(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -224,7 +161,7 @@ async fn preview(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
         Err(problem) => (problem.into(), ChangePreview::default()),
     };
     rest.cluster.changes()?.check_wave_sites(&waves)?;
-    json(StatusCode::OK, &ListPreviewBody { preview: PreviewBody::new(&preview, &waves), report: (&report).into() })
+    json(StatusCode::OK, &ListPreviewBody { preview: PreviewBody::new(&preview, &waves), report: report_body(&report) })
 }
 
 fn options(query: &QueryParameters) -> Result<ListOptions, HttpProblem> {

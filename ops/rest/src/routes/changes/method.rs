@@ -2,37 +2,23 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
+use twin_api::changes as api;
 use twin_changes::ChangeMethod;
 use twin_core::path::Path;
 use twin_core::value::Value;
-use utoipa::ToSchema;
 
 use crate::limits::{METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN};
 use crate::request::body::members_at;
+use crate::request::document::json_value;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::parse_method;
 use crate::routes::twins::methods::seconds;
 
-/// A method to call on each device, at most once.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = ChangeMethod)]
-pub(crate) struct MethodBody {
-    #[schema(min_length = 1, max_length = 128, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$", example = "reboot")]
-    name: String,
-    /// Payload for the device's handler. Omitted when changes are listed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<serde_json::Value>, required = false)]
-    pub(super) payload: Option<Value>,
-    /// Timeout for each device's response, in seconds: up to 300, and 30 by default.
-    #[schema(minimum = 1)]
-    timeout_seconds: Option<f64>,
-}
-
-impl From<ChangeMethod> for MethodBody {
-    fn from(ChangeMethod { name, payload, timeout_ms }: ChangeMethod) -> Self {
-        Self { name, payload, timeout_seconds: Some(Duration::from_millis(timeout_ms).as_secs_f64()) }
+pub(super) fn method_body(ChangeMethod { name, payload, timeout_ms }: ChangeMethod) -> api::ChangeMethod {
+    api::ChangeMethod {
+        name,
+        payload: payload.as_ref().map(json_value),
+        timeout_seconds: Some(Duration::from_millis(timeout_ms).as_secs_f64()),
     }
 }
 

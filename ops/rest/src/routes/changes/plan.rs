@@ -10,7 +10,7 @@ use twin_core::value::{Members, Number, Value};
 use twin_query::ParsedQuery;
 use utoipa::ToSchema;
 
-use super::method::{self, MethodBody};
+use super::method;
 use crate::limits::{CHANGE_SETTLE_MAX, CHANGE_WAVE_SITES_MAX, CHANGE_WAVES_MAX, CHANGE_WHERE_CHARACTERS_MAX};
 use crate::openapi::section_schema::SectionInput;
 use crate::request::body::{members, members_at, without_reserved};
@@ -36,7 +36,7 @@ pub(crate) struct PlanBody {
     /// Merge patch of `tags`.
     tags: Option<SectionInput>,
     /// Instead of `desired` and `tags`: a method to call on each device, at most once. Not allowed with `list` or `settle`.
-    method: Option<MethodBody>,
+    method: Option<twin_api::changes::ChangeMethod>,
     /// The earliest start time, by the node's clock.
     #[schema(format = DateTime)]
     start_at: Option<String>,

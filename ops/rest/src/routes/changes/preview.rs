@@ -4,6 +4,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
+use twin_api::changes as api;
 use twin_changes::{ChangePreview, PreviewedWave, RolloutWave, wave_sizes};
 use twin_core::history::HistoryEntry;
 use twin_core::ids::TwinId;
@@ -42,7 +43,7 @@ pub(crate) struct PreviewBody<'a> {
     /// Number of sites with selected twins.
     sites: u64,
     /// The size of each wave.
-    waves: Vec<WaveSizeBody>,
+    waves: Vec<api::ChangeWaveSize>,
     /// Twins that already have the values.
     unchanged: u64,
     /// Twins for which a filter or a document rule would refuse the patch.
@@ -56,30 +57,14 @@ pub(crate) struct PreviewBody<'a> {
     largest: Vec<ExampleBody<'a>>,
     /// A suggestion if `where` selects no twins: the condition with numbers and strings swapped, if that matches any.
     #[schema(inline)]
-    suggestion: Option<SuggestionBody<'a>>,
+    suggestion: Option<api::Suggestion>,
     /// Likely mistakes in the conditions, such as versions that are compared as text.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct SuggestionBody<'a> {
-    r#where: &'a str,
-    twins: u64,
-}
-
-/// The size of a wave.
-#[derive(Serialize, ToSchema)]
-#[schema(as = ChangeWaveSize)]
-pub(crate) struct WaveSizeBody {
-    sites: u64,
-    twins: u64,
-}
-
-impl From<PreviewedWave> for WaveSizeBody {
-    fn from(wave: PreviewedWave) -> Self {
-        Self { sites: wave.sites, twins: wave.twins }
-    }
+pub(super) fn wave_size_body(wave: PreviewedWave) -> api::ChangeWaveSize {
+    api::ChangeWaveSize { sites: wave.sites, twins: wave.twins }
 }
 
 #[derive(Serialize, ToSchema)]
@@ -120,7 +105,7 @@ impl<'a> PreviewBody<'a> {
         Self {
             twins: preview.sites.values().sum(),
             sites: preview.sites.len() as u64,
-            waves: wave_sizes(waves, &preview.sites).into_iter().map(Into::into).collect(),
+            waves: wave_sizes(waves, &preview.sites).into_iter().map(wave_size_body).collect(),
             unchanged: preview.unchanged,
             refused: preview.refused,
             refusals: preview
@@ -133,7 +118,7 @@ impl<'a> PreviewBody<'a> {
             suggestion: preview
                 .suggestion
                 .as_ref()
-                .map(|(condition, twins)| SuggestionBody { r#where: condition, twins: *twins }),
+                .map(|(condition, twins)| api::Suggestion { r#where: condition.clone(), twins: *twins }),
             warnings: Vec::new(),
         }
     }

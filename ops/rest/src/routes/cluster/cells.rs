@@ -3,7 +3,7 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::cluster as api;
 use twin_cluster::zones::Zone;
 use twin_cluster::{CellChangeError, CellView};
 use twin_core::value::Value;
@@ -23,7 +23,7 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
         openapi(
             tag = "nodes", operation_id = "listCells", summary = "Lists the cells (Raft groups that store sites) and their leaders",
-            responses((status = 200, description = "The cells", body = CellsBody)),
+            responses((status = 200, description = "The cells", body = api::Cells)),
         )
     }
 
@@ -35,7 +35,7 @@ routes! {
             description = "After a cell is added, earlier releases can no longer open any node's data files, even if the cell is removed.",
             request_body(content = AddBody, content_type = "application/json"),
             responses(
-                (status = 201, description = "Added", body = CellBody),
+                (status = 201, description = "Added", body = api::Cell),
                 (status = 404, description = "Node not found"),
                 (status = 409, description = "Fewer than three nodes are available (in the zone `within`, if given), the node `near` is outside that zone, or a node is unreachable or runs an earlier release"),
             ),
@@ -68,7 +68,7 @@ routes! {
             params(("name" = String, Path, description = "The cell's name")),
             request_body(content = RecoverBody, content_type = "application/json"),
             responses(
-                (status = 202, description = "The recovery has started", body = CellBody),
+                (status = 202, description = "The recovery has started", body = api::Cell),
                 (status = 404, description = "Cell not found"),
                 (status = 409, description = "The cell still has a majority (`cell-not-lost`), or the node is unreachable or has no replica of the cell (`no-copy`)"),
             ),
@@ -76,42 +76,8 @@ routes! {
     }
 }
 
-/// All cells.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Cells)]
-pub(crate) struct CellsBody {
-    cells: Vec<CellBody>,
-}
-
-/// A cell: a Raft group that stores the twins of its sites.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = Cell)]
-pub(crate) struct CellBody {
-    /// The cell's name. Every cluster has the cell `first`.
-    name: String,
-    /// The node that leads the cell; null if no leader is known.
-    leader: Option<String>,
-    /// The nodes that have a replica of the cell.
-    nodes: Vec<String>,
-    /// The cell's nodes that are unreachable.
-    away: Vec<String>,
-    /// The node whose replica the cell is being recovered from; null if no recovery is in progress.
-    #[schema(required)]
-    recovering_from: Option<String>,
-    /// The preferred zone for the cell's leader; null if there is no preference.
-    #[schema(required)]
-    zone: Option<String>,
-    /// The zone that all the cell's replicas stay in; null if there is no restriction.
-    within: Option<String>,
-    /// Number of sites in the cell.
-    sites: usize,
-}
-
-impl From<CellView> for CellBody {
-    fn from(CellView { name, leader, voters, away, recovering_from, zone, within, sites }: CellView) -> Self {
-        Self { name, leader, nodes: voters, away, recovering_from, zone, within, sites }
-    }
+fn cell_body(CellView { name, leader, voters, away, recovering_from, zone, within, sites }: CellView) -> api::Cell {
+    api::Cell { name, leader, nodes: voters, away, recovering_from, zone, within, sites }
 }
 
 /// A new cell.
@@ -131,8 +97,8 @@ pub(crate) struct AddBody {
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let cells = rest.cluster.registry()?.cells().await?.into_iter().map(Into::into).collect();
-    json(StatusCode::OK, &CellsBody { cells })
+    let cells = rest.cluster.registry()?.cells().await?.into_iter().map(cell_body).collect();
+    json(StatusCode::OK, &api::Cells { cells })
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -151,7 +117,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let within = within.map_err(|error| HttpProblem::rule("not-a-zone", "/within", error.to_string()))?;
     audit_detail(&request, format!("cell {name}"));
     let added = rest.cluster.registry()?.add_cell(&name, near.as_deref(), within.as_ref()).await?;
-    json(StatusCode::CREATED, &CellBody::from(added))
+    json(StatusCode::CREATED, &cell_body(added))
 }
 
 impl From<CellChangeError> for HttpProblem {
@@ -191,5 +157,5 @@ async fn recover(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
     let from = from.ok_or_else(|| HttpProblem::rule("not-a-string", "/from", "from must be a string (a node name)"))?;
     audit_detail(&request, format!("from node {from}"));
     let cell = rest.cluster.registry()?.recover_cell(&cell_name(&request)?, from).await?;
-    json(StatusCode::ACCEPTED, &CellBody::from(cell))
+    json(StatusCode::ACCEPTED, &cell_body(cell))
 }

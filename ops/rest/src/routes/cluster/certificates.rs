@@ -3,8 +3,7 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
-use utoipa::ToSchema;
+use twin_api::cluster as api;
 
 use crate::RestState;
 use crate::request::body::bodiless;
@@ -25,24 +24,11 @@ routes! {
                            or a certificate does not match its key, the current certificates stay in use. They also stay in use if no file has \
                            changed.",
             responses(
-                (status = 200, description = "Reloaded", body = CertificatesBody),
+                (status = 200, description = "Reloaded", body = api::Certificates),
                 (status = 409, description = "A file is missing or invalid; nothing was changed"),
             ),
         )
     }
-}
-
-/// The certificates that the node presents to new connections.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = Certificates)]
-pub(crate) struct CertificatesBody {
-    /// Whether the CA has changed. If so, gateways need credentials that contain the new CA.
-    ca_changed: bool,
-    /// SHA-256 of the certificate presented to gateways, in hexadecimal.
-    quic_sha256: String,
-    /// SHA-256 of the certificate presented to REST clients over TLS.
-    rest_sha256: String,
 }
 
 async fn reload(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -60,5 +46,5 @@ async fn reload(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
         format!("certificate for gateways {}, for REST clients {}", reloaded.quic_sha256, reloaded.rest_sha256),
     );
     let (quic_sha256, rest_sha256) = (reloaded.quic_sha256, reloaded.rest_sha256);
-    json(StatusCode::OK, &CertificatesBody { ca_changed: reloaded.ca_changed, quic_sha256, rest_sha256 })
+    json(StatusCode::OK, &api::Certificates { ca_changed: reloaded.ca_changed, quic_sha256, rest_sha256 })
 }

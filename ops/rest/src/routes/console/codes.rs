@@ -15,10 +15,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use ring::rand::SecureRandom;
-use serde::Serialize;
+use twin_api::console as api;
 use twin_cluster::tokens::AuthenticatedAdmin;
 use twin_core::value::Value;
-use utoipa::ToSchema;
 
 use crate::RestState;
 use crate::audit::{Kind, Record, SecurityEventKind};
@@ -28,7 +27,7 @@ use crate::request::document::render;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::route::routes;
-use crate::routes::access::tokens::NewTokenBody;
+use crate::routes::access::tokens::new_token_body;
 use crate::routing::auth::admitted;
 use crate::routing::guard::unaudited;
 
@@ -39,7 +38,7 @@ routes! {
         openapi(
             tag = "access", operation_id = "inviteToConsole",
             summary = "Creates a one-time console sign-in code, valid for one minute, with the scope of the request's token",
-            responses((status = 201, description = "The sign-in code", body = ConsoleCodeBody), (status = 409, description = "The request used a console session's token; an admin token is required")),
+            responses((status = 201, description = "The sign-in code", body = api::ConsoleCode), (status = 409, description = "The request used a console session's token; an admin token is required")),
         )
     }
 
@@ -96,17 +95,6 @@ impl ConsoleCodes {
     }
 }
 
-/// A one-time code for signing in to the console.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = ConsoleCode)]
-pub(crate) struct ConsoleCodeBody {
-    /// The code to append to the console's URL after `/#code=`. Valid once.
-    code: String,
-    /// Seconds until the code expires.
-    expires_in_seconds: u64,
-}
-
 async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     bodiless(payload, "creating a console sign-in code").await?;
@@ -117,7 +105,7 @@ async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     }
     let code = rest.codes.give(admin, rest.clock.monotonic());
     let code = code.ok_or_else(|| HttpProblem::internal("failed to get random bytes from the operating system"))?;
-    let body = ConsoleCodeBody { code, expires_in_seconds: CONSOLE_CODE_LIFE.as_secs() };
+    let body = api::ConsoleCode { code, expires_in_seconds: CONSOLE_CODE_LIFE.as_secs() };
     Ok(secret(&render(&body)?))
 }
 
@@ -146,7 +134,7 @@ async fn exchange(request: HttpRequest, payload: Payload, rest: Data<RestState>)
     record.detail = made.as_ref().ok().map(|made| format!("token {}", made.view.name));
     // It is done, whatever becomes of the line; a lost one is counted and logged there.
     let _counted = rest.audit.write(record).await;
-    Ok(secret(&render(&NewTokenBody::from(made?))?))
+    Ok(secret(&render(&new_token_body(made?))?))
 }
 
 fn secret(body: &[u8]) -> HttpResponse {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::fleet as api;
 use twin_cluster::{Acceptance, Fleet, WaitingBox};
 use twin_core::ids::GatewayId;
 use twin_core::time_text::rfc3339;
@@ -33,7 +33,7 @@ routes! {
             summary = "Creates an invitation with which boxes (store computers) enrol as gateways",
             request_body(content = InviteBody, content_type = "application/json"),
             responses(
-                (status = 201, description = "The invitation, shown once", body = InvitationBody),
+                (status = 201, description = "The invitation, shown once", body = api::BoxInvitation),
                 (status = 409, description = "A node runs a release that does not support enrolment"),
             ),
         )
@@ -44,7 +44,7 @@ routes! {
         openapi(
             tag = "sites", operation_id = "listWaitingGateways",
             summary = "Lists the boxes (store computers) that are waiting for an operator to accept them as gateways",
-            responses((status = 200, description = "The waiting boxes", body = WaitingBody)),
+            responses((status = 200, description = "The waiting boxes", body = api::WaitingBoxes)),
         )
     }
 
@@ -58,7 +58,7 @@ routes! {
                            that is accepted as another gateway, is refused with 422.",
             request_body(content = AcceptBody, content_type = "application/json"),
             responses(
-                (status = 200, description = "The box is accepted", body = AcceptedBody),
+                (status = 200, description = "The box is accepted", body = api::BoxAccepted),
                 (status = 404, description = "Site not found"),
                 (status = 409, description = "The site is being deleted, another site has the twin's id, or a node runs a release that does not support enrolment"),
             ),
@@ -80,23 +80,6 @@ pub(crate) struct InviteBody {
     expires_in_seconds: Option<f64>,
     /// Revoke all earlier invitations. Boxes that have enrolled are unaffected.
     revoke_others: Option<bool>,
-}
-
-/// The invitation file for the boxes' image. The secret is shown only once and is not stored.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = BoxInvitation)]
-pub(crate) struct InvitationBody {
-    /// Version of the format: 1.
-    version: u32,
-    /// The secret.
-    invitation: String,
-    /// When the invitation expires, as an RFC 3339 timestamp.
-    expires_at: String,
-    /// PEM text of the node's CA.
-    ca: String,
-    /// The name in the node's certificate.
-    server_name: String,
 }
 
 async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -121,7 +104,7 @@ async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     let revoking = if revokes_others { ", revoking all others" } else { "" };
     audit_detail(&request, format!("for {count} boxes and {} s{revoking}", life.as_secs()));
     let made = fleet(&rest)?.invite(count, life, revokes_others).await?;
-    let body = InvitationBody {
+    let body = api::BoxInvitation {
         version: 1,
         invitation: made.secret,
         expires_at: rfc3339(made.expires_at),
@@ -133,56 +116,26 @@ async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     Ok(response)
 }
 
-/// A box that has asked to enrol within the last minute. Only its key is verified; the rest is self-reported.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = WaitingBox)]
-pub(crate) struct WaitingBoxBody {
-    serial: String,
-    /// The box's Ed25519 public key, in hexadecimal.
-    key: String,
-    /// Why the box waits: `not-accepted`, `other-key` (a clone, or a reflashed box), `needs-key`, `other-gateway`, `revoked` or `replaced`.
-    reason: String,
-    /// Whether its invitation is valid. If not, the box is accepted only by its key.
-    invited: bool,
-    /// The site in which it was a gateway before.
-    site: Option<String>,
-    /// The name that it had there.
-    name: Option<String>,
-    /// The source address of its enrolment request.
-    peer: String,
-    /// The result of the box's self-test: `ok`, or the error.
-    self_test: String,
-}
-
-impl From<WaitingBox> for WaitingBoxBody {
-    fn from(WaitingBox { serial, key, reason, is_invited, former, peer, self_test }: WaitingBox) -> Self {
-        let (site, name) = former.map(|former| (former.site.to_string(), former.name.to_string())).unzip();
-        Self {
-            serial,
-            key: hex(&key),
-            reason: reason.code().to_owned(),
-            invited: is_invited,
-            site,
-            name,
-            peer,
-            self_test,
-        }
+fn waiting_box_body(
+    WaitingBox { serial, key, reason, is_invited, former, peer, self_test }: WaitingBox,
+) -> api::WaitingBox {
+    let (site, name) = former.map(|former| (former.site.to_string(), former.name.to_string())).unzip();
+    api::WaitingBox {
+        serial,
+        key: hex(&key),
+        reason: reason.code().to_owned(),
+        invited: is_invited,
+        site,
+        name,
+        peer,
+        self_test,
     }
-}
-
-/// The waiting boxes, ordered by serial number.
-#[derive(Serialize, ToSchema)]
-#[schema(as = WaitingBoxes)]
-pub(crate) struct WaitingBody {
-    /// At most 4,096 with a valid invitation, and as many without.
-    boxes: Vec<WaitingBoxBody>,
 }
 
 async fn waiting(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let boxes = fleet(&rest)?.waiting().await?;
-    json(StatusCode::OK, &WaitingBody { boxes: boxes.into_iter().map(Into::into).collect() })
+    json(StatusCode::OK, &api::WaitingBoxes { boxes: boxes.into_iter().map(waiting_box_body).collect() })
 }
 
 /// The request body for accepting a box.
@@ -207,14 +160,6 @@ pub(crate) struct AcceptBody {
     replace: Option<bool>,
 }
 
-/// The result of accepting a box.
-#[derive(Serialize, ToSchema)]
-#[schema(as = BoxAccepted)]
-pub(crate) struct AcceptedBody {
-    /// False if the box was already accepted with the same settings.
-    changed: bool,
-}
-
 async fn accept(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
@@ -229,7 +174,7 @@ async fn accept(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     let replacing = if replaces { ", replacing" } else { "" };
     audit_detail(&request, format!("box {serial:.64} as gateway {gateway}{with_key}{replacing}"));
     let changed = fleet(&rest)?.accept(Acceptance { serial, gateway, key, replaces }).await?;
-    json(StatusCode::OK, &AcceptedBody { changed })
+    json(StatusCode::OK, &api::BoxAccepted { changed })
 }
 
 /// The feature in the cell that the request was routed to.

@@ -5,7 +5,7 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::{Deserialize, Serialize};
+use twin_api::fleet as api;
 use twin_core::ids::GatewayId;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
@@ -32,7 +32,7 @@ routes! {
             params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
             request_body(content = OpenBody, content_type = "application/json"),
             responses(
-                (status = 201, description = "The tunnel is open", body = TunnelBody),
+                (status = 201, description = "The tunnel is open", body = api::Tunnel),
                 (status = 404, description = "Site, gateway or the box's twin not found"),
                 (status = 409, description = "The box is offline, does not have the target in its `--tunnels` setting, cannot reach the target, \
                     or already has four tunnels open"),
@@ -52,7 +52,7 @@ routes! {
             params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
             request_body(content = UseBody, content_type = "application/json"),
             responses(
-                (status = 200, description = "Done", body = DataBody),
+                (status = 200, description = "Done", body = api::TunnelData),
                 (status = 404, description = "Site, gateway or the box's twin not found"),
                 (status = 409, description = "The box is offline, or the tunnel is closed"),
             ),
@@ -70,18 +70,10 @@ pub(crate) struct OpenBody {
     target: String,
 }
 
-/// An open tunnel.
-#[derive(Deserialize, Serialize, ToSchema)]
-#[schema(as = Tunnel)]
-pub(crate) struct TunnelBody {
-    /// The tunnel's id.
-    tunnel: String,
-}
-
 async fn open(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (gateway, given) = read(&request, payload, &["target"]).await?;
     audit_detail(&request, format!("target {:.64}", required_text(&given, "target")?));
-    let opened: TunnelBody = call(&rest, &gateway, OPEN_TUNNEL, given).await?;
+    let opened: api::Tunnel = call(&rest, &gateway, OPEN_TUNNEL, given).await?;
     json(StatusCode::CREATED, &opened)
 }
 
@@ -99,16 +91,6 @@ pub(crate) struct UseBody {
     data: Option<String>,
 }
 
-/// The result of using a tunnel.
-#[derive(Deserialize, Serialize, ToSchema)]
-#[schema(as = TunnelData)]
-pub(crate) struct DataBody {
-    /// The bytes that were read, in base64; may be empty.
-    data: String,
-    /// True if the target has sent EOF.
-    ended: bool,
-}
-
 async fn use_tunnel(
     request: HttpRequest,
     payload: Payload,
@@ -118,7 +100,7 @@ async fn use_tunnel(
     required_text(&given, "tunnel")?;
     required_text(&given, "action")?;
     text(&given, "data")?;
-    let result: DataBody = call(&rest, &gateway, USE_TUNNEL, given).await?;
+    let result: api::TunnelData = call(&rest, &gateway, USE_TUNNEL, given).await?;
     json(StatusCode::OK, &result)
 }
 

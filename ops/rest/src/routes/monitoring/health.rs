@@ -5,12 +5,11 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use twin_api::monitoring as api;
 use twin_cluster::AddressConflict;
 use twin_storage::{StorageBudgets, StorageFailure};
-use utoipa::ToSchema;
 
 use crate::RestState;
 use crate::limits::READY_TIMEOUT;
@@ -24,7 +23,7 @@ routes! {
         scope: Public, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
         openapi(
             tag = "health", operation_id = "health", summary = "Liveness check: whether the process responds",
-            responses((status = 200, description = "The process is alive", body = HealthBody)), security(()),
+            responses((status = 200, description = "The process is alive", body = api::Health)), security(()),
         )
     }
 
@@ -32,7 +31,7 @@ routes! {
         scope: Public, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
         openapi(
             tag = "health", operation_id = "ready", summary = "Readiness check: whether this node can serve requests, itself or through the active node",
-            responses((status = 200, description = "The node is ready", body = HealthBody), (status = 503, description = "The node is not ready. `disk-full`: the disk is full, and only reads are served; `storage-failed`: the node is stopping after a storage failure; `address-conflict`: this node is empty, and another cluster lists it as a member")), security(()),
+            responses((status = 200, description = "The node is ready", body = api::Health), (status = 503, description = "The node is not ready. `disk-full`: the disk is full, and only reads are served; `storage-failed`: the node is stopping after a storage failure; `address-conflict`: this node is empty, and another cluster lists it as a member")), security(()),
         )
     }
 }
@@ -40,42 +39,13 @@ routes! {
 /// When to ask again whether the node is ready.
 const READY_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The node's health.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = Health)]
-pub(crate) struct HealthBody {
-    /// `alive` or `ready`.
-    status: &'static str,
-    /// Present if two clusters claim the same node address.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    address_conflict: Option<ConflictBody>,
-    /// The cells led by this node, other than `first`, whose writes are stalled; absent if there are none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    stalled_cells: Option<String>,
-}
-
-/// A conflict in which two clusters claim the same node address.
-#[derive(Serialize, ToSchema)]
-#[schema(as = AddressConflict)]
-pub(crate) struct ConflictBody {
-    /// Members whose address is used by a node of another cluster. If empty, another cluster lists this node as a member.
-    nodes: Vec<String>,
-    /// A description of the conflict.
-    detail: String,
-    /// How to resolve the conflict.
-    remedy: String,
-}
-
-impl From<AddressConflict> for ConflictBody {
-    fn from(conflict: AddressConflict) -> Self {
-        let (detail, remedy) = (conflict.to_string(), conflict.remedy());
-        let nodes = match conflict {
-            AddressConflict::InPlaceOf(nodes) => nodes,
-            AddressConflict::Callers { .. } => Vec::new(),
-        };
-        Self { nodes, detail, remedy }
-    }
+fn conflict_body(conflict: AddressConflict) -> api::AddressConflict {
+    let (detail, remedy) = (conflict.to_string(), conflict.remedy());
+    let nodes = match conflict {
+        AddressConflict::InPlaceOf(nodes) => nodes,
+        AddressConflict::Callers { .. } => Vec::new(),
+    };
+    api::AddressConflict { nodes, detail, remedy }
 }
 
 async fn healthz(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
@@ -84,7 +54,7 @@ async fn healthz(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
 }
 
 pub(crate) fn alive() -> Result<HttpResponse, HttpProblem> {
-    json(StatusCode::OK, &HealthBody { status: "alive", address_conflict: None, stalled_cells: None })
+    json(StatusCode::OK, &api::Health { status: "alive".to_owned(), address_conflict: None, stalled_cells: None })
 }
 
 async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -114,7 +84,8 @@ async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
     let stalled_cells = describe_stalls(&rest.cluster.node()?.stalled_cells());
     // A standby sends on what its own disk has no room for.
     if answers && (!rest.cluster.cell()?.is_ready() || rest.budgets.disk_pressure().is_none()) {
-        let body = HealthBody { status: "ready", address_conflict: conflict.map(Into::into), stalled_cells };
+        let body =
+            api::Health { status: "ready".to_owned(), address_conflict: conflict.map(conflict_body), stalled_cells };
         return json(StatusCode::OK, &body);
     }
     let why = stalled_cells.as_deref().unwrap_or("the node is starting or stopping, or there is no active node");
@@ -156,7 +127,11 @@ mod tests {
     #[test]
     fn a_ready_node_names_its_stalled_cells_only_if_it_has_any() {
         let body = |cells: &[(String, Duration)]| {
-            let body = HealthBody { status: "ready", address_conflict: None, stalled_cells: describe_stalls(cells) };
+            let body = api::Health {
+                status: "ready".to_owned(),
+                address_conflict: None,
+                stalled_cells: describe_stalls(cells),
+            };
             serde_json::to_string(&body).unwrap()
         };
         assert_eq!(body(&[]), r#"{"status":"ready"}"#);

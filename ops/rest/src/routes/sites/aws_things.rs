@@ -3,7 +3,7 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::sites as api;
 use twin_cluster::{CredentialKind, ThingAccess};
 use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::{GatewayName, TwinId};
@@ -34,7 +34,7 @@ routes! {
                            registered thing is left unchanged. An expired certificate is refused with 422 (rule `certificate-expired`).",
             request_body(content = PostBody, content_type = "application/json"),
             responses(
-                (status = 200, description = "The certificate is authorized for the thing", body = ThingBody),
+                (status = 200, description = "The certificate is authorized for the thing", body = api::AwsThing),
                 (status = 404, description = "Site not found"),
                 (status = 409, description = "The thing belongs to another site, or the site is being deleted"),
             ),
@@ -75,19 +75,6 @@ pub(crate) struct PostBody {
     all_things: Option<bool>,
 }
 
-/// A thing, and a certificate that may access its shadow.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = AwsThing)]
-pub(crate) struct ThingBody {
-    /// The thing's name.
-    id: String,
-    /// The thing's site.
-    site: String,
-    /// SHA-256 of the certificate's public key, in hexadecimal.
-    certificate_sha256: String,
-}
-
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
@@ -113,7 +100,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         rest.cluster.mqtt_devices()?.let_touch(&site, &sha256, ThingAccess::AllThings).await?;
     }
     let certificate_sha256 = GatewayKey::Certificate(sha256).certificate_sha256().unwrap_or_default();
-    json(StatusCode::OK, &ThingBody { id: thing.to_string(), site: site.to_string(), certificate_sha256 })
+    json(StatusCode::OK, &api::AwsThing { id: thing.to_string(), site: site.to_string(), certificate_sha256 })
 }
 
 async fn register(rest: &RestState, site: &twin_core::ids::SiteId, thing: &TwinId) -> Result<(), HttpProblem> {

@@ -3,7 +3,7 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::sites as api;
 use twin_core::time_text::rfc3339;
 use utoipa::ToSchema;
 
@@ -28,7 +28,7 @@ routes! {
                            read it from the Azure registry API. At most two generations of keys are valid: old keys left from an earlier \
                            rotation expire immediately.",
             request_body(content = RotateBody, content_type = "application/json"),
-            responses((status = 200, description = "The keys were rotated", body = RotatedBody)),
+            responses((status = 200, description = "The keys were rotated", body = api::DeviceKeysRotated)),
         )
     }
 }
@@ -44,15 +44,6 @@ pub(crate) struct RotateBody {
     overlap_seconds: Option<u64>,
 }
 
-/// The result of rotating device keys.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = DeviceKeysRotated)]
-pub(crate) struct RotatedBody {
-    /// When the old keys expire, by the nodes' clocks, as an RFC 3339 timestamp.
-    old_keys_end_at: String,
-}
-
 async fn rotate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
@@ -60,5 +51,5 @@ async fn rotate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     let overlap = overlap(given.get("overlapSeconds"))?;
     audit_detail(&request, format!("the old keys remain valid for {} s", overlap.as_secs()));
     let ends_at = rest.cluster.registry()?.rotate_device_master_key(overlap).await?;
-    json(StatusCode::OK, &RotatedBody { old_keys_end_at: rfc3339(ends_at) })
+    json(StatusCode::OK, &api::DeviceKeysRotated { old_keys_end_at: rfc3339(ends_at) })
 }

@@ -3,7 +3,7 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::sites as api;
 use twin_core::ids::TwinId;
 use twin_core::value::Value;
 use utoipa::ToSchema;
@@ -32,7 +32,7 @@ routes! {
                 ("after" = Option<String>, Query, description = "`next` from the previous page", max_length = 128),
                 ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
             ),
-            responses((status = 200, description = "One page of results", body = PageBody), (status = 404, description = "Site not found")),
+            responses((status = 200, description = "One page of results", body = api::DevicesPage), (status = 404, description = "Site not found")),
         )
     }
 
@@ -46,7 +46,7 @@ routes! {
                            error pointers then start with the line's index. Either way the whole update is validated first, and a refused update \
                            changes nothing. After a 504 the update may be partly applied: retry it.",
             request_body(content((PostBody = "application/json"), (PostBody = "application/x-ndjson"))),
-            responses((status = 200, description = "Changed", body = ChangedBody), (status = 404, description = "Site not found")),
+            responses((status = 200, description = "Changed", body = api::DevicesChanged), (status = 404, description = "Site not found")),
         )
     }
 }
@@ -65,28 +65,6 @@ pub(crate) struct PostBody {
     remove: (),
 }
 
-/// The result of changing a site's device list.
-#[derive(Serialize, ToSchema)]
-#[schema(as = DevicesChanged)]
-pub(crate) struct ChangedBody {
-    /// Number of ids added.
-    added: usize,
-    /// Number of ids removed.
-    removed: usize,
-    /// Number of ids now on the list.
-    total: usize,
-}
-
-/// A page of a site's device list.
-#[derive(Serialize, ToSchema)]
-#[schema(as = DevicesPage)]
-pub(crate) struct PageBody {
-    /// The device ids, sorted.
-    devices: Vec<String>,
-    /// The `after` value for the next page; null on the last page.
-    next: Option<String>,
-}
-
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["limit", "after", CONSISTENCY])?;
     let copy = StaleReadSource::asked(&query, &rest)?;
@@ -98,7 +76,7 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
         None => rest.cluster.devices(&site, after.as_ref(), limit).await?,
     };
     let devices = devices.iter().map(ToString::to_string).collect();
-    let answer = json(StatusCode::OK, &PageBody { devices, next: next.map(|id| id.to_string()) })?;
+    let answer = json(StatusCode::OK, &api::DevicesPage { devices, next: next.map(|id| id.to_string()) })?;
     Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
 }
 
@@ -116,7 +94,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         &request,
         format!("{} added, {} removed, {} on the list", changed.added, changed.removed, changed.total),
     );
-    json(StatusCode::OK, &ChangedBody { added: changed.added, removed: changed.removed, total: changed.total })
+    json(StatusCode::OK, &api::DevicesChanged { added: changed.added, removed: changed.removed, total: changed.total })
 }
 
 /// Ids to add to a list, and ids to remove.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
+use twin_api::sites as api;
 use twin_cluster::{CredentialKind, NewGateway};
 use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
@@ -15,7 +16,7 @@ use twin_transports::auth::{
 use twin_transports::limits::PEM_BYTES_MAX;
 use utoipa::ToSchema;
 
-use super::bodies::GatewayBody;
+use super::bodies::gateway_body;
 use super::settings::{RemovalBody, removed, title};
 use crate::RestState;
 use crate::limits::{KEY_OVERLAP_DEFAULT, KEY_OVERLAP_MAX};
@@ -56,7 +57,7 @@ routes! {
             params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
             request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
             responses(
-                (status = 200, description = "The gateway", body = GatewayBody),
+                (status = 200, description = "The gateway", body = api::Gateway),
                 (status = 404, description = "Site or gateway not found"),
             ),
         )
@@ -203,7 +204,7 @@ async fn patch(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
         || HttpProblem::rule("missing-member", "/title", "title is required: a string, or null to remove the title");
     let title = title(given.get("title").ok_or_else(missing)?)?;
     audit_detail(&request, format!("title {title:?}"));
-    json(StatusCode::OK, &GatewayBody::from(rest.cluster.sites()?.set_gateway_title(&site, &name, title).await?))
+    json(StatusCode::OK, &gateway_body(rest.cluster.sites()?.set_gateway_title(&site, &name, title).await?))
 }
 
 /// Chooses a gateway's kind of credential: a certificate if one is given, else a secret. An ended certificate is refused, as no session

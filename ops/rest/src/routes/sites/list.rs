@@ -8,10 +8,11 @@ use actix_web::http::{StatusCode, header};
 use actix_web::web::{Bytes, Data};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::stream::{self, Stream};
+use twin_api::sites as api;
 use twin_cluster::{SitePage, Sites};
 use twin_core::ids::SiteId;
 
-use super::bodies::{SiteBody, SitesBody};
+use super::bodies::{site_body, site_copy_body};
 use crate::RestState;
 use crate::all_cells::{PARTIAL, list_sites};
 use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, SITES_PART};
@@ -36,7 +37,7 @@ routes! {
                 ("partial" = Option<bool>, Query, description = "`true`: return partial results if cells (Raft groups) are unavailable, and list those in `missingCells`. The response is then paginated"),
                 ("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$"),
             ),
-            responses((status = 200, description = "The sites", body = SitesBody)),
+            responses((status = 200, description = "The sites", body = api::Sites)),
         )
     }
 }
@@ -60,7 +61,7 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
         let next = page.next.as_ref().map(ToString::to_string);
         json(
             StatusCode::OK,
-            &SitesBody { sites: bodies(&rest, copy.is_some(), page).collect(), next, missing: Vec::new() },
+            &api::Sites { sites: bodies(&rest, copy.is_some(), page).collect(), next, missing: Vec::new() },
         )?
     } else {
         let parts = parts(rest.clone(), rest.cluster.sites()?, copy.is_some(), page);
@@ -76,8 +77,8 @@ fn cursor(text: &str) -> Result<SiteId, HttpProblem> {
     })
 }
 
-fn bodies(rest: &RestState, is_copy: bool, page: SitePage) -> impl Iterator<Item = SiteBody> {
-    page.sites.into_iter().map(move |site| if is_copy { SiteBody::of_copy(rest, site) } else { site.into() })
+fn bodies(rest: &RestState, is_copy: bool, page: SitePage) -> impl Iterator<Item = api::Site> {
+    page.sites.into_iter().map(move |site| if is_copy { site_copy_body(rest, site) } else { site_body(site) })
 }
 
 /// The next part of an answer with all sites.

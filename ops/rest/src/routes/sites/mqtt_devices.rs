@@ -3,7 +3,7 @@
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::sites as api;
 use twin_cluster::CredentialKind;
 use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::{GatewayName, TwinId};
@@ -35,7 +35,7 @@ routes! {
                            expired certificate is refused with 422 (rule `certificate-expired`).",
             request_body(content = PostBody, content_type = "application/json"),
             responses(
-                (status = 200, description = "The device's key, or the SHA-256 of its registered certificate", body = DeviceBody),
+                (status = 200, description = "The device's key, or the SHA-256 of its registered certificate", body = api::MqttDevice),
                 (status = 404, description = "Site not found"),
                 (status = 409, description = "The device belongs to another site, or the site is being deleted"),
             ),
@@ -63,25 +63,6 @@ pub(crate) struct PostBody {
     /// unchanged.
     #[schema(pattern = "^(enabled|disabled)$")]
     status: Option<String>,
-}
-
-/// The credentials that a device authenticates with.
-#[derive(Serialize, ToSchema)]
-#[schema(as = MqttDevice)]
-pub(crate) struct DeviceBody {
-    /// The device's id, which is also its user name.
-    id: String,
-    /// The device's site.
-    site: String,
-    /// The device's key, in base64: the `SharedAccessKey` of an Azure device, or the password of any other. Absent if the device
-    /// authenticates with a certificate.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<String>,
-    /// SHA-256 of the certificate's public key, in hexadecimal, if a certificate is registered.
-    #[serde(rename = "certificateSha256", skip_serializing_if = "Option::is_none")]
-    certificate_sha256: Option<String>,
-    /// `enabled` or `disabled`.
-    status: &'static str,
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -123,12 +104,12 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         AuthenticationMethod::Certificate(sha256) => GatewayKey::Certificate(*sha256).certificate_sha256(),
         _ => None,
     };
-    let body = DeviceBody {
+    let body = api::MqttDevice {
         key: MasterKey::new(&added.master_key).keys_of(&device, &asked.proof).first().map(DeviceKey::to_base64),
         id: device.to_string(),
         site: site.to_string(),
         certificate_sha256,
-        status: authentication::status(asked.is_disabled),
+        status: Some(authentication::status(asked.is_disabled).to_owned()),
     };
     let mut answer = json(StatusCode::OK, &body)?;
     answer.headers_mut().insert(header::CACHE_CONTROL, header::HeaderValue::from_static("no-store"));

@@ -5,15 +5,14 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::sites as api;
 use twin_cluster::{CellDistance, PlacedBy, PlacementExplanation, PlacementReason, SiteView};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 use twin_core::path::Path;
 use twin_core::value::Value;
-use utoipa::ToSchema;
 
-use super::bodies::PlaceBody;
+use super::bodies::place_body;
 use crate::RestState;
 use crate::request::body::members_at;
 use crate::request::document::{json, time};
@@ -28,7 +27,7 @@ routes! {
         openapi(
             tag = "sites", operation_id = "getSitePlace",
             summary = "Explains which cell stores a site and why, with the round-trip time to each cell",
-            responses((status = 200, description = "The site's cell, and why it was chosen", body = ExplanationBody), (status = 404, description = "Site not found")),
+            responses((status = 200, description = "The site's cell, and why it was chosen", body = api::PlaceExplanation), (status = 404, description = "Site not found")),
         )
     }
 }
@@ -91,51 +90,10 @@ pub(crate) async fn put_in_place(
     Ok(())
 }
 
-/// An explanation of a site's placement.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = PlaceExplanation)]
-pub(crate) struct ExplanationBody {
-    /// The site's placement; null if the cluster has only one cell.
-    place: Option<PlaceBody>,
-    /// The placement rule that currently applies: `one-cell`, `pinned`, `unmeasured`, `nearest`, `waiting`, `held` or `moving`. More values
-    /// may be added.
-    #[schema(example = "nearest")]
-    rule: &'static str,
-    /// A human-readable explanation of the decision.
-    detail: String,
-    /// The gateway that measured the round-trip times; null if none has, in which case only the time to the current leader is known.
-    measured_by: Option<String>,
-    /// Time of that measurement.
-    #[schema(format = DateTime)]
-    measured_at: Option<String>,
-    /// The round-trip times from the site to each cell.
-    cells: Vec<DistanceBody>,
-}
-
-/// Round-trip times between a site and a cell, in milliseconds; null if not measured.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = CellDistance)]
-pub(crate) struct DistanceBody {
-    /// Name of the cell.
-    name: String,
-    /// The cell's leader at the time of the measurement.
-    leader: Option<String>,
-    /// Round-trip time from the site to the leader.
-    to_leader_ms: Option<f64>,
-    /// Round-trip time from the leader to the nearest other voter.
-    to_voter_ms: Option<f64>,
-    /// The sum of the two round-trip times: the network latency of an acknowledgement.
-    total_ms: Option<f64>,
-}
-
-impl From<CellDistance> for DistanceBody {
-    fn from(CellDistance { cell, leader, to_leader, to_voter }: CellDistance) -> Self {
-        let ms = |time: Option<Duration>| time.map(|time| time.as_micros() as f64 / 1000.0);
-        let total_ms = ms(to_leader.zip(to_voter).map(|(first, second)| first + second));
-        Self { name: cell, leader, to_leader_ms: ms(to_leader), to_voter_ms: ms(to_voter), total_ms }
-    }
+fn distance_body(CellDistance { cell, leader, to_leader, to_voter }: CellDistance) -> api::CellDistance {
+    let ms = |time: Option<Duration>| time.map(|time| time.as_micros() as f64 / 1000.0);
+    let total_ms = ms(to_leader.zip(to_voter).map(|(first, second)| first + second));
+    api::CellDistance { name: cell, leader, to_leader_ms: ms(to_leader), to_voter_ms: ms(to_voter), total_ms }
 }
 
 async fn explain(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -152,12 +110,12 @@ async fn explain(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
         PlacementReason::Moving => "moving",
     };
     let (measured_by, measured_at) = measured.map(|(gateway, at)| (gateway.to_string(), time(at))).unzip();
-    let cells = distances.into_iter().map(Into::into).collect();
+    let cells = distances.into_iter().map(distance_body).collect();
     json(
         StatusCode::OK,
-        &ExplanationBody {
-            place: place.map(Into::into),
-            rule,
+        &api::PlaceExplanation {
+            place: place.map(place_body),
+            rule: rule.to_owned(),
             detail,
             measured_by,
             measured_at: measured_at.flatten(),

@@ -5,6 +5,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
+use twin_api::sites as api;
 use twin_cluster::{ConflictPolicy, DeletionHandle, EnrolmentPolicy, FIRST_CELL, SiteChange, SiteChangeOutcome};
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::numbers::CellId;
@@ -12,7 +13,7 @@ use twin_core::path::Path;
 use twin_core::value::{Members, Value};
 use utoipa::ToSchema;
 
-use super::bodies::{PutBody, SiteBody};
+use super::bodies::{PutBody, site_body, site_copy_body};
 use super::place::{place, put_in_place};
 use crate::RestState;
 use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE, FORWARD_RETRY_AFTER, REMOVAL_WAIT, TITLE_CHARS_MAX};
@@ -36,7 +37,7 @@ routes! {
             tag = "sites", operation_id = "getSite",
             summary = "Reads a site with its gateways and their status, backlog and last-seen time",
             params(("consistency" = Option<String>, Query, description = "`stale`: read this node's local copy, which may be outdated; the `Twinmesh-Staleness-Ms` header gives its maximum age", pattern = "^(stale)?$")),
-            responses((status = 200, description = "The site", body = SiteBody), (status = 404, description = "Site not found")),
+            responses((status = 200, description = "The site", body = api::Site), (status = 404, description = "Site not found")),
         )
     }
 
@@ -47,8 +48,8 @@ routes! {
             summary = "Creates or updates a site",
             request_body(content = PutBody, content_type = "application/json"),
             responses(
-                (status = 200, description = "Changed", body = SiteBody),
-                (status = 201, description = "Created", body = SiteBody),
+                (status = 200, description = "Changed", body = api::Site),
+                (status = 201, description = "Created", body = api::Site),
                 (status = 404, description = "The gateway named in `uplink.proxy` does not exist in the site"),
                 (status = 409, description = "The site is being deleted"),
                 (status = 429, description = "The site is moving to another cell (Raft group)"),
@@ -84,9 +85,9 @@ const KEYS: &str = "A client-chosen key that makes this write safe to retry. A r
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = site_id(&request)?;
     if let Some(copy) = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
-        return Ok(copy.tell(json(StatusCode::OK, &SiteBody::of_copy(&rest, rest.cluster.site_of_copy(&id)?))?));
+        return Ok(copy.tell(json(StatusCode::OK, &site_copy_body(&rest, rest.cluster.site_of_copy(&id)?))?));
     }
-    json(StatusCode::OK, &SiteBody::from(rest.cluster.site(&id).await?))
+    json(StatusCode::OK, &site_body(rest.cluster.site(&id).await?))
 }
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -152,7 +153,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
         let cell = asked_cell.filter(|_| !created);
         put_in_place(&rest, &mut site, cell, place).await?;
     }
-    let mut response = json(status, &SiteBody::from(site))?;
+    let mut response = json(status, &site_body(site))?;
     if once.is_some() {
         tell_outcome(&mut response, &format!("created={}", if created { "?1" } else { "?0" }), replayed);
     }

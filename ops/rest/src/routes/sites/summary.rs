@@ -5,13 +5,14 @@ use std::sync::Arc;
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
+use twin_api::MissingCell;
+use twin_api::sites as api;
 use twin_cluster::{GatewayView, SiteAlarm, SiteCounts, SiteView};
-use twin_core::alarm::Severity;
 use twin_health::{CellCounts, Problem};
 use utoipa::ToSchema;
 
 use crate::RestState;
-use crate::all_cells::{MissingCell, PARTIAL, summarize_sites};
+use crate::all_cells::{PARTIAL, summarize_sites};
 use crate::limits::TITLE_CHARS_MAX;
 use crate::request::document::time;
 use crate::request::problem::HttpProblem;
@@ -83,7 +84,7 @@ pub(crate) struct SiteSummaryBody {
     #[schema(required)]
     twins: Option<TwinCountsBody>,
     /// The site's problems, the worst first. A site is healthy if it has none and `twins` is not null.
-    problems: Vec<ProblemBody>,
+    problems: Vec<api::SiteProblem>,
     /// With `gatewayTitle`: the matching gateways.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
@@ -93,41 +94,16 @@ pub(crate) struct SiteSummaryBody {
     titled: Arc<[GatewayTitleBody]>,
 }
 
-/// A problem of a site.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = SiteProblem)]
-pub(crate) struct ProblemBody {
-    /// `offline`, `alarms`, `devices-offline`, `sensor-faults`, `box-faults`, `damaged-twins`, `rejected`, `late`, `partly-offline`,
-    /// `refused-devices` or `backlog`. Later releases may add kinds.
-    kind: &'static str,
-    /// Number of affected gateways, devices, alarms or messages.
-    count: u64,
-    /// When the problem began; null if that is unknown.
-    #[schema(format = DateTime)]
-    since: Option<String>,
-    /// An affected device.
-    device_id: Option<String>,
-    /// For `alarms`: the highest severity.
-    severity: Option<&'static str>,
-    /// The problem and its cause, for people.
-    message: String,
-    /// What to do about it.
-    remedy: String,
-}
-
-impl From<Problem> for ProblemBody {
-    fn from(Problem { kind, count, since, twin, severity, message, remedy }: Problem) -> Self {
-        let device_id = twin.map(|twin| twin.to_string());
-        Self {
-            kind: kind.name(),
-            count,
-            since: since.and_then(time),
-            device_id,
-            severity: severity.map(Severity::name),
-            message,
-            remedy,
-        }
+fn problem_body(Problem { kind, count, since, twin, severity, message, remedy }: Problem) -> api::SiteProblem {
+    let device_id = twin.map(|twin| twin.to_string());
+    api::SiteProblem {
+        kind: kind.name().to_owned(),
+        count,
+        since: since.and_then(time),
+        device_id,
+        severity: severity.map(|severity| severity.name().to_owned()),
+        message,
+        remedy,
     }
 }
 
@@ -238,7 +214,7 @@ impl SiteSummaryBody {
             backlog_messages: statuses().fold(0, |sum, status| sum.saturating_add(status.backlog_messages)),
             oldest_message_ms: statuses().filter_map(|status| status.health.oldest_message_ms).max().unwrap_or(0),
             twins: counts.map(|counts| counts.of(site).into()),
-            problems: problems.into_iter().map(Into::into).collect(),
+            problems: problems.into_iter().map(problem_body).collect(),
             gateways_found: Vec::new(),
             titled: site.gateways.iter().filter(|gateway| !gateway.title.is_empty()).map(titled).collect(),
         }

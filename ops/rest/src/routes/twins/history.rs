@@ -6,6 +6,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::Data;
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use serde::Serialize;
+use twin_api::twins as api;
 use twin_cluster::tokens::AuthenticatedAdmin;
 use twin_core::history::{Author, HistoryEntry, SectionDiff};
 use twin_core::time_text::rfc3339;
@@ -51,46 +52,13 @@ pub(crate) struct EntryBody<'a> {
     version: u64,
     /// Time of the change, by the active node's clock.
     at: String,
-    by: AuthorBody<'a>,
+    by: api::Author,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     tags: Option<DiffBody<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     desired: Option<DiffBody<'a>>,
-}
-
-/// Author of a change: a token, a policy, a rule, or a client of AWS's device shadows.
-#[derive(Serialize, ToSchema)]
-#[schema(as = HistoryAuthor)]
-struct AuthorBody<'a> {
-    /// Name of the admin token.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    token: Option<&'a str>,
-    /// For a console token, the name of the admin token that it was derived from.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    parent: Option<&'a str>,
-    /// Name of the policy that signed a request to the Azure service API.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    policy: Option<&'a str>,
-    /// Id of the change of many twins that the token or policy started.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    change: Option<&'a str>,
-    /// Name of the rule that made the change.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    rule: Option<&'a str>,
-    /// The box on which the change was made, as an edit in the store.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    gateway: Option<&'a str>,
-    /// Name of the behaviour that made the change.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    behaviour: Option<&'a str>,
-    /// MQTT client id of the AWS shadow client, as chosen by the client.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    client: Option<&'a str>,
-    /// SHA-256 of the public key of that client's certificate, in hex.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    certificate: Option<String>,
 }
 
 /// The effective change of one section.
@@ -129,15 +97,15 @@ impl<'a> From<&'a SectionDiff> for DiffBody<'a> {
 
 impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
     fn from(HistoryEntry { version, at, by, tags, desired }: &'a HistoryEntry) -> Self {
-        let by = AuthorBody {
-            token: by.token.as_deref(),
-            parent: by.parent.as_deref(),
-            policy: by.policy.as_deref(),
-            change: by.change.as_deref(),
-            rule: by.rule.as_deref(),
-            gateway: by.gateway.as_deref(),
-            behaviour: by.behaviour.as_deref(),
-            client: by.client.as_deref(),
+        let by = api::Author {
+            token: by.token.as_deref().map(str::to_owned),
+            parent: by.parent.as_deref().map(str::to_owned),
+            policy: by.policy.as_deref().map(str::to_owned),
+            change: by.change.as_deref().map(str::to_owned),
+            rule: by.rule.as_deref().map(str::to_owned),
+            gateway: by.gateway.as_deref().map(str::to_owned),
+            behaviour: by.behaviour.as_deref().map(str::to_owned),
+            client: by.client.as_deref().map(str::to_owned),
             certificate: by.certificate.as_deref().map(hex),
         };
         Self {

@@ -8,6 +8,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
+use twin_api::MissingCell;
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -19,8 +20,8 @@ use twin_query_engine::{PartialAnswer, QueryError, QueryPage, QueryRequest, Quer
 use utoipa::ToSchema;
 
 use crate::RestState;
+use crate::all_cells::PARTIAL;
 use crate::all_cells::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
-use crate::all_cells::{MissingCell, PARTIAL};
 use crate::azure::ask_device_jobs;
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX};
 use crate::request::body::{AcceptedContentType, members, read_json};

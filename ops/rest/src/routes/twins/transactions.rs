@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::twins as api;
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::grain::{TransactionOutcome, TransactionRefusal};
 use twin_core::ids::TwinId;
@@ -40,7 +40,7 @@ routes! {
             description = "All patches are committed in one log entry, or none is. The `pointer` of an error names the twin that caused it.",
             request_body(content = Transaction, content_type = "application/json"),
             responses(
-                (status = 200, description = "Committed", body = TransactionBody),
+                (status = 200, description = "Committed", body = api::Transacted),
                 (status = 404, description = "A twin does not exist, or is not in the site of the twin with the lowest id"),
                 (status = 412, description = "An `ifMatch` precondition failed"),
             ),
@@ -77,25 +77,6 @@ pub(crate) struct TransactionPatch {
     if_match: Option<String>,
 }
 
-/// The result of a transaction.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct TransactionBody {
-    /// The twins' versions after the transaction. Empty if the response is a replay: read the twins.
-    twins: BTreeMap<String, TransactedTwin>,
-}
-
-/// A twin's versions after a transaction.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct TransactedTwin {
-    /// The version of the whole twin.
-    version: u64,
-    /// The version of `desired`.
-    desired_version: u64,
-    /// The etag, for `ifMatch`.
-    etag: String,
-}
-
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     unconditional(&request, "a transaction")?;
@@ -123,7 +104,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     };
     let count = ids.len();
     let twins = ids.into_iter().zip(answers).filter_map(|(id, answer)| Some((id, versions(answer)?))).collect();
-    let mut response = json(StatusCode::OK, &TransactionBody { twins })?;
+    let mut response = json(StatusCode::OK, &api::Transacted { twins, replayed: is_replayed })?;
     if has_key {
         tell_outcome(&mut response, &format!("twins={count}"), is_replayed);
     }
@@ -189,7 +170,7 @@ fn patch(id: &str, value: Value) -> Result<(TwinId, TwinCommand), HttpProblem> {
     Ok((twin, TwinCommand::SteerBriefly { tags, desired, precondition }))
 }
 
-fn versions(answer: CommandAnswer) -> Option<TransactedTwin> {
+fn versions(answer: CommandAnswer) -> Option<api::TransactedTwin> {
     let (version, desired_version, etag) = match answer {
         CommandAnswer::Steered { version, desired_version, steering_etag, .. } => {
             (version, desired_version, steering_etag)
@@ -200,5 +181,5 @@ fn versions(answer: CommandAnswer) -> Option<TransactedTwin> {
         }
         _ => return None,
     };
-    Some(TransactedTwin { version, desired_version: desired_version.get(), etag })
+    Some(api::TransactedTwin { version, desired_version: desired_version.get(), etag })
 }

@@ -5,10 +5,11 @@ use std::io::Read;
 use std::path::Path;
 
 use serde::Deserialize;
+use twin_api::changes::{ChangeListFileOutcome, ListOption, ListProblem, ListReport};
 use twin_client::{ApiPath, Method, Request};
 
-use super::preview::{Preview, WaveSize, warn_of_empty_waves};
-use super::view::ChangeView;
+use super::preview::{Preview, warn_of_empty_waves};
+use super::view::describe;
 use super::{counted, path_of};
 use crate::cli::{ChangeStartArgs, DecimalMark};
 use crate::client::Client;
@@ -26,48 +27,6 @@ pub(super) struct ListFile<'a> {
     /// The content of a pipe, which cannot be read twice. A regular file is streamed.
     piped: Option<Vec<u8>>,
     start: &'a ChangeStartArgs,
-}
-
-/// How the node read a list.
-#[derive(Deserialize)]
-pub(super) struct ListReport {
-    problems: Vec<ListProblem>,
-    refused: u64,
-    faults: Vec<ListProblem>,
-    columns: Vec<ColumnReading>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ListProblem {
-    line: Option<u64>,
-    column: Option<String>,
-    detail: String,
-    options: Vec<ListOption>,
-}
-
-#[derive(Deserialize)]
-struct ListOption {
-    name: String,
-    value: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ColumnReading {
-    header: String,
-    role: String,
-    property: Option<String>,
-    r#type: Option<String>,
-    type_from: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct ListOutcome {
-    change: ChangeView,
-    waves: Vec<WaveSize>,
-    #[serde(flatten)]
-    report: ListReport,
 }
 
 #[derive(Deserialize)]
@@ -108,15 +67,15 @@ impl<'a> ListFile<'a> {
         if output.json && self.start.dry_run {
             output.document(&answer.body)?;
         } else if report.problems.is_empty() {
-            super::preview::show(self.start, &format!("{}\n{}", report.column_table().render(), preview.render()))?;
+            super::preview::show(self.start, &format!("{}\n{}", column_table(&report).render(), preview.render()))?;
             warn_of_empty_waves(&preview.waves);
         }
-        report.print_problems();
+        print_problems(&report);
         let change = match report.refused {
             _ if !report.problems.is_empty() => {
                 format!(
                     "the change would not start, because the list has problems: correct the list{}",
-                    report.or_option()
+                    or_option(&report)
                 )
             }
             0 => return Ok(()),
@@ -143,15 +102,15 @@ impl<'a> ListFile<'a> {
     /// Gives the list to a change that waits for it.
     pub(super) fn send(&self, client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
         let answer = client.ask(self.request(Method::PUT, path_of(&self.start.id)?.segment("list")?))?;
-        let ListOutcome { change, waves, report } = answer.read()?;
-        report.print_problems();
+        let ChangeListFileOutcome { change, waves, report } = answer.read()?;
+        print_problems(&report);
         if output.json {
             output::line(&answer.body)?;
         }
         let id = printable(&self.start.id);
         let held = match report.refused {
             _ if !report.problems.is_empty() => {
-                format!("correct the list{}, and start it again", report.or_option())
+                format!("correct the list{}, and start it again", or_option(&report))
             }
             0 if output.json => return Ok(()),
             0 if change.twins == 0 => {
@@ -159,7 +118,10 @@ impl<'a> ListFile<'a> {
             }
             0 => {
                 warn_of_empty_waves(&waves);
-                return output::line(&format!("{change}; follow its progress with `twinctl change watch {id}`"));
+                return output::line(&format!(
+                    "{}; follow its progress with `twinctl change watch {id}`",
+                    describe(&change)
+                ));
             }
             refused if change.twins == 0 => {
                 format!(
@@ -195,44 +157,42 @@ impl<'a> ListFile<'a> {
     }
 }
 
-impl ListReport {
-    /// The end of an advice, if an option resolves a problem.
-    fn or_option(&self) -> &'static str {
-        if self.problems.iter().all(|problem| problem.options.is_empty()) {
-            ""
-        } else {
-            " or pass one of the options above"
-        }
+/// The end of the advice, if an option resolves a problem.
+fn or_option(report: &ListReport) -> &'static str {
+    if report.problems.iter().all(|problem| problem.options.is_empty()) {
+        ""
+    } else {
+        " or pass one of the options above"
     }
+}
 
-    fn print_problems(&self) {
-        for column in self.columns.iter().filter(|column| column.type_from.as_deref() == Some("cells")) {
-            let property = printable(column.property.as_deref().unwrap_or_default());
-            eprintln!("note: {property} is a new property, which none of the selected twins has");
-        }
-        let shown = if self.problems.is_empty() { &self.faults } else { &self.problems };
-        for ListProblem { line, column, detail, options } in shown.iter().take(BULK_FAILURES_SHOWN_MAX as usize) {
-            let place =
-                [line.map(|line| format!("line {line}")), column.as_ref().map(|column| format!("column {column:?}"))];
-            let place = place.into_iter().flatten().collect::<Vec<_>>().join(", ");
-            eprintln!("{}", printable(&if place.is_empty() { detail.clone() } else { format!("{place}: {detail}") }));
-            let options: Vec<_> = options
-                .iter()
-                .map(|ListOption { name, value }| format!("--{name} '{}'", value.replace('\'', r"'\''")))
-                .collect();
-            if !options.is_empty() {
-                eprintln!("  resolve with {}", printable(&options.join(" or ")));
-            }
+fn print_problems(report: &ListReport) {
+    for column in report.columns.iter().filter(|column| column.type_from.as_deref() == Some("cells")) {
+        let property = printable(column.property.as_deref().unwrap_or_default());
+        eprintln!("note: {property} is a new property, which none of the selected twins has");
+    }
+    let shown = if report.problems.is_empty() { &report.faults } else { &report.problems };
+    for ListProblem { line, column, detail, options, .. } in shown.iter().take(BULK_FAILURES_SHOWN_MAX as usize) {
+        let place =
+            [line.map(|line| format!("line {line}")), column.as_ref().map(|column| format!("column {column:?}"))];
+        let place = place.into_iter().flatten().collect::<Vec<_>>().join(", ");
+        eprintln!("{}", printable(&if place.is_empty() { detail.clone() } else { format!("{place}: {detail}") }));
+        let options: Vec<_> = options
+            .iter()
+            .map(|ListOption { name, value }| format!("--{name} '{}'", value.replace('\'', r"'\''")))
+            .collect();
+        if !options.is_empty() {
+            eprintln!("  resolve with {}", printable(&options.join(" or ")));
         }
     }
+}
 
-    fn column_table(&self) -> TextTable {
-        let mut table = TextTable::new(&["COLUMN", "ROLE", "PROPERTY", "TYPE", "TYPE FROM"]);
-        for column in &self.columns {
-            let details = [&column.property, &column.r#type, &column.type_from]
-                .map(|detail| detail.clone().unwrap_or_else(|| "-".to_owned()));
-            table.row([column.header.clone(), column.role.clone()].into_iter().chain(details));
-        }
-        table
+fn column_table(report: &ListReport) -> TextTable {
+    let mut table = TextTable::new(&["COLUMN", "ROLE", "PROPERTY", "TYPE", "TYPE FROM"]);
+    for column in &report.columns {
+        let details = [&column.property, &column.r#type, &column.type_from]
+            .map(|detail| detail.clone().unwrap_or_else(|| "-".to_owned()));
+        table.row([column.header.clone(), column.role.clone()].into_iter().chain(details));
     }
+    table
 }

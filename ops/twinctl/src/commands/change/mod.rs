@@ -14,8 +14,9 @@ use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use resume::Release;
+use twin_api::changes::Change;
 use twin_client::{ApiPath, Method, Request};
-use view::ChangeView;
+use view::describe;
 
 /// Carries out `twinctl change ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: ChangeCommand) -> Result<(), CommandError> {
@@ -38,7 +39,7 @@ fn path_of(id: &str) -> Result<ApiPath, CommandError> {
 
 fn steer(client: &Client, output: ResultPrinter, id: &str, what: &str) -> Result<(), CommandError> {
     let answer = client.ask(Request::new(Method::POST, path_of(id)?.segment(what)?))?;
-    let change: ChangeView = answer.read()?;
+    let change: Change = answer.read()?;
     if let Some(twins) = change.without_previous {
         eprintln!(
             "warning: {} had no earlier content file to revert to; the property is removed, and the devices keep \
@@ -46,7 +47,7 @@ fn steer(client: &Client, output: ResultPrinter, id: &str, what: &str) -> Result
             counted(twins, "twin")
         );
     }
-    if output.json { output::line(&answer.body) } else { output::line(&change.to_string()) }
+    if output.json { output::line(&answer.body) } else { output::line(&describe(&change)) }
 }
 
 /// Asks a question on standard error, and fails unless standard input answers yes.

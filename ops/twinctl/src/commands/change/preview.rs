@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use serde::Deserialize;
+use twin_api::changes::{ChangeWaveSize, Suggestion};
 use twin_client::limits::QUESTION_TIMEOUT;
 use twin_client::{ApiPath, Method, Request, SectionDiff};
 
@@ -19,25 +20,13 @@ use crate::table::printable;
 pub(super) struct Preview {
     twins: u64,
     sites: u64,
-    pub(super) waves: Vec<WaveSize>,
+    pub(super) waves: Vec<ChangeWaveSize>,
     unchanged: u64,
     refused: u64,
     refusals: Vec<Example>,
     examples: Vec<Example>,
     largest: Vec<Example>,
     suggestion: Option<Suggestion>,
-}
-
-#[derive(Deserialize)]
-struct Suggestion {
-    r#where: String,
-    twins: u64,
-}
-
-#[derive(Deserialize)]
-pub(super) struct WaveSize {
-    sites: u64,
-    twins: u64,
 }
 
 #[derive(Deserialize)]
@@ -85,7 +74,7 @@ pub(super) fn show(start: &ChangeStartArgs, text: &str) -> Result<(), CommandErr
     Ok(())
 }
 
-pub(super) fn warn_of_empty_waves(waves: &[WaveSize]) {
+pub(super) fn warn_of_empty_waves(waves: &[ChangeWaveSize]) {
     if waves.iter().all(|wave| wave.twins == 0) {
         return;
     }

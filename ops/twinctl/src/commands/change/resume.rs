@@ -1,8 +1,9 @@
 //! `twinctl change resume` and `approve`
 
+use twin_api::changes::Change;
 use twin_client::{Method, Request};
 
-use super::view::ChangeView;
+use super::view::describe;
 use super::{counted, path_of};
 use crate::client::Client;
 use crate::failure::CommandError;
@@ -24,15 +25,15 @@ pub(super) fn run(
     release: Release,
     asks: bool,
 ) -> Result<(), CommandError> {
-    let before = client
-        .ask(Request::get(path_of(id)?).wait_longer(QUESTION_TIMEOUT))
-        .and_then(|answer| answer.read::<ChangeView>());
+    let before =
+        client.ask(Request::get(path_of(id)?).wait_longer(QUESTION_TIMEOUT)).and_then(|answer| answer.read::<Change>());
     let shown_wave = before.as_ref().ok().map(|change| change.wave.to_string());
     match before {
         Ok(change) => {
             if let Some(next) = &change.next_wave {
                 eprintln!(
-                    "{change}\nnext: {} in {} (wave {})",
+                    "{}\nnext: {} in {} (wave {})",
+                    describe(&change),
                     counted(next.twins, "twin"),
                     counted(next.sites, "site"),
                     next.wave
@@ -60,12 +61,12 @@ pub(super) fn run(
         super::confirm(question)?;
     }
     let answer = client.ask(Request::new(Method::POST, path))?;
-    let change: ChangeView = answer.read()?;
+    let change: Change = answer.read()?;
     if output.json {
         output::line(&answer.body)?;
     }
     if change.state == "listing" {
-        return Err(CommandError::ChangeStopped { change: change.to_string() });
+        return Err(CommandError::ChangeStopped { change: describe(&change) });
     }
-    if output.json { Ok(()) } else { output::line(&change.to_string()) }
+    if output.json { Ok(()) } else { output::line(&describe(&change)) }
 }

@@ -3,10 +3,11 @@
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use twin_api::changes::Change;
 use twin_client::{ApiPath, Method, Request};
 
 use super::list::ListFile;
-use super::view::ChangeView;
+use super::view::describe;
 use super::{preview, soak};
 use crate::cli::ChangeStartArgs;
 use crate::client::{Client, SuccessResponse};
@@ -133,8 +134,9 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         super::confirm(&format!("Start change {}?", printable(&start.id)))?;
     }
     let answer = send(client, request, default_soak_s)?;
-    let change: ChangeView = answer.read()?;
+    let change: Change = answer.read()?;
     let id = printable(&change.id);
+    let state = describe(&change);
     // Both have one format and zone.
     if let Some(start_at) = change.start_at.as_ref().filter(|start_at| Some(*start_at) < change.made_at.as_ref()) {
         eprintln!("warning: --at {} is in the past, so the change starts at once", printable(start_at));
@@ -148,7 +150,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         }
         // The node keeps no list as it came, so a repeated command cannot be told from one with other prices.
         let change = format!(
-            "the list was not sent: the change already exists with {} twins and is not waiting for a list ({change}). If an earlier run \
+            "the list was not sent: the change already exists with {} twins and is not waiting for a list ({state}). If an earlier run \
              sent the same list, follow it with `twinctl change watch {id}`; a different list needs a new id",
             change.twins
         );
@@ -158,9 +160,9 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
         return output::line(&answer.body);
     }
     if answer.status == 200 && matches!(change.state.as_str(), "completed" | "cancelled") {
-        return output::line(&format!("{change} already, so nothing was started; use a new id for a new change"));
+        return output::line(&format!("{state} already, so nothing was started; use a new id for a new change"));
     }
-    output::line(&format!("{change}; follow its progress with `twinctl change watch {id}`"))
+    output::line(&format!("{state}; follow its progress with `twinctl change watch {id}`"))
 }
 
 /// Sends the request, which is safe to repeat. Only a default soak time is dropped if the cluster refuses it, so that a command without

@@ -3,10 +3,11 @@
 use std::thread;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use twin_api::changes::Change;
 use twin_client::Request;
 
 use super::path_of;
-use super::view::ChangeView;
+use super::view::{describe, progress_of_waves, settled, summary};
 use crate::client::Client;
 use crate::commands::bulk::RetryBudget;
 use crate::failure::CommandError;
@@ -30,19 +31,19 @@ pub(super) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<()
             }
         };
         patience.refill();
-        let change: ChangeView = answer.read()?;
+        let change: Change = answer.read()?;
         let counts = change.counts.unwrap_or_default();
         bar.set_length(change.twins);
-        bar.set_position(counts.settled());
-        bar.set_message(counts.summary(&format!("{} offline", counts.away)));
-        let step = format!("{change}, wave {}", change.progress_of_waves());
+        bar.set_position(settled(&counts));
+        bar.set_message(summary(&counts, &format!("{} offline", counts.away)));
+        let step = format!("{}, wave {}", describe(&change), progress_of_waves(&change));
         if output.json {
             if told != answer.body {
                 output::line(&answer.body)?;
                 told = answer.body;
             }
         } else if told != step {
-            let line = if change.waves.is_empty() { change.to_string() } else { step.clone() };
+            let line = if change.waves.is_empty() { describe(&change) } else { step.clone() };
             bar.suspend(|| output::line(&line))?;
             told = step;
         }
@@ -50,14 +51,14 @@ pub(super) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<()
             "completed" => {
                 bar.finish_and_clear();
                 if !output.json {
-                    let late = change.twins.saturating_sub(counts.settled());
-                    output::line(&counts.summary(&format!("{late} late")))?;
+                    let late = change.twins.saturating_sub(settled(&counts));
+                    output::line(&summary(&counts, &format!("{late} late")))?;
                 }
                 return Ok(());
             }
             "paused" | "cancelled" | "listing" => {
                 bar.finish_and_clear();
-                return Err(CommandError::ChangeStopped { change: change.to_string() });
+                return Err(CommandError::ChangeStopped { change: describe(&change) });
             }
             _ => thread::sleep(CHANGE_LOOK_INTERVAL),
         }

@@ -1,30 +1,14 @@
 //! Two clusters that take one address for their own: a node lost its disk, and was started as at its first start.
 
-use serde::Deserialize;
+use twin_api::monitoring::{AddressConflict, Health};
 
 use super::finding::{DoctorFindings, FindingSeverity};
 use crate::failure::CommandError;
 
-/// The answer of `/readyz`, as far as that goes.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ReadinessResponse {
-    address_conflict: Option<AddressConflict>,
-}
-
-#[derive(Deserialize)]
-struct AddressConflict {
-    nodes: Vec<String>,
-    detail: String,
-    remedy: String,
-}
-
 /// Looks at the answer of a node that is ready. Members that another node stands in for are found among the nodes.
 pub(super) fn look(findings: &mut DoctorFindings, ready: &str) -> Result<(), CommandError> {
     match serde_json::from_str(ready) {
-        Ok(ReadinessResponse { address_conflict: Some(AddressConflict { nodes, detail, remedy }) })
-            if nodes.is_empty() =>
-        {
+        Ok(Health { address_conflict: Some(AddressConflict { nodes, detail, remedy }), .. }) if nodes.is_empty() => {
             findings.add(FindingSeverity::Warning, "cluster", &detail, &remedy)
         }
         _ => Ok(()),

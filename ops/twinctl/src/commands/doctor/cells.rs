@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use twin_api::cluster::{Cell, Cells};
+use twin_api::monitoring::Health;
 use twin_client::ApiPath;
 use twin_client::http::StatusCode;
 
@@ -11,32 +12,9 @@ use super::survey::{NodeRestAddress, runs};
 use crate::client::Client;
 use crate::failure::CommandError;
 
-#[derive(Deserialize)]
-struct CellListResponse {
-    cells: Vec<CellHealth>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct CellHealth {
-    name: String,
-    leader: Option<String>,
-    nodes: Vec<String>,
-    away: Vec<String>,
-    recovering_from: Option<String>,
-    sites: u64,
-}
-
-/// The part of a `/readyz` answer that is about further cells.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Readiness {
-    stalled_cells: Option<String>,
-}
-
 /// Looks for stalled cells in `ready`, the `/readyz` answer of the node at `base`. Only a cell's leader knows that it commits nothing.
 pub(super) fn look_for_stalls(findings: &mut DoctorFindings, base: &str, ready: &str) -> Result<(), CommandError> {
-    let Ok(Readiness { stalled_cells: Some(stalls) }) = serde_json::from_str(ready) else { return Ok(()) };
+    let Ok(Health { stalled_cells: Some(stalls), .. }) = serde_json::from_str(ready) else { return Ok(()) };
     let remedy =
         "check this node's log for why no other node can take over; start or resume another node, or restart this one";
     findings.add(FindingSeverity::Wrong, "cells", &format!("{base}: {stalls}"), remedy)
@@ -52,7 +30,7 @@ pub(super) fn look(
     addresses: &[NodeRestAddress],
 ) -> Result<(), CommandError> {
     let seen = client.look(ApiPath::new("cells")).ok().filter(|seen| seen.status == StatusCode::OK);
-    let Some(CellListResponse { cells }) = seen.and_then(|seen| serde_json::from_str(&seen.body).ok()) else {
+    let Some(Cells { cells }) = seen.and_then(|seen| serde_json::from_str(&seen.body).ok()) else {
         return Ok(());
     };
     // Each is asked once: one that is gone takes its time.
@@ -61,7 +39,7 @@ pub(super) fn look(
         let address = addresses.iter().find(|address| address.name == name && !address.is_displaced);
         address.is_some_and(|address| *asked.entry(name.to_owned()).or_insert_with(|| runs(client, &address.http)))
     };
-    for CellHealth { name, leader, nodes, away, recovering_from, sites } in cells.into_iter().skip(1) {
+    for Cell { name, leader, nodes, away, recovering_from, sites, .. } in cells.into_iter().skip(1) {
         let present: Vec<&String> = nodes.iter().filter(|node| !away.contains(node)).collect();
         let seems_lost = present.len() <= nodes.len() / 2;
         let cut_off: Vec<&str> =

@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
+use twin_api::cluster::{Node, Nodes};
 
 use super::address_conflict;
 use super::finding::{DoctorFindings, FindingSeverity};
@@ -11,24 +11,6 @@ use super::survey::{NodeRestAddress, StaleNodeList, given_by_name, runs};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::probes::ProbeOutcome;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct NodeListResponse {
-    nodes: Vec<NodeHealth>,
-    losses_survived: u64,
-}
-
-#[derive(Deserialize)]
-struct NodeHealth {
-    name: String,
-    state: String,
-    http: Option<String>,
-    disk: Option<String>,
-    /// Missing: the node is of an earlier release.
-    #[serde(default, rename = "addressTaken")]
-    is_displaced: bool,
-}
 
 /// Looks at the nodes as those have them that answer while none leads.
 ///
@@ -40,7 +22,7 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
     let present: BTreeSet<&str> = copies
         .iter()
         .flat_map(|copy| &copy.nodes)
-        .filter(|node| node.state != "away")
+        .filter(|node| node.state.as_deref() != Some("away"))
         .map(|node| &*node.name)
         .collect();
     let voters: BTreeMap<&str, bool> = freshest
@@ -53,7 +35,9 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
         freshest.staleness_ms.map_or_else(|| "of unknown age".to_owned(), |ms| format!("{} s old", ms.div_ceil(1000)));
     let away: Vec<&str> =
         freshest.nodes.iter().map(|node| &*node.name).filter(|name| !present.contains(name)).collect();
-    if let Some(active) = copies.iter().flat_map(|copy| &copy.nodes).find(|node| node.state == "active") {
+    if let Some(active) =
+        copies.iter().flat_map(|copy| &copy.nodes).find(|node| node.state.as_deref() == Some("active"))
+    {
         let found = format!("node {} claims to be the leader, but no node is serving requests", active.name);
         let remedy =
             "an election may have just ended: retry in a few seconds. If this persists, check that node's log and disk";
@@ -92,7 +76,7 @@ pub(super) fn look(
     given: &[String],
     answer: &str,
 ) -> Result<Vec<NodeRestAddress>, CommandError> {
-    let Ok(NodeListResponse { mut nodes, losses_survived }) = serde_json::from_str(answer) else {
+    let Ok(Nodes { mut nodes, losses_survived: Some(losses_survived), .. }) = serde_json::from_str(answer) else {
         return Ok(Vec::new());
     };
     if nodes.len() < 2 {
@@ -103,7 +87,8 @@ pub(super) fn look(
     let aliases: Vec<String> = given.iter().filter(|base| advertised().all(|http| http != *base)).cloned().collect();
     let aliases = LazyCell::new(|| given_by_name(client, &aliases));
     let mut has_unnoticed_hang = false;
-    for NodeHealth { name, state, http, disk, is_displaced } in &mut nodes {
+    for Node { name, state, http, disk, address_taken: is_displaced, .. } in &mut nodes {
+        let state = state.as_deref().unwrap_or_default();
         let may_run = state == "away" && !*is_displaced;
         let mut is_running = may_run && http.as_ref().is_some_and(|http| runs(client, http));
         if may_run
@@ -112,7 +97,7 @@ pub(super) fn look(
         {
             (*http, is_running) = (Some(base.clone()), true);
         }
-        let (found, remedy) = match (&**state, disk.as_deref()) {
+        let (found, remedy) = match (state, disk.as_deref()) {
             ("away", _) if *is_displaced => address_conflict::displaced(name),
             (_, Some("full")) => (format!("node {name} has a full disk"), super::MAKE_ROOM.to_owned()),
             (_, Some("hangs")) => (
@@ -165,8 +150,9 @@ pub(super) fn look(
         };
         findings.add(FindingSeverity::Warning, "cluster", "writes will stop if one more node fails", remedy)?;
     }
-    let address =
-        |NodeHealth { name, http, is_displaced, .. }| Some(NodeRestAddress { name, http: http?, is_displaced });
+    let address = |Node { name, http, address_taken: is_displaced, .. }| {
+        Some(NodeRestAddress { name, http: http?, is_displaced })
+    };
     Ok(nodes.into_iter().filter_map(address).collect())
 }
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use twin_api::MissingCell;
+use twin_api::sites::{Gateway, GatewayStatus, Site, Sites};
 use twin_client::http::StatusCode;
 use twin_client::{ApiPath, Problem};
 
@@ -10,7 +11,6 @@ use super::finding::{DoctorFindings, FindingSeverity};
 use super::load::MetricSums;
 use super::timestamp::{UnixSeconds, from_date_header, from_rfc3339};
 use crate::client::{Client, RawResponse};
-use crate::commands::partial::MissingCell;
 use crate::commands::site_list::{page_path, sends_no_pages};
 use crate::failure::CommandError;
 use crate::limits::{
@@ -18,86 +18,40 @@ use crate::limits::{
     FLAP_SESSIONS_PER_HOUR_MAX, FLAP_UPTIME_MS_MIN, LOSS_SHARE_MAX, NAMES_LISTED_MAX, PACKETS_SENT_MIN,
 };
 
-#[derive(Deserialize)]
-struct SitePage {
-    sites: Vec<SiteGateways>,
-    next: Option<String>,
-    #[serde(default, rename = "missingCells")]
-    missing: Vec<MissingCell>,
+/// Whether the link loses more packets than a healthy one.
+fn loses_packets(status: &GatewayStatus) -> bool {
+    let (Some(sent), Some(lost)) = (status.packets_sent, status.packets_lost) else { return false };
+    sent >= PACKETS_SENT_MIN && lost as f64 > LOSS_SHARE_MAX * sent as f64
 }
 
-#[derive(Deserialize)]
-struct SiteGateways {
-    id: String,
-    gateways: Vec<GatewayHealth>,
+fn is_connected(gateway: &Gateway) -> bool {
+    gateway.connected == Some(true)
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct GatewayHealth {
-    name: String,
-    connected: bool,
-    connected_at: Option<String>,
-    certificate_ends_at: Option<String>,
-    status: Option<GatewayHealthStatus>,
-    /// Missing: the node is of an earlier release.
-    #[serde(default)]
-    left_for_later_lineage: bool,
-    unreachable_address: Option<String>,
+/// Whether a gateway that has been running for long has a new session.
+fn came_back(gateway: &Gateway, now: Option<UnixSeconds>) -> bool {
+    let connected_at = gateway.connected_at.as_deref().and_then(from_rfc3339);
+    let (Some(now), Some(at), Some(status)) = (now, connected_at, &gateway.status) else { return false };
+    is_connected(gateway) && now.since(at) <= FLAP_CONNECTED_S_MAX && status.uptime_ms >= FLAP_UPTIME_MS_MIN
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct GatewayHealthStatus {
-    uptime_ms: u64,
-    backlog_bytes: u64,
-    backlog_bytes_max: u64,
-    dead_letters: u64,
-    oldest_message_ms: Option<u64>,
-    battery_percent: Option<u8>,
-    on_battery: Option<bool>,
-    packets_sent: Option<u64>,
-    packets_lost: Option<u64>,
-    devices_elsewhere: Option<u64>,
-    devices_unregistered: Option<u64>,
+fn says(gateway: &Gateway, what: impl Fn(&GatewayStatus) -> bool) -> bool {
+    is_connected(gateway) && gateway.status.as_ref().is_some_and(what)
 }
 
-impl GatewayHealthStatus {
-    /// Is it lost more often than a link that works?
-    fn loses_packets(&self) -> bool {
-        let (Some(sent), Some(lost)) = (self.packets_sent, self.packets_lost) else { return false };
-        sent >= PACKETS_SENT_MIN && lost as f64 > LOSS_SHARE_MAX * sent as f64
-    }
+fn certificate_ends_soon(gateway: &Gateway, now: Option<UnixSeconds>) -> bool {
+    let ends_at = gateway.certificate_ends_at.as_deref().and_then(from_rfc3339);
+    let (Some(now), Some(ends_at)) = (now, ends_at) else { return false };
+    ends_at.since(now) < CERTIFICATE_DAYS_MIN * 24 * 3600
 }
 
-impl GatewayHealth {
-    /// Has it a young session though it runs for long?
-    fn came_back(&self, now: Option<UnixSeconds>) -> bool {
-        let connected_at = self.connected_at.as_deref().and_then(from_rfc3339);
-        let (Some(now), Some(at), Some(status)) = (now, connected_at, &self.status) else { return false };
-        self.connected && now.since(at) <= FLAP_CONNECTED_S_MAX && status.uptime_ms >= FLAP_UPTIME_MS_MIN
-    }
-
-    fn says(&self, what: impl Fn(&GatewayHealthStatus) -> bool) -> bool {
-        self.connected && self.status.as_ref().is_some_and(what)
-    }
-
-    fn certificate_ends_soon(&self, now: Option<UnixSeconds>) -> bool {
-        let ends_at = self.certificate_ends_at.as_deref().and_then(from_rfc3339);
-        let (Some(now), Some(ends_at)) = (now, ends_at) else { return false };
-        ends_at.since(now) < CERTIFICATE_DAYS_MIN * 24 * 3600
-    }
-
-    fn is_full(&self) -> bool {
-        let of = |status: &GatewayHealthStatus| {
-            status.backlog_bytes as f64 > BUDGET_SHARE_MAX * status.backlog_bytes_max as f64
-        };
-        self.status.as_ref().is_some_and(of)
-    }
+fn is_full(gateway: &Gateway) -> bool {
+    let of = |status: &GatewayStatus| status.backlog_bytes as f64 > BUDGET_SHARE_MAX * status.backlog_bytes_max as f64;
+    gateway.status.as_ref().is_some_and(of)
 }
 
 pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &MetricSums) -> Result<(), CommandError> {
-    let (mut sites, mut cursor): (Vec<SiteGateways>, Option<String>) = (Vec::new(), None);
+    let (mut sites, mut cursor): (Vec<Site>, Option<String>) = (Vec::new(), None);
     let now = loop {
         let seen = match look_at_page(client, cursor.as_deref()) {
             Ok(seen) if seen.status == StatusCode::OK => seen,
@@ -113,7 +67,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
             // Said already where the node is not ready.
             _ => return Ok(()),
         };
-        let Ok(page) = serde_json::from_str::<SitePage>(&seen.body) else {
+        let Ok(page) = serde_json::from_str::<Sites>(&seen.body) else {
             let remedy = "use the twinctl version that matches the node";
             return findings.add(FindingSeverity::Warning, "gateways", "cannot parse the list of sites", remedy);
         };
@@ -133,83 +87,79 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
         }
         cursor = page.next;
     };
-    let all: Vec<(&SiteGateways, &GatewayHealth)> =
+    let all: Vec<(&Site, &Gateway)> =
         sites.iter().flat_map(|site| site.gateways.iter().map(move |gateway| (site, gateway))).collect();
-    let connected = all.iter().filter(|(_, gateway)| gateway.connected).count();
+    let connected = all.iter().filter(|(_, gateway)| is_connected(gateway)).count();
     look_for_firewalls(findings, &all)?;
     let mut quiet = true;
     for (what, holds, remedy) in [
         (
             "not connected",
             // `mqtt` is the node itself, which has a session once a device of the site speaks MQTT.
-            &(|gateway: &GatewayHealth| !gateway.connected && !gateway.left_for_later_lineage && gateway.name != "mqtt")
-                as &dyn Fn(&GatewayHealth) -> bool,
+            &(|gateway: &Gateway| !is_connected(gateway) && !gateway.left_for_later_lineage && gateway.name != "mqtt")
+                as &dyn Fn(&Gateway) -> bool,
             "check the gateway and its WAN link; remove a decommissioned gateway with `twinctl gateway delete`",
         ),
         (
             "not reporting, after connecting to a restored copy (a later lineage) of this cluster, such as a test \
              restore of a backup",
-            &|gateway: &GatewayHealth| gateway.left_for_later_lineage,
+            &|gateway: &Gateway| gateway.left_for_later_lineage,
             "see `Trying out a backup` in the manual: give the gateway an empty data directory, or recover this \
              cluster with a higher --lineage",
         ),
         (
             "reconnected within the last minute without having restarted",
-            &|gateway: &GatewayHealth| gateway.came_back(now) && !gateway.left_for_later_lineage,
+            &|gateway: &Gateway| came_back(gateway, now) && !gateway.left_for_later_lineage,
             "if this repeats, look for an unstable link or two gateways that share credentials",
         ),
         (
             "with a nearly full outbox",
-            &GatewayHealth::is_full,
+            &is_full,
             "reports are waiting for the node or the link; when the outbox is full, the oldest state reports are merged and callers block",
         ),
         (
             "with a backlog whose oldest message is older than a minute",
-            &|gateway: &GatewayHealth| {
-                gateway.says(|status| status.oldest_message_ms.is_some_and(|ms| ms >= BACKLOG_AGE_MS_MAX))
+            &|gateway: &Gateway| {
+                says(gateway, |status| status.oldest_message_ms.is_some_and(|ms| ms >= BACKLOG_AGE_MS_MAX))
             },
             "if the backlog grows (`twinctl site get`), look for a slow or lossy link, an overloaded node, or an unregistered device",
         ),
         (
             "on battery",
-            &|gateway: &GatewayHealth| gateway.says(|status| status.on_battery == Some(true)),
+            &|gateway: &Gateway| says(gateway, |status| status.on_battery == Some(true)),
             "mains power is lost: restore it before the battery runs out",
         ),
         (
             "with a nearly empty battery",
-            &|gateway: &GatewayHealth| {
-                gateway.says(|status| status.battery_percent.is_some_and(|percent| percent < BATTERY_PERCENT_MIN))
+            &|gateway: &Gateway| {
+                says(gateway, |status| status.battery_percent.is_some_and(|percent| percent < BATTERY_PERCENT_MIN))
             },
             "the gateway will shut down soon if it is on battery; queued messages stay in its outbox",
         ),
         (
             "with packet loss",
-            &|gateway: &GatewayHealth| gateway.says(GatewayHealthStatus::loses_packets),
+            &|gateway: &Gateway| says(gateway, loses_packets),
             "check the uplink's signal strength (`twinctl site get`) and the WAN link",
         ),
         (
             "with certificates that expire within 30 days",
-            &|gateway: &GatewayHealth| gateway.certificate_ends_soon(now),
+            &|gateway: &Gateway| certificate_ends_soon(gateway, now),
             "renew the certificates; if the key changes, also register the new certificate with `twinctl gateway rotate`",
         ),
         (
             "with devices that another gateway serves",
-            &|gateway: &GatewayHealth| {
-                gateway.says(|status| status.devices_elsewhere.is_some_and(|devices| devices > 0))
-            },
+            &|gateway: &Gateway| says(gateway, |status| status.devices_elsewhere.is_some_and(|devices| devices > 0)),
             "the gateway's log lists the devices; this gateway takes them over when it receives data from them, or when the other gateway \
              has been offline for a minute or two",
         ),
         (
             "with unregistered devices",
-            &|gateway: &GatewayHealth| {
-                gateway.says(|status| status.devices_unregistered.is_some_and(|devices| devices > 0))
-            },
+            &|gateway: &Gateway| says(gateway, |status| status.devices_unregistered.is_some_and(|devices| devices > 0)),
             "the gateway's log lists the devices; register them, or set the site's enrolment to open (`twinctl site put`)",
         ),
         (
             "with dead letters (permanently refused messages)",
-            &|gateway: &GatewayHealth| gateway.status.as_ref().is_some_and(|status| status.dead_letters > 0),
+            &|gateway: &Gateway| gateway.status.as_ref().is_some_and(|status| status.dead_letters > 0),
             "list the dead letters on the gateway to see which messages were permanently refused, and why",
         ),
     ] {
@@ -258,10 +208,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
 }
 
 /// Names each address that gateways are redirected to and fail to reach.
-fn look_for_firewalls(
-    findings: &mut DoctorFindings,
-    all: &[(&SiteGateways, &GatewayHealth)],
-) -> Result<(), CommandError> {
+fn look_for_firewalls(findings: &mut DoctorFindings, all: &[(&Site, &Gateway)]) -> Result<(), CommandError> {
     let mut blocked = BTreeMap::<&str, Vec<String>>::new();
     for (site, gateway) in all {
         if let Some(address) = gateway.unreachable_address.as_deref() {

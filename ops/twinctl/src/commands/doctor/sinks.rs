@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use twin_api::automation::SinkHosts;
 use twin_client::{ApiPath, Definition, DefinitionKind};
 
 use super::finding::{DoctorFindings, FindingSeverity};
@@ -13,11 +14,6 @@ use crate::failure::CommandError;
 #[derive(Deserialize)]
 struct SinkList {
     items: Vec<Definition>,
-}
-
-#[derive(Deserialize)]
-struct SinkHosts {
-    hosts: Vec<String>,
 }
 
 /// Checks each sink, and that all nodes allow the same hosts. Says nothing without sinks, or if the token may not read them.

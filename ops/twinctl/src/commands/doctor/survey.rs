@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::thread;
 
-use serde::Deserialize;
+use twin_api::cluster::{Node, Nodes};
 use twin_client::http::StatusCode;
 use twin_client::{ApiPath, Problem};
 
@@ -15,30 +15,18 @@ use crate::limits::NODES_MAX;
 use crate::probes::ProbeOutcome;
 
 /// A cluster, as one of its nodes has it that knows of no active one.
-#[derive(Debug, Deserialize)]
+#[derive(Debug)]
 pub(super) struct StaleNodeList {
-    pub(super) nodes: Vec<StaleNodeEntry>,
-    #[serde(skip)]
-    pub(super) staleness_ms: Option<u64>,
-}
+    pub(super) nodes: Vec<Node>,
 
-/// A node in such a copy.
-#[derive(Debug, Deserialize)]
-pub(super) struct StaleNodeEntry {
-    pub(super) name: String,
-    pub(super) state: String,
-    /// Missing: the node is of an earlier release.
-    pub(super) voter: Option<bool>,
-    http: Option<String>,
-    /// A node knows that of itself only.
-    #[serde(rename = "startedAt")]
-    started_at: Option<String>,
+    pub(super) staleness_ms: Option<u64>,
 }
 
 impl StaleNodeList {
     pub(super) fn read(seen: &RawResponse) -> Option<Self> {
-        let copy: Self = serde_json::from_str(&seen.body).ok()?;
-        Some(Self { staleness_ms: seen.staleness_ms, ..copy })
+        let Nodes { nodes, .. } = serde_json::from_str(&seen.body).ok()?;
+        // A release without clusters sends no states.
+        nodes.iter().all(|node| node.state.is_some()).then_some(Self { nodes, staleness_ms: seen.staleness_ms })
     }
 }
 
@@ -117,7 +105,7 @@ pub(super) fn speaker_beside(client: &Client, given: &[String], copy: StaleNodeL
 
 /// The addresses in the copy of the node of `client`; none if it shows no copy.
 pub(super) fn known_by_copy(client: &Client) -> Vec<NodeRestAddress> {
-    let address = |StaleNodeEntry { name, http, .. }| Some(NodeRestAddress { name, http: http?, is_displaced: false });
+    let address = |Node { name, http, .. }| Some(NodeRestAddress { name, http: http?, is_displaced: false });
     copy_of(client).into_iter().flat_map(|copy| copy.nodes).filter_map(address).collect()
 }
 

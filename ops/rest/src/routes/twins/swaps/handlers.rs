@@ -3,7 +3,7 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use serde::Serialize;
+use twin_api::twins as api;
 use twin_core::ids::TwinId;
 use twin_core::value::{Members, Value};
 use utoipa::ToSchema;
@@ -36,7 +36,7 @@ routes! {
             description = "Safe to retry. After a 429, 503 or 504, repeat the request to finish the replacement.",
             request_body(content = DeviceReplacement, content_type = "application/json"),
             responses(
-                (status = 200, description = "The device was replaced, by this or an earlier request", body = DeviceReplaced),
+                (status = 200, description = "The device was replaced, by this or an earlier request", body = api::DeviceReplaced),
                 (status = 404, description = "Twin not found"),
                 (status = 409, description = "The new device is in another site, in use or of another model, or a change is pending"),
             ),
@@ -53,7 +53,7 @@ routes! {
                            retry. After a 429, 503 or 504, repeat the request to finish the move.",
             request_body(content = DeviceMove, content_type = "application/json"),
             responses(
-                (status = 200, description = "The device is in the site", body = DeviceMoved),
+                (status = 200, description = "The device is in the site", body = api::DeviceMoved),
                 (status = 404, description = "Twin or site not found"),
                 (status = 409, description = "The device's credentials cannot move, another move is unfinished, or the site is being deleted"),
             ),
@@ -75,13 +75,6 @@ pub(crate) struct DeviceReplacement {
     force: Option<bool>,
 }
 
-/// The result of a replacement.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct DeviceReplaced {
-    /// JSON pointers of the desired properties that reference content and were not copied, since the new device's model is unknown.
-    omitted: Vec<String>,
-}
-
 /// The request body for moving a device. It needs either `desired` or `keepDesired`.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
@@ -95,13 +88,6 @@ pub(crate) struct DeviceMove {
     desired: (),
     /// Keep the desired properties of the old site.
     keep_desired: Option<bool>,
-}
-
-/// The result of a move.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct DeviceMoved {
-    /// False if the device was in the site already. Nothing was written then, not even `desired`.
-    moved: bool,
 }
 
 async fn replace(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -120,7 +106,7 @@ async fn replace(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
     let store = ClusterStore { rest: &rest, request: &request };
     let omitted = Box::pin(swap(&rest, async || replacement.run(&store).await)).await;
     let omitted = omitted.map_err(|problem| without_other_site(&rest, problem))?;
-    json(StatusCode::OK, &DeviceReplaced { omitted })
+    json(StatusCode::OK, &api::DeviceReplaced { omitted })
 }
 
 async fn relocate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -158,7 +144,7 @@ async fn relocate(request: HttpRequest, payload: Payload, rest: Data<RestState>)
             HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail).retry_after(FORWARD_RETRY_AFTER)
         );
     }
-    json(StatusCode::OK, &DeviceMoved { moved: moved? })
+    json(StatusCode::OK, &api::DeviceMoved { moved: moved? })
 }
 
 /// Runs a swap as a transfer, so that no backup has half of it.

@@ -1,0 +1,22 @@
+//! The items of a list as the node sent them, so that `--json` keeps members that this release does not know.
+
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
+
+use crate::client::SuccessResponse;
+use crate::failure::CommandError;
+use crate::output;
+
+/// Reads the array that is the response's `member`.
+pub(super) fn read<'a>(response: &'a SuccessResponse, member: &str) -> Result<Vec<&'a RawValue>, CommandError> {
+    let invalid = |error: serde_json::Error| response.not_understood(error.to_string());
+    let members: BTreeMap<String, &RawValue> = serde_json::from_str(&response.body).map_err(invalid)?;
+    let items = members.get(member).ok_or_else(|| response.not_understood(format!("missing field `{member}`")))?;
+    serde_json::from_str(items.get()).map_err(invalid)
+}
+
+/// Prints a line for each item of the array that is the response's `member`.
+pub(super) fn print(response: &SuccessResponse, member: &str) -> Result<(), CommandError> {
+    read(response, member)?.iter().try_for_each(|item| output::line(item.get()))
+}

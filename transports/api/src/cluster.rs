@@ -1,0 +1,189 @@
+//! Nodes, cells and certificates.
+
+use serde::{Deserialize, Serialize};
+
+/// All nodes.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Nodes {
+    pub nodes: Vec<Node>,
+    /// Name of the active node, which serves gateways and requests.
+    pub active: Option<String>,
+    /// How many voting nodes can fail now without stopping writes; null in a response from a standby.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub losses_survived: Option<usize>,
+}
+
+/// A node.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Node {
+    pub name: String,
+    /// `core` or `edge`.
+    #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub role: String,
+    /// The node's zone; null if none is configured.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub zone: Option<String>,
+    /// The address of the node's REST API.
+    pub http: Option<String>,
+    /// The address that the node's QUIC endpoint listens on.
+    pub quic: Option<String>,
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
+    pub started_at: Option<String>,
+    /// The node's address for other nodes.
+    pub peer: Option<String>,
+    /// `active`, `standby`, `learner` (a replica without a vote), `joining`, `draining` (avoids leadership) or `away` (unreachable).
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub state: Option<String>,
+    /// Whether a node of another cluster responds at the `peer` address, because this node lost its disk and was started without `--join`.
+    #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub address_taken: bool,
+    /// `ok`, `full` (no space for writes) or `hangs` (a disk write does not complete); null if the node has not reported recently.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub disk: Option<String>,
+    /// Whether the node is a voter.
+    #[cfg_attr(feature = "openapi", schema(value_type = bool))]
+    pub voter: Option<bool>,
+    /// Whether writes would stop if this node failed now; null in a response from a standby.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub needed: Option<bool>,
+    /// Whether the node is drained, and so avoids leadership. A drained node stays `active` only if no other node can lead. Null in a response
+    /// from a standby.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub draining: Option<bool>,
+    /// Replication lag in log entries; null in a response from a standby.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub lag_entries: Option<u64>,
+    /// Replication lag in milliseconds: the replica has everything that was committed this long ago; null if unknown.
+    pub lag_ms: Option<u64>,
+    /// The node's Raft groups.
+    #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub groups: Vec<Group>,
+    /// The gateways connected to this node; null in a response from a standby.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub gateways: Option<NodeGateways>,
+}
+
+/// Totals for a node's gateways, as of their last heartbeats.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct NodeGateways {
+    /// Number of connected gateways.
+    pub connected: u64,
+    /// Number of connected gateways that authenticated with a certificate.
+    pub by_certificate: u64,
+    /// Messages in the gateways' outboxes.
+    pub backlog_messages: u64,
+    /// Bytes in the gateways' outboxes.
+    pub backlog_bytes: u64,
+    /// Age of the oldest message in any outbox; 0 if all are empty.
+    pub oldest_message_ms: u64,
+    /// Number of gateways that run on battery.
+    pub on_battery: u64,
+    /// Lowest battery charge; null if no gateway reports one.
+    pub battery_percent_min: Option<u8>,
+}
+
+/// A Raft group on a node.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Group {
+    /// The group's number.
+    pub group: u32,
+    pub name: String,
+    /// Whether this node leads the group.
+    pub leader: bool,
+    /// Raft term.
+    pub term: u64,
+    /// Index of the last log entry.
+    pub last_log: u64,
+    /// Index of the last applied entry.
+    pub applied: u64,
+}
+
+/// A join token.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct JoinToken {
+    /// The token for `twind serve --join-token-file`. Shown only once, and valid for one node.
+    pub token: String,
+    /// When the token expires.
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
+    pub expires_at: Option<String>,
+}
+
+/// The round-trip times between nodes.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct RoundTrips {
+    pub round_trips: Vec<RoundTrip>,
+}
+
+/// The round-trip time from one node to another.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RoundTrip {
+    /// Name of the node that took the measurement.
+    pub from: String,
+    /// Name of the other node.
+    pub to: String,
+    /// The typical round-trip time, in milliseconds.
+    pub ms: f64,
+}
+
+/// The certificates that the node presents to new connections.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Certificates {
+    /// Whether the CA has changed. If so, gateways need credentials that contain the new CA.
+    pub ca_changed: bool,
+    /// SHA-256 of the certificate presented to gateways, in hexadecimal.
+    pub quic_sha256: String,
+    /// SHA-256 of the certificate presented to REST clients over TLS.
+    pub rest_sha256: String,
+}
+
+/// All cells.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Cells {
+    pub cells: Vec<Cell>,
+}
+
+/// A cell: a Raft group that stores the twins of its sites.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Cell {
+    /// The cell's name. Every cluster has the cell `first`.
+    pub name: String,
+    /// The node that leads the cell; null if no leader is known.
+    pub leader: Option<String>,
+    /// The nodes that have a replica of the cell.
+    pub nodes: Vec<String>,
+    /// The cell's nodes that are unreachable.
+    #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub away: Vec<String>,
+    /// The node whose replica the cell is being recovered from; null if no recovery is in progress.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub recovering_from: Option<String>,
+    /// The preferred zone for the cell's leader; null if there is no preference.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub zone: Option<String>,
+    /// The zone that all the cell's replicas stay in; null if there is no restriction.
+    pub within: Option<String>,
+    /// Number of sites in the cell.
+    pub sites: usize,
+}

@@ -1,0 +1,58 @@
+//! Downloads of content files by a site's gateways.
+
+use serde::{Deserialize, Serialize};
+
+/// The transfers of contents to a site's gateways.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct SiteContent {
+    /// The site's rate limit in bytes a second; null if it has none.
+    pub bytes_per_second: Option<u64>,
+    /// Number of connected gateways that have a content cache.
+    pub gateways: usize,
+    /// When the counters began. They restart with each new leader of the site's cell.
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
+    pub since: String,
+    /// Bytes sent over the site's internet connection.
+    pub line_bytes: u64,
+    /// Bytes that gateways copied from their neighbours.
+    pub copied_bytes: u64,
+    /// The unfinished contents, at most 16 for each gateway.
+    pub items: Vec<ContentTransfer>,
+}
+
+/// A gateway's unfinished download of a content file.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ContentTransfer {
+    /// The content's SHA-256.
+    pub sha256: String,
+    /// The content's file name, if known.
+    pub name: Option<String>,
+    /// The content's size, if known.
+    pub size_bytes: Option<u64>,
+    /// The gateway.
+    pub gateway: String,
+    /// The verified bytes that the gateway has.
+    pub have_bytes: u64,
+    /// True if the content is only being prefetched for a bulk change.
+    pub prefetch: bool,
+    /// `fetching`, `copying`, `waiting`, `paused`, `no-room`, `missing`, `not-named` or `disk-failed`.
+    pub state: String,
+    /// With `copying`: the neighbour.
+    pub from: Option<String>,
+    /// With `no-room`: the bytes that the cache can free.
+    pub free_bytes: Option<u64>,
+}
+
+/// The limit of the rate at which a site receives contents.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ContentRate {
+    /// Bytes a second: 0 to pause, at least 8000, or null to use the site's spare bandwidth.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub bytes_per_second: Option<u64>,
+}

@@ -1,0 +1,76 @@
+//! Enrolment of boxes, and tunnels through them.
+
+use serde::{Deserialize, Serialize};
+
+/// The invitation file for the boxes' image. The secret is shown only once and is not stored.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct BoxInvitation {
+    /// Version of the format: 1.
+    pub version: u32,
+    /// The secret.
+    pub invitation: String,
+    /// When the invitation expires, as an RFC 3339 timestamp.
+    pub expires_at: String,
+    /// PEM text of the node's CA.
+    pub ca: String,
+    /// The name in the node's certificate.
+    pub server_name: String,
+}
+
+/// A box that has asked to enrol within the last minute. Only its key is verified; the rest is self-reported.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct WaitingBox {
+    pub serial: String,
+    /// The box's Ed25519 public key, in hexadecimal.
+    pub key: String,
+    /// Why the box waits: `not-accepted`, `other-key` (a clone, or a reflashed box), `needs-key`, `other-gateway`, `revoked` or `replaced`.
+    pub reason: String,
+    /// Whether its invitation is valid. If not, the box is accepted only by its key.
+    pub invited: bool,
+    /// The site in which it was a gateway before.
+    pub site: Option<String>,
+    /// The name that it had there.
+    pub name: Option<String>,
+    /// The source address of its enrolment request.
+    pub peer: String,
+    /// The result of the box's self-test: `ok`, or the error.
+    pub self_test: String,
+}
+
+/// The waiting boxes, ordered by serial number.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct WaitingBoxes {
+    /// At most 4,096 with a valid invitation, and as many without.
+    pub boxes: Vec<WaitingBox>,
+}
+
+/// The result of accepting a box.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct BoxAccepted {
+    /// False if the box was already accepted with the same settings.
+    pub changed: bool,
+}
+
+/// An open tunnel.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Tunnel {
+    /// The tunnel's id.
+    pub tunnel: String,
+}
+
+/// The result of using a tunnel.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct TunnelData {
+    /// The bytes that were read, in base64; may be empty.
+    pub data: String,
+    /// True if the target has sent EOF.
+    pub ended: bool,
+}

@@ -1,0 +1,12 @@
+//! Responses that lack the data of unavailable cells.
+
+use serde::{Deserialize, Serialize};
+
+/// A cell that is missing from a partial answer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct MissingCell {
+    pub name: String,
+    /// Number of sites in the cell.
+    pub sites: usize,
+}

@@ -1,0 +1,67 @@
+//! A site's device list, and the credentials of MQTT devices.
+
+use serde::{Deserialize, Serialize};
+
+/// The result of changing a site's device list.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct DevicesChanged {
+    /// Number of ids added.
+    pub added: usize,
+    /// Number of ids removed.
+    pub removed: usize,
+    /// Number of ids now on the list.
+    pub total: usize,
+}
+
+/// A page of a site's device list.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct DevicesPage {
+    /// The device ids, sorted.
+    pub devices: Vec<String>,
+    /// The `after` value for the next page; null on the last page.
+    pub next: Option<String>,
+}
+
+/// The result of rotating device keys.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct DeviceKeysRotated {
+    /// When the old keys expire, by the nodes' clocks, as an RFC 3339 timestamp.
+    pub old_keys_end_at: String,
+}
+
+/// The credentials that a device authenticates with.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct MqttDevice {
+    /// The device's id, which is also its user name.
+    pub id: String,
+    /// The device's site.
+    pub site: String,
+    /// The device's key, in base64: the `SharedAccessKey` of an Azure device, or the password of any other. Absent if the device
+    /// authenticates with a certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// SHA-256 of the certificate's public key, in hexadecimal, if a certificate is registered.
+    #[serde(rename = "certificateSha256", skip_serializing_if = "Option::is_none")]
+    pub certificate_sha256: Option<String>,
+    /// `enabled` or `disabled`.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
+    pub status: Option<String>,
+}
+
+/// A thing, and a certificate that may access its shadow.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct AwsThing {
+    /// The thing's name.
+    pub id: String,
+    /// The thing's site.
+    pub site: String,
+    /// SHA-256 of the certificate's public key, in hexadecimal.
+    pub certificate_sha256: String,
+}

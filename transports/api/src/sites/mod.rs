@@ -1,0 +1,11 @@
+//! Sites, with their gateways, placement and devices.
+
+mod devices;
+mod gateway;
+mod place;
+mod site;
+
+pub use devices::*;
+pub use gateway::*;
+pub use place::*;
+pub use site::*;
