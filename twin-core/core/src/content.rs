@@ -10,7 +10,6 @@ use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::section::{PropertyMetadata, Section, SectionTreeNode, SectionTreeObject};
 use crate::value::Value;
 
 /// Size of a chunk, the unit of verification. Only a content's last chunk is shorter. Part of the stored and wire formats.
@@ -186,28 +185,12 @@ pub fn names_in_value(value: &Value) -> BTreeSet<ContentId> {
     names
 }
 
-/// The contents that the strings of a section name.
-pub fn names_in_section<S: PropertyMetadata>(section: &Section<S>) -> BTreeSet<ContentId> {
-    let mut names = BTreeSet::new();
-    collect_from_object(section.root(), &mut names);
-    names
-}
-
 fn collect_from_value(value: &Value, names: &mut BTreeSet<ContentId>) {
     match value {
         Value::String(text) => names.extend(names_in(text)),
         Value::Array(items) => items.iter().for_each(|item| collect_from_value(item, names)),
         Value::Object(members) => members.values().for_each(|member| collect_from_value(member, names)),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
-    }
-}
-
-fn collect_from_object<S: PropertyMetadata>(object: &SectionTreeObject<S>, names: &mut BTreeSet<ContentId>) {
-    for (_, node) in object.members() {
-        match node {
-            SectionTreeNode::Leaf { value, .. } => collect_from_value(value, names),
-            SectionTreeNode::Object(object) => collect_from_object(object, names),
-        }
     }
 }
 

@@ -1,10 +1,9 @@
 //! `get` for nodes, cells, tokens and gateways, which the REST API serves only in lists.
 
-use std::collections::HashMap;
-
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::raw_items;
 use crate::client::SuccessResponse;
 use crate::failure::CommandError;
 use crate::output::ResultPrinter;
@@ -16,9 +15,7 @@ pub(super) fn print(
     noun: &'static str,
     name: &str,
 ) -> Result<(), CommandError> {
-    let members: HashMap<String, Box<RawValue>> = response.read()?;
-    let list = members.get(&format!("{noun}s")).and_then(|list| serde_json::from_str(list.get()).ok());
-    let items: Vec<&RawValue> = list.ok_or_else(|| response.not_understood(format!("expected a list of {noun}s")))?;
+    let items = raw_items::read(response, &format!("{noun}s"))?;
     let has_name = |item: &&str| serde_json::from_str::<Value>(item).is_ok_and(|item| item["name"] == name);
     let item = items.into_iter().map(RawValue::get).find(has_name);
     output.document(item.ok_or_else(|| CommandError::NotFound { noun, name: name.to_owned() })?)

@@ -7,7 +7,11 @@ use super::SITE;
 use super::picture::{ColourPainter, grouped};
 
 /// A warning about the figures of an unoptimised build, with its line break.
-const BUILD_NOTE: &str = if cfg!(debug_assertions) { "  Unoptimised build: less load and much slower acks than with --release.\n" } else { "" };
+const BUILD_NOTE: &str = if cfg!(debug_assertions) {
+    "  Unoptimised build: less load and much slower acks than with --release.\n"
+} else {
+    ""
+};
 
 /// The values shown in the introduction.
 #[derive(Clone, Copy, Debug)]
