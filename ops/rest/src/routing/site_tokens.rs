@@ -64,6 +64,10 @@ pub(crate) fn confine(
             record.from = Some(source(request));
             record.target = Some(format!("{} {}", request.method(), request.path()));
         });
+        if route.site_tokens == SiteTokens::Refused {
+            let detail = format!("this token is limited to site {site}, and this route needs a token for all sites");
+            return Err(HttpProblem::new(StatusCode::FORBIDDEN, "outside-site", detail));
+        }
         return Err(outside_site(site));
     }
     if let Some(permit) = admit_stream(rest, route, site)? {

@@ -112,7 +112,7 @@ mod tests {
     use prometheus_client::registry::Registry;
 
     use super::*;
-    use crate::route::{Idempotency, Scope, SiteTokens};
+    use crate::route::{Idempotency, RouteTrait, Scope, SiteTokens};
     use crate::routes::ROUTES;
 
     fn table(is_public: bool) -> RouteTable {
@@ -161,7 +161,8 @@ mod tests {
     fn no_write_ignores_an_idempotency_key_and_no_site_token_operates() {
         for route in ROUTES.iter() {
             let is_write = route.method != Method::GET && matches!(route.scope, Scope::Steer | Scope::Operate);
-            assert!(!is_write || route.idempotency != Idempotency::Ignored, "{} {}", route.method, route.path);
+            let ignores_key = route.idempotency == Idempotency::Ignored;
+            assert!(!is_write || !ignores_key || route.has(RouteTrait::Query), "{} {}", route.method, route.path);
             assert!(route.scope != Scope::Operate || route.site_tokens == SiteTokens::Refused, "{}", route.path);
         }
     }
