@@ -7,15 +7,9 @@ use clap::{Command, CommandFactory as _, FromArgMatches as _};
 
 use super::Cli;
 
-/// Each verb with its hidden synonyms. A word that a noun already uses keeps its meaning, so `create` means `add` if the noun has both
-/// `add` and `put`.
-const VERBS: [(&str, &[&str]); 5] = [
-    ("list", &["ls"]),
-    ("get", &["show"]),
-    ("add", &["create"]),
-    ("put", &["set", "add", "create"]),
-    ("delete", &["rm", "remove"]),
-];
+/// Each verb with its hidden synonyms. A word that a noun already uses keeps its meaning. `create` never means `put`, which overwrites.
+const VERBS: [(&str, &[&str]); 5] =
+    [("list", &["ls"]), ("get", &["show"]), ("add", &["create"]), ("put", &["set"]), ("delete", &["rm", "remove"])];
 
 /// Parses the process's arguments, and exits on a usage error.
 pub(crate) fn parse() -> Cli {
@@ -33,7 +27,7 @@ fn command() -> Command {
 
 fn with_synonyms(mut noun: Command) -> Command {
     for (verb, synonyms) in VERBS {
-        // `twin put` replaces all tags and desired properties, which nobody would expect of `set`, `add` or `create`.
+        // `twin put` replaces all tags and desired properties, which nobody would expect of `set`.
         if (noun.get_name(), verb) == ("twin", "put") {
             continue;
         }

@@ -5,7 +5,7 @@ use crate::live_node::LiveNode;
 #[test]
 fn get_shows_the_named_item_until_it_is_deleted() {
     let node = LiveNode::start();
-    node.succeed("site create s");
+    node.succeed("site set s");
     node.succeed("twin put t --site s");
     for name in ["a", "b"] {
         node.succeed(&format!("gateway create --site s --name {name} --out {name}.json"));
@@ -30,5 +30,5 @@ fn a_guessed_verb_registers_no_device() {
     node.fail("device list", 2, "use `twinctl twin list`");
     node.fail("twin get list", 1, "404");
     assert_eq!(node.json("device put list")["id"], "list");
-    assert_eq!(node.json("device add lamp"), node.json("device lamp"));
+    assert_eq!(node.json("device set lamp"), node.json("device lamp"));
 }

@@ -55,17 +55,10 @@ fn help_shows_one_spelling() {
 fn the_usual_guesses_work_on_every_noun_that_has_the_verb() {
     for noun in command().get_subcommands() {
         let name = noun.get_name();
-        let creates = if ["cell", "gateway", "token"].contains(&name) { "add" } else { "put" };
         let shows = if name == "series" { "points" } else { "get" };
-        for (guess, verb) in [
-            ("ls", "list"),
-            ("show", shows),
-            ("set", "put"),
-            ("add", creates),
-            ("create", creates),
-            ("rm", "delete"),
-            ("remove", "delete"),
-        ] {
+        for (guess, verb) in
+            [("ls", "list"), ("show", shows), ("set", "put"), ("create", "add"), ("rm", "delete"), ("remove", "delete")]
+        {
             let expected = meaning(noun, verb).filter(|_| (name, verb) != ("twin", "put"));
             assert_eq!(meaning(noun, guess), expected, "{name} {guess}");
         }
