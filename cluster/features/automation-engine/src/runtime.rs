@@ -156,7 +156,7 @@ impl Runtime {
     fn state_of<'a>(&self, turn: &mut HookedTurn<'_>, state: &'a mut HookState) -> &'a mut TwinAutomation {
         let state = state.get_or_insert_with(|| {
             // An unreadable agenda is logged, and begins anew: it must not keep the twin from taking reports.
-            let agenda = turn.take_hook_row().and_then(|row| keys::parse(&row).ok()).unwrap_or_default();
+            let agenda = turn.take_automation_row().and_then(|row| keys::parse(&row).ok()).unwrap_or_default();
             Box::new(TwinAutomation::new(self.definitions(), agenda))
         });
         let Some(state) = state.downcast_mut::<TwinAutomation>() else {

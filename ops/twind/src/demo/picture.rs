@@ -160,6 +160,7 @@ pub(crate) const LINE_LEGEND: &str = "  A status line of the main store follows 
     warm-in-store          warm fridges, counted by a behaviour
     set ... rejected       prices set, delivered to gateways, and applied or rejected by labels
     proxy                  the gateway that holds the store's uplink
+  The last line has the totals, with the nodes killed, the last failover's time (back_after_ms) and the reports that nodes refused.
 
 ";
 

@@ -108,8 +108,8 @@ impl<'a> HookedTurn<'a> {
         self.step.fleet_step.as_mut().map_or(&mut [], |done| &mut done.touched)
     }
 
-    /// Takes the automation's row, which is loaded with the twin. Later calls return `None`.
-    pub fn take_hook_row(&mut self) -> Option<Bytes> {
+    /// Takes the automation's row, which is loaded with the twin. Later calls return `None`, so no other hook may call this.
+    pub fn take_automation_row(&mut self) -> Option<Bytes> {
         self.twin.hook_row.take().map(|row| *row)
     }
 

@@ -36,7 +36,7 @@ impl Twin {
         Ok(Self { id, life: Some(Box::new(life)), hook_row: None })
     }
 
-    /// Attaches the stored row of the owner's hook, for [`HookedTurn::take_hook_row`](super::HookedTurn::take_hook_row).
+    /// Attaches the stored row of the owner's hook, for [`HookedTurn::take_automation_row`](super::HookedTurn::take_automation_row).
     pub fn with_hook_row(self, row: Option<Bytes>) -> Self {
         Self { hook_row: row.map(Box::new), ..self }
     }
