@@ -151,7 +151,7 @@ pub(crate) fn picture(moment: &FrameFigures, paint: ColourPainter) -> String {
     out
 }
 
-/// Explains the fields of [`line`].
+/// Explains the fields of [`line()`].
 pub(crate) const LINE_LEGEND: &str = "  A status line of the main store follows every five seconds:
     acked, reports/s       reports that are durable, in all and lately
     p50, p99               time from a report to its ack
