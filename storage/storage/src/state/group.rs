@@ -84,13 +84,19 @@ impl StateShared {
         self.sender.lock().send(command).map_err(|_| io::Error::other("the storage is shut down"))
     }
 
-    /// Accounts for applied rows, and asks for an early checkpoint when they grew to a share of the budget.
-    fn grew(&self, bytes: i64) {
+    /// Accounts for applied rows. Returns the dirty bytes of all groups, unless they shrank.
+    ///
+    /// **Invariant:** the caller holds the group's lock. Otherwise a checkpoint could subtract the rows before they are added.
+    fn account(&self, bytes: i64) -> Option<u64> {
         if bytes < 0 {
             self.budgets.sub_dirty(bytes.unsigned_abs());
-            return;
+            return None;
         }
-        let dirty = self.budgets.add_dirty(bytes.unsigned_abs());
+        Some(self.budgets.add_dirty(bytes.unsigned_abs()))
+    }
+
+    /// Asks for an early checkpoint when the dirty bytes have grown to a share of the budget.
+    fn grew_to(&self, dirty: u64) {
         if dirty > self.budgets.dirty_bytes_max() / DIRTY_EARLY_CHECKPOINT_DIVISOR
             && !self.asked_early.swap(true, Ordering::AcqRel)
         {
@@ -125,9 +131,9 @@ impl GroupState {
     pub(super) fn apply(&self, entry: &Entry, buffers: BufferOwnership, shared: &StateShared) -> ApplyOutcome {
         let mut grew = 0;
         let mut rows_applied = 0;
+        let mut locked = self.view.write();
         let applied = {
-            let mut view = self.view.write();
-            let view = &mut *view;
+            let view = &mut *locked;
             view.covered.applied = Some(entry.log_id);
             view.changed = true;
             match &entry.payload {
@@ -149,12 +155,16 @@ impl GroupState {
                 },
             }
         };
+        let dirty = shared.account(grew);
+        drop(locked);
         shared.stats.applied.add(1);
         shared.stats.applied_rows.add(rows_applied);
         if matches!(applied, ApplyOutcome::ChainRefused { .. }) {
             shared.stats.chain_refused.add(1);
         }
-        shared.grew(grew);
+        if let Some(dirty) = dirty {
+            shared.grew_to(dirty);
+        }
         applied
     }
 }
