@@ -47,7 +47,7 @@ impl Devices<'_> {
         Ok(self.0.cell.mqtt_devices().master_key_of_site(site, name, product_key)?.is_some())
     }
 
-    /// See [`CellHandle::count_twins`].
+    /// See [`crate::CellHandle::count_twins`].
     pub async fn count_twins(self) -> Result<std::collections::BTreeMap<SiteId, crate::SiteCounts>, Refusal> {
         self.0.cell.count_twins().await
     }
