@@ -9,6 +9,7 @@ pub const SUBCOMMAND: &str = "behaviour-runner";
 #[derive(Clone, Debug)]
 pub struct RunnerCommand {
     pub(crate) program: PathBuf,
+    pub(crate) is_thread: bool,
 }
 
 impl RunnerCommand {
@@ -23,7 +24,14 @@ impl RunnerCommand {
 
     /// Another program, such as an installed `twind`. Give a path: the child's environment has no `PATH`.
     pub fn new(program: impl Into<PathBuf>) -> Self {
-        Self { program: program.into() }
+        Self { program: program.into(), is_thread: false }
+    }
+
+    /// For the simulation, which cannot start processes: runs code on a thread of this process.
+    ///
+    /// The thread is not confined and has no watchdog, so this is for trusted code only.
+    pub fn on_thread() -> Self {
+        Self { is_thread: true, ..Self::this_program() }
     }
 
     /// The program's path.

@@ -43,3 +43,5 @@ pub const TEXT_BYTES_MAX: usize = 512;
 
 /// Scripts and modules that a child keeps: a cluster's 16 behaviours, and a few that are being checked or replaced.
 pub(crate) const SLOTS: usize = 20;
+/// The stack of a runner on a thread: the usual size of a child's main stack.
+pub(crate) const THREAD_STACK_BYTES: usize = 8 << 20;

@@ -1,6 +1,8 @@
 //! The parent's end of one child process.
 
 use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Stdio;
 use std::time::Duration;
@@ -9,16 +11,18 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::runtime::Handle;
 
+use crate::child::serve_unconfined;
 use crate::code::Code;
 use crate::command::{RunnerCommand, SUBCOMMAND};
 use crate::failure::{FailureKind, Fault, bounded_text};
-use crate::limits::{LOG_LINES_MAX, OUTPUT_BYTES_MAX, SLOTS};
+use crate::limits::{LOG_LINES_MAX, OUTPUT_BYTES_MAX, SLOTS, THREAD_STACK_BYTES};
 use crate::protocol::{self, DEADLINE_SIGNAL, DONE, FAILED, Header, LOAD, LOG, READY, RUN, VERSION};
 
 /// A running child, which is killed on drop. After an I/O error or a cancelled call it must not be used again.
 #[derive(Debug)]
 pub(crate) struct Process {
-    child: Child,
+    /// `None` for [`RunnerCommand::on_thread`].
+    child: Option<Child>,
     requests: ChildStdin,
     replies: BufReader<ChildStdout>,
     /// The hash of the code in each of the child's slots.
@@ -32,22 +36,11 @@ pub(crate) struct Process {
 impl Process {
     /// Starts the child and waits until it has confined itself.
     pub(crate) async fn start(command: &RunnerCommand, runtime: &Handle) -> io::Result<Self> {
-        let mut command = Command::new(&command.program);
-        command
-            .arg(SUBCOMMAND)
-            .env_clear()
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            // Ctrl-C in a terminal must stop the parent only, or a turn in progress would count as crashed.
-            .process_group(0)
-            .kill_on_drop(true);
-        let mut child = {
+        let (child, requests, replies) = {
             let _entered = runtime.enter();
-            command.spawn()?
+            if command.is_thread { spawn_thread()? } else { spawn_child(command)? }
         };
-        let requests = child.stdin.take().expect("stdin is piped");
-        let replies = BufReader::new(child.stdout.take().expect("stdout is piped"));
+        let replies = BufReader::new(replies);
         let mut process =
             Self { child, requests, replies, slots: [None; SLOTS], next_slot: 0, cpu_time: Duration::ZERO };
         match process.receive().await {
@@ -59,7 +52,7 @@ impl Process {
 
     pub(crate) fn is_running(&mut self) -> bool {
         let pid = self.pid();
-        let cause = match self.child.try_wait() {
+        let cause = match self.child.as_mut().map_or(Ok(None), Child::try_wait) {
             Ok(None) => return true,
             Ok(Some(status)) => status.to_string(),
             Err(error) => error.to_string(),
@@ -70,7 +63,7 @@ impl Process {
 
     /// The process id, until the child has been reaped.
     pub(crate) fn pid(&self) -> Option<u32> {
-        self.child.id()
+        self.child.as_ref()?.id()
     }
 
     /// Loads the code unless the child has it, and then runs a turn if there is an input.
@@ -100,9 +93,10 @@ impl Process {
 
     /// Ends the child after a call failed with `error`, and finds the cause.
     pub(crate) async fn end(mut self, error: io::Error) -> Fault {
+        let Some(child) = &mut self.child else { return Fault::new(FailureKind::Crashed, error.to_string()) };
         // A child that has closed its pipes by exiting keeps its own exit status.
-        let _ = self.child.start_kill();
-        let cause = match self.child.wait().await {
+        let _ = child.start_kill();
+        let cause = match child.wait().await {
             Ok(status) if status.signal() == Some(DEADLINE_SIGNAL.as_raw()) => return Fault::deadline(),
             Ok(status) if error.kind() != io::ErrorKind::InvalidData => status.to_string(),
             _ => error.to_string(),
@@ -139,4 +133,31 @@ impl Process {
         self.replies.read_exact(&mut payload).await?;
         Ok((tag, payload))
     }
+}
+
+type Spawned = (Option<Child>, ChildStdin, ChildStdout);
+
+fn spawn_child(command: &RunnerCommand) -> io::Result<Spawned> {
+    let mut child = Command::new(&command.program)
+        .arg(SUBCOMMAND)
+        .env_clear()
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        // Ctrl-C in a terminal must stop the parent only, or a turn in progress would count as crashed.
+        .process_group(0)
+        .kill_on_drop(true)
+        .spawn()?;
+    let requests = child.stdin.take().expect("stdin is piped");
+    let replies = child.stdout.take().expect("stdout is piped");
+    Ok((Some(child), requests, replies))
+}
+
+/// The thread ends when both returned handles are dropped.
+fn spawn_thread() -> io::Result<Spawned> {
+    let (ours, theirs) = UnixStream::pair()?;
+    let thread = std::thread::Builder::new().name("runner".into()).stack_size(THREAD_STACK_BYTES);
+    thread.spawn(move || serve_unconfined(OwnedFd::from(theirs).into()))?;
+    let requests = ChildStdin::from_std(OwnedFd::from(ours.try_clone()?).into())?;
+    Ok((None, requests, ChildStdout::from_std(OwnedFd::from(ours).into())?))
 }

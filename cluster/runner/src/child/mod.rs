@@ -9,3 +9,4 @@ mod wasm;
 mod watchdog;
 
 pub use serve::child_main;
+pub(crate) use serve::serve_unconfined;

@@ -1,7 +1,7 @@
 //! The child's main loop.
 
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read, Write as _};
 use std::os::fd::AsFd as _;
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -22,27 +22,37 @@ use crate::protocol::{self, DONE, Header, LOAD, READY, RUN, VERSION, encode_faul
 /// Call this for [`SUBCOMMAND`](crate::SUBCOMMAND) on the main thread, before any runtime or other thread starts, and then exit: the
 /// process can no longer open files or start threads.
 pub fn child_main() -> ExitCode {
-    match serve() {
+    match serve_confined() {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     }
 }
 
-fn serve() -> io::Result<()> {
+fn serve_confined() -> io::Result<()> {
     // `Stdout` would split a frame into several writes at line breaks.
-    let replies = Rc::new(File::from(io::stdout().as_fd().try_clone_to_owned()?));
-    let reply = |frame: Vec<u8>| (&*replies).write_all(&frame);
+    let mut replies = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     let watchdog = Watchdog::start().and_then(|watchdog| confine().map(|()| watchdog)).inspect_err(|error| {
-        let _ = reply(encode_fault(&Fault::new(
+        let _ = replies.write_all(&encode_fault(&Fault::new(
             FailureKind::Unavailable,
             format!("cannot set the runner's resource limits: {error}"),
         )));
     })?;
+    serve(&mut io::stdin().lock(), replies, watchdog)
+}
+
+/// Serves requests on the calling thread until `socket` is closed. The watchdog's thread is not started.
+pub(crate) fn serve_unconfined(mut socket: File) -> io::Result<()> {
+    let replies = socket.try_clone()?;
+    serve(&mut socket, replies, Arc::default())
+}
+
+fn serve(requests: &mut dyn Read, replies: File, watchdog: Arc<Watchdog>) -> io::Result<()> {
+    let replies = Rc::new(replies);
+    let reply = |frame: Vec<u8>| (&*replies).write_all(&frame);
     reply(frame(READY, &[VERSION]))?;
 
     let mut engines = Engines { watchdog, interpreter: Interpreter::new(&replies), replies: Rc::clone(&replies) };
     let mut slots: [Option<Program>; SLOTS] = Default::default();
-    let mut requests = io::stdin().lock();
     let mut reported = cpu_time();
     loop {
         let mut header = Header::default();
