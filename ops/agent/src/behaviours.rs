@@ -158,8 +158,9 @@ fn report(patch: Option<String>, count: u64) -> BehaviourCause {
 }
 
 /// Never returns. The child process starts with the first turn.
-pub(crate) async fn run(agent: Arc<Agent>) {
-    let (mut runner, behaviours) = (Runner::new(RunnerCommand::this_program()), &agent.behaviours);
+pub(crate) async fn run(agent: Arc<Agent>, runner: RunnerCommand) {
+    let mut runner = Runner::new(runner);
+    let behaviours = &agent.behaviours;
     let (mut tick_at, mut unsaved, mut has_room) = (Instant::now(), 0, true);
     loop {
         if Instant::now() >= tick_at {

@@ -1,13 +1,14 @@
-//! Starts the agent, and runs it until a signal or a failure.
+//! Starts the agent, and runs it until it is stopped or fails.
 
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
 use twin_gateway::{Credentials, Gateway, Lan, Options, TwinId};
+use twin_runner::RunnerCommand;
 
 use crate::agent::Agent;
 use crate::cli::RunArgs;
@@ -24,7 +25,11 @@ use crate::twins::ReportPatch;
 use crate::watchdog::SYSTEMD;
 use crate::{api, availability, behaviours, cell_link, deletions, edits, remote, tunnels};
 
-pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    args: RunArgs,
+    runner: RunnerCommand,
+    mut stop: Pin<&mut (dyn Future<Output = ()> + Send)>,
+) -> anyhow::Result<()> {
     let RunArgs {
         nodes: Some(nodes),
         credentials,
@@ -40,7 +45,6 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     else {
         bail!("--nodes is required");
     };
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let broker = broker.as_deref().filter(|url| !url.is_empty()).map(Broker::parse).transpose()?;
     let has_port = |node: &str| {
         node.trim().rsplit_once(':').is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok())
@@ -53,8 +57,7 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     let invited = InvitedBox::open(fleet, &nodes, &local.state_dir)?;
     let (credentials, inherited) = match &invited {
         Some(invited) => tokio::select! {
-            _ = terminate.recv() => return Ok(()),
-            _ = interrupt.recv() => return Ok(()),
+            () = &mut stop => return Ok(()),
             enrolled = invited.credentials() => enrolled?,
         },
         None => (load_credentials(&credentials.context("--credentials or --invitation is required")?)?, None),
@@ -94,7 +97,7 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     tasks.spawn(Arc::clone(&agent).maintain());
     tasks.spawn(availability::watch_faults(Arc::clone(&agent)));
     tasks.spawn(edits::run_timers(Arc::clone(&agent)));
-    tasks.spawn(behaviours::run(Arc::clone(&agent)));
+    tasks.spawn(behaviours::run(Arc::clone(&agent), runner));
     tasks.spawn(cell_link::run(Arc::clone(&agent)));
     tasks.spawn(crate::monitored::run(Arc::clone(&agent)));
     tasks.spawn(deletions::run(Arc::clone(&agent)));
@@ -119,8 +122,7 @@ pub(crate) async fn run(args: RunArgs) -> anyhow::Result<()> {
     let mut ticks = tokio::time::interval(TICK);
     let outcome = loop {
         tokio::select! {
-            _ = terminate.recv() => break Ok(()),
-            _ = interrupt.recv() => break Ok(()),
+            () = &mut stop => break Ok(()),
             _ = tasks.join_next() => break Err(anyhow!("an internal task of the agent has crashed")),
             now = ticks.tick() => {
                 let status = agent.gateway.status();

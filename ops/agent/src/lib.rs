@@ -1,0 +1,50 @@
+//! `twin-agent`: a ready-made gateway for a store's box, built on the public API of the gateway SDK.
+//!
+//! The library exists for the program and for the simulation, and is not a stable interface.
+//!
+//! - `agent` joins the SDK with the local copies of the served twins (`twins`, stored by `twin_file`, read by `twin_reader`);
+//! - `api` serves local programs, and `modbus` and `mqtt` are the drivers. All three learn of desired changes through `subscriptions`;
+//! - `availability` declares which devices are offline or have `faults`, and `settled` says which desired values need no write;
+//! - `edits` shows edits and runs store rules, and `cell_link` has the cell judge them; `monitored` asks it whose readings matter;
+//! - `behaviours` runs the code that `behaviour_code` fetches, in a child process of this program;
+//! - `contents` caches the files that twins name, and serves them in the LAN;
+//! - `own_twin` runs the drivers by the `maps` in the box's own twin, and reports `health` there;
+//! - `enrolment` gets credentials by an invitation, and `remote` lets operators use `log_tail` and `tunnels`;
+//! - `program` parses the command line, `service` starts and stops the rest, `watchdog` detects hangs, and `trial` is `twin-agent try`.
+
+mod agent;
+mod api;
+mod availability;
+mod behaviour_code;
+mod behaviours;
+mod cell_link;
+mod cli;
+mod contents;
+mod deletions;
+mod edits;
+mod enrolment;
+mod faults;
+mod health;
+mod limits;
+mod log_tail;
+mod maps;
+mod maps_file;
+mod modbus;
+mod monitored;
+mod mqtt;
+mod own_twin;
+mod pending_edits;
+mod program;
+mod remote;
+mod service;
+mod settled;
+mod subscriptions;
+mod trial;
+mod tunnels;
+mod twin_file;
+mod twin_reader;
+mod twins;
+mod unregistered;
+mod watchdog;
+
+pub use program::{main, run};
