@@ -1,15 +1,14 @@
 //! The hidden subcommand `node`: what `twind dev` does, plus bugs on demand.
 
 use std::io::{BufRead as _, Read as _, Write as _};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use tokio::sync::watch;
 use twin_node::telemetry::{self, Telemetry, TelemetryOptions};
-use twin_node::{Node, NodeOptions, NodeStopReason, StateKey};
+use twin_node::{Node, NodeOptions, Phase, StateKey};
 
 use crate::cli::NodeArgs;
 use crate::planted_disk::{DiskCondition, PlantedDisk};
@@ -76,34 +75,17 @@ pub(crate) fn run(args: NodeArgs) -> anyhow::Result<()> {
         if let Some(bytes_per_s) = args.leak_bytes_per_s {
             std::thread::spawn(move || leak(bytes_per_s));
         }
-        let mut is_said = false;
-        loop {
-            let node = Node::start(options.clone()).await?;
-            node.ready().await;
-            if !std::mem::replace(&mut is_said, true) {
-                say_ready(&node)?;
-            }
-            (options.http, options.quic) = (address(&node)?, node.quic_addr());
-            let over = tokio::select! {
-                failure = node.failed() => Err(anyhow!("the storage failed: {failure}")),
-                why = node.given_up() => match why {
-                    NodeStopReason::SetBack { peers } => Ok(Some(peers)),
-                    why => Err(why.into()),
-                },
+        let mut is_announced = false;
+        let served = twin_node::serve(options, async |phase| {
+            let Phase::Serving(node) = phase else { return std::future::pending().await };
+            // A parent that no longer reads the line has no use for the node.
+            if std::mem::replace(&mut is_announced, true) || say_ready(node).is_ok() {
                 // The sender lives as long as the process.
-                _ = stop.wait_for(|stop| *stop) => Ok(None),
-            };
-            let (set_back, is_sealed) = (over?, node.is_sealed());
-            node.shutdown().await;
-            // As `twind serve` does.
-            let Some(peers) = set_back else { return Ok(()) };
-            twin_node::rejoin(&options, &peers, is_sealed).await?;
-        }
+                drop(stop.wait_for(|stop| *stop).await);
+            }
+        });
+        Ok(served.await?)
     })
-}
-
-fn address(node: &Node) -> anyhow::Result<SocketAddr> {
-    node.http_url().rsplit('/').next().context("the REST has no address")?.parse().context("the address of the REST")
 }
 
 fn say_ready(node: &Node) -> anyhow::Result<()> {

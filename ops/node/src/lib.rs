@@ -1,6 +1,6 @@
 //! A complete Twinmesh node: storage, cells, the QUIC endpoint for gateways and the admin REST API of `twin-rest`.
 //!
-//! Pass [`NodeOptions`] to [`Node::start`] to get a running [`Node`].
+//! Pass [`NodeOptions`] to [`Node::start`] to get a running [`Node`], or to [`serve`] to run one until it is stopped.
 //!
 //! - [`telemetry`] sets up logging and tracing, once per process.
 //! - [`token`] creates and reads the initial admin token.
@@ -21,14 +21,15 @@ mod rejoin;
 mod reload;
 pub mod restore;
 mod security_events;
+mod serving;
 pub mod telemetry;
 pub mod token;
 
 pub use error::NodeError;
 pub use node::Node;
 pub use options::{JoinOptions, NodeOptions, PeerOptions};
-pub use rejoin::rejoin;
 pub use reload::ReloadError;
+pub use serving::{Phase, ServeError, serve};
 pub use twin_automation_engine::{AllowedHost, RunnerCommand};
 pub use twin_cluster::membership::NodeStopReason;
 pub use twin_cluster::zones::Zone;

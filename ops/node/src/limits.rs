@@ -14,3 +14,5 @@ pub const LOG_RETRY_PAUSE: Duration = Duration::from_millis(10);
 pub const AUDIT_WINDOW: Duration = Duration::from_secs(60);
 /// Least time between two looks for progress while a chain breaks and mends.
 pub const PROGRESS_RETRY: Duration = Duration::from_millis(50);
+/// How long a graceful stop may take. Nothing that was acknowledged depends on the stop.
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);

@@ -36,6 +36,7 @@ pub struct Node {
     watch: SecurityMonitor,
     certificates: Arc<NodeCertificates>,
     http_url: String,
+    http_addr: SocketAddr,
     quic: ServerHandle,
     mqtt: Option<MqttServer>,
     rest: RestServer,
@@ -55,6 +56,11 @@ impl Node {
     /// Base address of the REST, with the port that was chosen.
     pub fn http_url(&self) -> &str {
         &self.http_url
+    }
+
+    /// The address of the REST API, with the port that was chosen.
+    pub fn http_addr(&self) -> SocketAddr {
+        self.http_addr
     }
 
     /// The address that gateways connect to, with the port that was chosen.

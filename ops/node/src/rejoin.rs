@@ -33,7 +33,7 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> MemberError {
 
 /// Asks the cluster to go on with this node as another replica, for as long as it takes. `peers`: where other nodes listen for it. `is_sealed`: all that
 /// it stores. The next start of the node begins its new life.
-pub async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: bool) -> Result<(), MemberError> {
+pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: bool) -> Result<(), MemberError> {
     let (dir, seal) = (&options.data_dir, options.state_key.clone().map(ca_seal));
     let beside = dir.join(REJOIN_DIR);
     fs::create_dir_all(&beside).map_err(failed(&beside))?;

@@ -1,23 +1,18 @@
 //! `twind serve`: one node, until SIGTERM or Ctrl-C.
 
 use std::io::Write as _;
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, bail, ensure};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
-use twin_node::NodeStopReason;
-use twin_node::{CertificateFiles, JoinOptions, Node, NodeOptions, PeerOptions, telemetry};
+use twin_node::{CertificateFiles, JoinOptions, Node, NodeOptions, PeerOptions, Phase, ServeError, telemetry};
 use twin_small_file::read_small_text;
 
 use crate::cli::ServeArgs;
 use crate::open_files;
 use crate::supervisor::SystemdNotifier;
 use twin_node::member::MEMBER_FILE;
-
-/// How long a graceful stop may take before the process gives up on it. Nothing that was acknowledged depends on the stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Signals this soon after the first one say the same.
 const ECHO: Duration = Duration::from_secs(2);
@@ -132,106 +127,58 @@ fn peer(args: &ServeArgs) -> anyhow::Result<Option<PeerOptions>> {
     Ok(Some(PeerOptions { addr, advertise: args.advertise_peer.clone(), join }))
 }
 
-/// Serves until it is stopped. A node whose disk was set back joins its cluster anew, and goes on.
-async fn serve(mut options: NodeOptions, stop: &mut StopSignals, supervisor: &SystemdNotifier) -> anyhow::Result<()> {
-    let mut is_announced = false;
-    while let Some(RejoinNeeded { peers, is_sealed, http, quic, mqtt }) =
-        serve_one_life(options.clone(), is_announced, stop, supervisor).await?
-    {
-        // The ports that the system chose are known by now.
-        (options.http, options.quic, options.mqtt) = (http, quic, mqtt);
-        tokio::select! {
-            joined = twin_node::rejoin(&options, &peers, is_sealed) => joined?,
-            never = supervisor.waiting("rejoining the cluster") => match never {},
-            _ = stop.wanted() => return Ok(()),
-        }
-        is_announced = true;
-    }
-    Ok(())
-}
-
-/// A node that has to join anew, and where it was reached.
-struct RejoinNeeded {
-    /// The peer addresses of the other nodes.
-    peers: Vec<String>,
-    is_sealed: bool,
-    http: SocketAddr,
-    quic: SocketAddr,
-    mqtt: Option<SocketAddr>,
-}
-
-async fn serve_one_life(
-    options: NodeOptions,
-    is_announced: bool,
-    stop: &mut StopSignals,
-    supervisor: &SystemdNotifier,
-) -> anyhow::Result<Option<RejoinNeeded>> {
-    // Listened for before the node is there: unheard, the signal would end the process.
-    let hangup = signal(SignalKind::hangup()).context("failed to install signal handlers")?;
+/// Serves until a signal or systemd's watchdog stops the node.
+async fn serve(options: NodeOptions, stop: &mut StopSignals, supervisor: &SystemdNotifier) -> anyhow::Result<()> {
+    // Installed before the node starts: without a handler the signal would end the process.
+    let mut hangup = signal(SignalKind::hangup()).context("failed to install signal handlers")?;
     let has_certificate = options.rest_certificate.is_some();
-    let started = async {
-        let node = Node::start(options).await?;
-        node.ready().await;
-        Ok::<_, twin_node::NodeError>(node)
-    };
-    let node = tokio::select! {
-        node = started => node?,
-        never = supervisor.starting() => match never {},
-        // Stopped before it was ready: nobody was promised anything.
-        _ = stop.wanted() => return Ok(None),
-    };
-    if !is_announced {
-        announce(&node);
-        if has_certificate && node.http_url().starts_with("http:") {
-            tracing::warn!(
-                http = node.http_url(),
-                "serving the REST API without TLS because it listens on loopback; --tls-cert applies to it only with a non-loopback --http address"
-            );
-        }
-    }
-    supervisor.ready(&node);
-    let mut set_back = None;
-    let outcome = tokio::select! {
-        signal = stop.wanted() => {
-            tracing::info!(signal, "stopping");
-            Ok(())
-        }
-        failure = node.failed() => Err(anyhow!("storage failed, stopping the node: {failure}")),
-        why = node.given_up() => {
-            if let NodeStopReason::SetBack { peers } = why {
-                tracing::warn!("disk was rolled back and lacks entries that this node acknowledged; rejoining the cluster");
-                let (http, quic) = (node.http_url().rsplit('/').next().and_then(|addr| addr.parse().ok()), node.quic_addr());
-                let http = http.context("cannot determine the REST API's address")?;
-                set_back = Some(RejoinNeeded { peers, is_sealed: node.is_sealed(), http, quic, mqtt: node.mqtt_addr() });
-                Ok(())
-            } else {
-                Err(why.into())
+    let mut is_announced = false;
+    let mut second_signal = "";
+    let served = twin_node::serve(options, async |phase| match phase {
+        Phase::Starting => tokio::select! {
+            never = supervisor.starting() => match never {},
+            _ = stop.wanted() => {}
+        },
+        Phase::Serving(node) => {
+            if !std::mem::replace(&mut is_announced, true) {
+                announce(node);
+                if has_certificate && node.http_url().starts_with("http:") {
+                    tracing::warn!(
+                        http = node.http_url(),
+                        "serving the REST API without TLS because it listens on loopback; --tls-cert applies to it only with a non-loopback --http address"
+                    );
+                }
+            }
+            supervisor.ready(node);
+            tokio::select! {
+                signal = stop.wanted() => tracing::info!(signal, "stopping"),
+                () = supervisor.watch(node) => {}
+                never = reload_on_hangup(&mut hangup, node) => match never {},
             }
         }
-        () = supervisor.watch(&node) => Ok(()),
-        never = reload_on_hangup(hangup, &node) => match never {},
-    };
-    if set_back.is_none() {
-        supervisor.stopping();
-    }
-    let failure = node.failure();
-    tokio::select! {
-        stopped = tokio::time::timeout(STOP_TIMEOUT, node.shutdown()) => {
-            stopped.map_err(|_| anyhow!("the node did not stop within {} s", STOP_TIMEOUT.as_secs()))?;
+        Phase::Stopping { will_rejoin } => {
+            if !will_rejoin {
+                supervisor.stopping();
+            }
+            second_signal = stop.wanted_again().await;
         }
-        signal = stop.wanted_again() => return Err(anyhow!("received a second stop signal ({signal}), exiting immediately; acknowledged \
-            writes are preserved")),
-    }
-    outcome?;
-    // A full disk is no failure of a stop: the log has everything.
-    match &*failure.borrow() {
-        Some(failure) if !failure.no_room => Err(anyhow!("storage failed during shutdown: {failure}")),
-        _ => Ok(set_back),
+        Phase::Rejoining => tokio::select! {
+            never = supervisor.waiting("rejoining the cluster") => match never {},
+            _ = stop.wanted() => {}
+        },
+    });
+    match served.await {
+        Err(ServeError::Interrupted) => {
+            bail!(
+                "received a second stop signal ({second_signal}), exiting immediately; acknowledged writes are preserved"
+            )
+        }
+        outcome => Ok(outcome?),
     }
 }
 
 /// Reads the certificate files again at each SIGHUP. Bad ones are said to be bad, and the node goes on with those it has.
-async fn reload_on_hangup(mut hangup: Signal, node: &Node) -> std::convert::Infallible {
+async fn reload_on_hangup(hangup: &mut Signal, node: &Node) -> std::convert::Infallible {
     loop {
         if hangup.recv().await.is_none() {
             return std::future::pending().await;

@@ -44,7 +44,7 @@ pub(super) struct NodeParts {
 pub(super) struct RestSocket {
     pub(super) listener: TcpListener,
     pub(super) tls: Option<RestTls>,
-    addr: SocketAddr,
+    pub(super) addr: SocketAddr,
 }
 
 impl RestSocket {

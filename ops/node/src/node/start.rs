@@ -77,6 +77,7 @@ impl Node {
         let certificates = open_certificates(&options, &files, seal.clone())?;
         let socket = RestSocket::new(listener, &options, &certificates)?;
         let http_url = socket.url();
+        let http_addr = socket.addr;
 
         // 4. The groups. A full disk may keep one from leading: meanwhile requests are answered with the reason.
         let mut cluster_options = options.cluster.clone();
@@ -145,6 +146,7 @@ impl Node {
             watch,
             certificates,
             http_url,
+            http_addr,
             quic,
             mqtt,
             rest,

@@ -1,0 +1,101 @@
+//! Runs a node until it is stopped. A node whose disk was rolled back rejoins its cluster, and starts again.
+
+use twin_cluster::membership::NodeStopReason;
+use twin_storage::StorageFailure;
+
+use crate::error::NodeError;
+use crate::limits::SHUTDOWN_TIMEOUT;
+use crate::member::MemberError;
+use crate::node::Node;
+use crate::options::NodeOptions;
+use crate::rejoin::rejoin;
+
+/// What [`serve`] is doing.
+#[derive(Clone, Copy, Debug)]
+pub enum Phase<'a> {
+    /// The node opens its files. A stop ends [`serve`] at once.
+    Starting,
+    /// The node is ready. A stop shuts it down gracefully.
+    Serving(&'a Node),
+    /// The node shuts down. A stop abandons the shutdown, with [`ServeError::Interrupted`].
+    Stopping {
+        /// Whether the node starts again afterwards.
+        will_rejoin: bool,
+    },
+    /// The node waits for its cluster to accept it as a new replica. A stop ends [`serve`] at once.
+    Rejoining,
+}
+
+/// Why [`serve`] ended, other than by a graceful stop.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// The node did not start.
+    #[error(transparent)]
+    Start(#[from] NodeError),
+    /// The cluster did not accept the node again.
+    #[error(transparent)]
+    Rejoin(#[from] MemberError),
+    /// The cluster goes on without this node.
+    #[error(transparent)]
+    Excluded(NodeStopReason),
+    /// The storage failed while the node served.
+    #[error("storage failed, stopping the node: {0}")]
+    Storage(StorageFailure),
+    /// The last checkpoint failed.
+    #[error("storage failed during shutdown: {0}")]
+    StorageAtShutdown(StorageFailure),
+    /// The shutdown took too long.
+    #[error("the node did not stop within {} s", SHUTDOWN_TIMEOUT.as_secs())]
+    StopTimeout,
+    /// A second stop came during the shutdown.
+    #[error("the shutdown was interrupted")]
+    Interrupted,
+}
+
+/// Runs a node. `wait_for_stop` is called at the start of each phase, and resolves when the operator wants the node to stop.
+pub async fn serve(mut options: NodeOptions, mut wait_for_stop: impl AsyncFnMut(Phase<'_>)) -> Result<(), ServeError> {
+    loop {
+        let started = async {
+            let node = Node::start(options.clone()).await?;
+            node.ready().await;
+            Ok::<_, NodeError>(node)
+        };
+        let node = tokio::select! {
+            node = started => node?,
+            () = wait_for_stop(Phase::Starting) => return Ok(()),
+        };
+        let outcome = tokio::select! {
+            biased;
+            () = wait_for_stop(Phase::Serving(&node)) => Ok(None),
+            failure = node.failed() => Err(ServeError::Storage(failure)),
+            reason = node.given_up() => match reason {
+                NodeStopReason::SetBack { peers } => {
+                    tracing::warn!("disk was rolled back and lacks entries that this node acknowledged; rejoining the cluster");
+                    Ok(Some(peers))
+                }
+                reason => Err(ServeError::Excluded(reason)),
+            },
+        };
+        // The next start keeps the ports that the system chose.
+        options.http = node.http_addr();
+        options.quic = node.quic_addr();
+        options.mqtt = node.mqtt_addr();
+        let is_sealed = node.is_sealed();
+        let failure = node.failure();
+        tokio::select! {
+            biased;
+            () = wait_for_stop(Phase::Stopping { will_rejoin: matches!(outcome, Ok(Some(_))) }) => return Err(ServeError::Interrupted),
+            stopped = tokio::time::timeout(SHUTDOWN_TIMEOUT, node.shutdown()) => stopped.map_err(|_| ServeError::StopTimeout)?,
+        }
+        let peers = outcome?;
+        // A full disk does not fail a stop: the log has everything.
+        if let Some(failure) = failure.borrow().clone().filter(|failure| !failure.no_room) {
+            return Err(ServeError::StorageAtShutdown(failure));
+        }
+        let Some(peers) = peers else { return Ok(()) };
+        tokio::select! {
+            joined = rejoin(&options, &peers, is_sealed) => joined?,
+            () = wait_for_stop(Phase::Rejoining) => return Ok(()),
+        }
+    }
+}
