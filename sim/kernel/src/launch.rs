@@ -1,0 +1,138 @@
+//! Starts the current program again, as the OS process of one simulation.
+//!
+//! A process of its own starts with fresh globals, and can run without address randomisation. Addresses seed some hash maps.
+
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io;
+use std::num::NonZero;
+use std::path::Path;
+use std::process::Command;
+use std::sync::{Condvar, LazyLock, Mutex};
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+/// Marks a simulation's process, and holds its seed and CPU.
+pub(crate) const CHILD_VARIABLE: &str = "TWINMESH_SIMULATION";
+/// Names a file for the trace's events.
+pub(crate) const TRACE_VARIABLE: &str = "TWINMESH_TRACE";
+/// The simulation's temporary folder is its standard input, so that paths are the same in every run.
+pub(crate) const FOLDER: &str = "/proc/self/fd/0";
+pub(crate) const RESULT_FILE: &str = ".result";
+const OUTPUT_FILE: &str = ".output";
+
+/// The CPUs on which no simulation runs.
+static FREE_CPUS: LazyLock<Mutex<Vec<usize>>> = LazyLock::new(|| Mutex::new(usable_cpus()));
+static CPU_FREED: Condvar = Condvar::new();
+
+/// The arguments with which the current program reaches [`enter`](crate::enter).
+#[derive(Clone, Debug)]
+pub struct Launch {
+    /// The program's arguments.
+    pub arguments: Vec<String>,
+}
+
+/// What a simulation has left.
+#[derive(Debug)]
+pub struct Outcome {
+    /// Whether the main function returned.
+    pub has_passed: bool,
+    /// Standard output and standard error.
+    pub output: String,
+    /// The hash over all scheduling steps and sent bytes; 0 after a crash.
+    pub trace: u64,
+    /// The simulated time.
+    pub duration: Duration,
+    /// The number of scheduling steps.
+    pub steps: u64,
+    /// The simulation's `std::env::temp_dir()`.
+    pub folder: TempDir,
+}
+
+impl Launch {
+    /// Runs one simulation to its end. Waits first while one runs on every CPU.
+    pub fn run(&self, seed: u64) -> io::Result<Outcome> {
+        let folder = tempfile::Builder::new().prefix("twinmesh-simulation-").tempdir()?;
+        let output = File::options().create(true).append(true).open(folder.path().join(OUTPUT_FILE))?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(&self.arguments).env("TMPDIR", FOLDER);
+        command.stdin(File::open(folder.path())?).stdout(output.try_clone()?).stderr(output);
+
+        let cpu = CPU_FREED.wait_while(FREE_CPUS.lock().unwrap(), |cpus| cpus.is_empty()).unwrap().remove(0);
+        // Fixed widths keep the child's allocations the same.
+        command.env(CHILD_VARIABLE, format!("{seed:020} {cpu:04}"));
+        let status = without_address_randomisation(|_| command.status());
+        FREE_CPUS.lock().unwrap().push(cpu);
+        CPU_FREED.notify_one();
+
+        let status = status?;
+        let mut output = String::from_utf8_lossy(&fs::read(folder.path().join(OUTPUT_FILE))?).into_owned();
+        let result = fs::read_to_string(folder.path().join(RESULT_FILE)).unwrap_or_default();
+        let numbers: Vec<u64> = result.split(' ').filter_map(|number| number.parse().ok()).collect();
+        let [trace, nanos, steps] = numbers.try_into().unwrap_or_default();
+        if result.is_empty() {
+            output += &format!("the simulation's process ended without a result ({status})\n");
+        }
+        let has_passed = status.success() && !result.is_empty();
+        Ok(Outcome { has_passed, output, trace, duration: Duration::from_nanos(nanos), steps, folder })
+    }
+}
+
+impl Outcome {
+    /// Returns the first of "trace", "output" and "files" in which two runs differ.
+    pub fn difference(&self, other: &Self) -> io::Result<Option<&'static str>> {
+        let comparisons = [
+            ("trace", self.trace == other.trace),
+            ("output", self.output == other.output),
+            ("files", hash_files(self.folder.path())? == hash_files(other.folder.path())?),
+        ];
+        Ok(comparisons.into_iter().find(|(_, is_equal)| !is_equal).map(|(part, _)| part))
+    }
+}
+
+fn hash_files(path: &Path) -> io::Result<u64> {
+    let mut hasher = DefaultHasher::new();
+    if path.is_dir() {
+        let mut entries = fs::read_dir(path)?.collect::<io::Result<Vec<_>>>()?;
+        entries.sort_by_key(fs::DirEntry::file_name);
+        for entry in entries {
+            (entry.file_name(), hash_files(&entry.path())?).hash(&mut hasher);
+        }
+    } else if path.is_file() {
+        fs::read(path)?.hash(&mut hasher);
+    }
+    Ok(hasher.finish())
+}
+
+/// Returns whether a seed replays exactly on this machine. Some containers forbid switching address randomisation off.
+pub fn can_replay() -> bool {
+    crate::IS_SUPPORTED && without_address_randomisation(|is_off| is_off)
+}
+
+/// Runs `spawn` with a setting of this thread that child processes inherit, and tells it whether the setting was accepted.
+fn without_address_randomisation<T>(spawn: impl FnOnce(bool) -> T) -> T {
+    const QUERY: libc::c_ulong = 0xffff_ffff;
+    // SAFETY: the call takes and returns plain numbers.
+    let personality = |persona| unsafe { libc::personality(persona) };
+    let before = personality(QUERY);
+    let is_off = before >= 0 && personality((before | libc::ADDR_NO_RANDOMIZE) as libc::c_ulong) >= 0;
+    let result = spawn(is_off);
+    if is_off {
+        personality(before as libc::c_ulong);
+    }
+    result
+}
+
+/// Returns as many CPUs as this process may keep busy. Concurrent programs begin at different ones.
+fn usable_cpus() -> Vec<usize> {
+    // SAFETY: zero is the empty set, which outlives the calls, and the indexes are within it.
+    let allowed: Vec<usize> = unsafe {
+        let mut set: libc::cpu_set_t = std::mem::zeroed();
+        libc::sched_getaffinity(0, size_of_val(&set), &mut set);
+        (0..libc::CPU_SETSIZE as usize).filter(|cpu| libc::CPU_ISSET(*cpu, &set)).collect()
+    };
+    let count = std::thread::available_parallelism().map_or(1, NonZero::get);
+    let first = std::process::id() as usize;
+    (first..first + count).map(|index| allowed.get(index % allowed.len().max(1)).copied().unwrap_or(0)).collect()
+}

@@ -1,0 +1,42 @@
+//! A simulated operating system, which runs unchanged programs on virtual time, under one seed. See `docs/simulation.md`.
+//!
+//! This crate defines functions of the C library (`hooks`). In a program that links it, std, tokio, quinn, ring and redb call those
+//! definitions. Threads outside a simulation are passed on to the real functions.
+//!
+//! - [`macro@test`] runs a test in a simulation, and [`Launch`] runs any part of the current program in one.
+//! - Inside, [`Host`], [`Process`], [`Link`] and [`Disk`] start programs and inject faults.
+//!
+//! **Invariant:** one simulated thread runs at a time, and the seed alone decides which.
+//!
+//! **Invariant:** no released program links this crate (`deny.toml`).
+#![cfg_attr(not(all(target_env = "gnu", target_pointer_width = "64")), allow(dead_code))]
+
+mod boot;
+mod clock;
+mod disk;
+#[cfg(all(target_env = "gnu", target_pointer_width = "64"))]
+mod hooks;
+mod host;
+mod kernel;
+mod launch;
+mod limits;
+mod network;
+mod process;
+mod random;
+mod scheduler;
+mod testing;
+mod trace;
+mod turn;
+
+pub use boot::enter;
+pub use disk::{Disk, DiskState};
+pub use host::Host;
+pub use kernel::{is_simulated, now, seed};
+pub use launch::{Launch, Outcome, can_replay};
+pub use network::Link;
+pub use process::Process;
+pub use testing::{SEED_VARIABLE, assert_replays, run_test};
+pub use twin_sim_kernel_macros::test;
+
+/// Whether this target can run simulations: 64-bit Linux with glibc.
+pub const IS_SUPPORTED: bool = cfg!(all(target_env = "gnu", target_pointer_width = "64"));

@@ -1,0 +1,98 @@
+//! Simulated processes: threads, sockets and files that end together.
+
+use std::collections::BTreeSet;
+use std::os::fd::RawFd;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use crate::host::Host;
+use crate::kernel::{Kernel, with};
+use crate::limits::{MAIN_STACK_BYTES, NEVER};
+use crate::random::Random;
+use crate::scheduler::{ProcessId, ThreadId, Wait};
+use crate::turn::{await_idle, block};
+
+pub(crate) struct ProcessState {
+    pub(crate) host: Host,
+    pub(crate) is_running: bool,
+    /// While the process is paused: its threads that could run.
+    pub(crate) paused: Option<Vec<ThreadId>>,
+    pub(crate) entropy: Random,
+    /// The real descriptors that the process has opened.
+    pub(crate) files: BTreeSet<RawFd>,
+}
+
+/// One run of a program on a [`Host`]. A thread belongs to its creator's process.
+///
+/// Do not share objects of a process with others, except for plain data and channels: after a kill its locks may be held for ever.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Process(ProcessId);
+
+impl Process {
+    /// Starts `main` on a new thread. The process ends when `main` returns or panics.
+    pub(crate) fn spawn(host: Host, main: impl FnOnce() + Send + 'static) -> Self {
+        let process = with(|kernel| {
+            let entropy = kernel.random.fork();
+            kernel.processes.push(ProcessState {
+                host,
+                is_running: true,
+                paused: None,
+                entropy,
+                files: BTreeSet::new(),
+            });
+            kernel.network.set_power(host, true);
+            kernel.spawning = Some(kernel.processes.len() - 1);
+            Self(kernel.processes.len() - 1)
+        });
+        let thread = std::thread::Builder::new().name("main".into()).stack_size(MAIN_STACK_BYTES);
+        let spawned = thread.spawn(move || {
+            // The panic hook has reported it.
+            drop(catch_unwind(AssertUnwindSafe(main)));
+            process.kill();
+            block(Wait::Nothing, NEVER);
+        });
+        spawned.expect("cannot start a thread");
+        process
+    }
+
+    /// Returns whether the process has neither ended nor been killed. A paused process is running.
+    pub fn is_running(self) -> bool {
+        with(|kernel| kernel.processes[self.0].is_running)
+    }
+
+    /// Like `kill -9`: the threads never run again, so no destructor does. Sockets and files are closed; memory is leaked.
+    pub fn kill(self) {
+        await_idle();
+        with(|kernel| kernel.kill(self.0));
+    }
+
+    /// Like `SIGSTOP`.
+    pub fn pause(self) {
+        await_idle();
+        with(|kernel| {
+            kernel.processes[self.0].paused.get_or_insert_default();
+        });
+    }
+
+    /// Like `SIGCONT`.
+    pub fn resume(self) {
+        with(|kernel| {
+            for thread in kernel.processes[self.0].paused.take().unwrap_or_default() {
+                kernel.scheduler.make_runnable(thread);
+            }
+        });
+    }
+}
+
+impl Kernel {
+    pub(crate) fn kill(&mut self, id: ProcessId) {
+        let process = &mut self.processes[id];
+        process.is_running = false;
+        process.paused = None;
+        for file in std::mem::take(&mut process.files) {
+            // SAFETY: the descriptor's owner never runs again.
+            unsafe { libc::close(file) };
+        }
+        self.scheduler.remove(id);
+        self.network.close_all(id);
+    }
+}

@@ -1,0 +1,61 @@
+//! Runs tests of libtest in simulations.
+
+use crate::launch::{Launch, can_replay};
+
+/// Overrides the seeds of tests: a number, or several separated by commas.
+pub const SEED_VARIABLE: &str = "TWINMESH_SEED";
+
+/// Runs the test at `path` in a simulation, or on real time where the target has none. Called by [`macro@crate::test`].
+pub fn run_test(path: &str, test: fn()) {
+    if !crate::IS_SUPPORTED {
+        return test();
+    }
+    crate::enter(test);
+    let (target, name) = split(path);
+    for seed in seeds(&[1]) {
+        let outcome = launch(name).run(seed).expect("cannot start a simulation");
+        println!("{}seed {seed}: {:.1?} simulated, trace {:016x}", outcome.output, outcome.duration, outcome.trace);
+        assert!(outcome.has_passed, "to replay: {SEED_VARIABLE}={seed} cargo test --test {target} -- --exact {name}");
+    }
+}
+
+/// Runs `test` twice under each seed, and asserts equal traces, output and files. Skips visibly where seeds do not replay.
+///
+/// Call it from the `#[test]` function at `path`, which begins with `module_path!()`.
+pub fn assert_replays(path: &str, default_seeds: &[u64], test: fn()) {
+    crate::enter(test);
+    if !can_replay() {
+        return twin_visible_skip::skipped("replay of a simulation: address randomisation cannot be switched off");
+    }
+    let launch = launch(split(path).1);
+    let mut traces = Vec::new();
+    for seed in seeds(default_seeds) {
+        let run = || launch.run(seed).expect("cannot start a simulation");
+        let (first, second) = std::thread::scope(|scope| {
+            let second = scope.spawn(run);
+            (run(), second.join().unwrap())
+        });
+        assert!(first.has_passed, "seed {seed}:\n{}", first.output);
+        assert_eq!(first.difference(&second).unwrap(), None, "seed {seed} did not replay");
+        assert!(!traces.contains(&first.trace), "seed {seed} has the trace of another seed");
+        traces.push(first.trace);
+    }
+}
+
+/// Splits a test's path into its target, which has the crate's name, and its name.
+fn split(path: &str) -> (String, &str) {
+    let (target, name) = path.split_once("::").expect("a test's path begins with its crate");
+    (target.replace('_', "-"), name)
+}
+
+/// With one thread, libtest runs the test on its main thread, so nothing races with the simulation.
+fn launch(name: &str) -> Launch {
+    let arguments = ["--exact", name, "--include-ignored", "--nocapture", "--quiet", "--test-threads=1"];
+    Launch { arguments: arguments.map(String::from).into() }
+}
+
+fn seeds(default: &[u64]) -> Vec<u64> {
+    let Ok(list) = std::env::var(SEED_VARIABLE) else { return default.to_vec() };
+    let parse = |seed: &str| seed.parse().unwrap_or_else(|_| panic!("{SEED_VARIABLE}: {seed:?} is not a number"));
+    list.split(',').map(parse).collect()
+}
