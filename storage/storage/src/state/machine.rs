@@ -124,6 +124,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         })?;
         done.await.map_err(|_| io::Error::other("the storage is shut down"))??;
         self.last_snapshot = meta.last_log_id;
+        tracing::info!(index = meta.last_log_id.map(|id| id.index), "installed a snapshot from the leader");
         Ok(())
     }
 
