@@ -62,7 +62,7 @@ pub fn intercept(condition: TokenStream, item: TokenStream) -> TokenStream {
             static NEXT: Symbol = Symbol::new(concat!(stringify!(#name), "\0"));
             // SAFETY: the symbol has the signature that is declared here.
             let next: unsafe extern "C" fn(#(#types),*) -> #returned = unsafe { ::core::mem::transmute(NEXT.address()) };
-            if !(crate::kernel::is_simulated() && #condition) {
+            if !(crate::kernel::is_simulated() && (#condition)) {
                 // SAFETY: the caller's arguments are passed on unchanged.
                 return unsafe { next(#(#names),*) };
             }

@@ -27,7 +27,7 @@ pub fn enter(main: impl FnOnce() + Send + 'static) {
     Host::new("localhost").spawn(move || {
         let has_passed = catch_unwind(AssertUnwindSafe(main)).is_ok();
         with(|kernel| {
-            let result = format!("{} {} {}", kernel.trace.finish(), kernel.now, kernel.steps);
+            let result = format!("{} {}", kernel.trace.finish(), kernel.now);
             std::fs::write(Path::new(FOLDER).join(RESULT_FILE), result).expect("cannot write the result");
             exit(i32::from(!has_passed));
         });

@@ -9,7 +9,7 @@ use std::num::NonZero;
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Condvar, LazyLock, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
@@ -44,14 +44,15 @@ pub struct Outcome {
     pub trace: u64,
     /// The simulated time.
     pub duration: Duration,
-    /// The number of scheduling steps.
-    pub steps: u64,
+    /// The real time, without the wait for a CPU.
+    pub real_duration: Duration,
     /// The simulation's `std::env::temp_dir()`.
     pub folder: TempDir,
 }
 
 impl Launch {
     /// Runs one simulation to its end. Waits first while one runs on every CPU.
+    #[allow(clippy::disallowed_methods, reason = "measures the simulation from outside")]
     pub fn run(&self, seed: u64) -> io::Result<Outcome> {
         let folder = tempfile::Builder::new().prefix("twinmesh-simulation-").tempdir()?;
         let output = File::options().create(true).append(true).open(folder.path().join(OUTPUT_FILE))?;
@@ -62,7 +63,9 @@ impl Launch {
         let cpu = CPU_FREED.wait_while(FREE_CPUS.lock().unwrap(), |cpus| cpus.is_empty()).unwrap().remove(0);
         // Fixed widths keep the child's allocations the same.
         command.env(CHILD_VARIABLE, format!("{seed:020} {cpu:04}"));
+        let started = Instant::now();
         let status = without_address_randomisation(|_| command.status());
+        let real_duration = started.elapsed();
         FREE_CPUS.lock().unwrap().push(cpu);
         CPU_FREED.notify_one();
 
@@ -70,12 +73,12 @@ impl Launch {
         let mut output = String::from_utf8_lossy(&fs::read(folder.path().join(OUTPUT_FILE))?).into_owned();
         let result = fs::read_to_string(folder.path().join(RESULT_FILE)).unwrap_or_default();
         let numbers: Vec<u64> = result.split(' ').filter_map(|number| number.parse().ok()).collect();
-        let [trace, nanos, steps] = numbers.try_into().unwrap_or_default();
+        let [trace, nanos] = numbers.try_into().unwrap_or_default();
         if result.is_empty() {
             output += &format!("the simulation's process ended without a result ({status})\n");
         }
         let has_passed = status.success() && !result.is_empty();
-        Ok(Outcome { has_passed, output, trace, duration: Duration::from_nanos(nanos), steps, folder })
+        Ok(Outcome { has_passed, output, trace, duration: Duration::from_nanos(nanos), real_duration, folder })
     }
 }
 

@@ -8,7 +8,7 @@
 //!
 //! **Invariant:** one simulated thread runs at a time, and the seed alone decides which.
 //!
-//! **Invariant:** no released program links this crate (`deny.toml`).
+//! **Invariant:** no released program links this crate (`.ci/run dependencies`).
 #![cfg_attr(not(all(target_env = "gnu", target_pointer_width = "64")), allow(dead_code))]
 
 mod boot;
@@ -35,7 +35,7 @@ pub use kernel::{is_simulated, now, seed};
 pub use launch::{Launch, Outcome, can_replay};
 pub use network::Link;
 pub use process::Process;
-pub use testing::{SEED_VARIABLE, assert_replays, run_test};
+pub use testing::{SEED_VARIABLE, assert_replays, first_failure, run_test};
 pub use twin_sim_kernel_macros::test;
 
 /// Whether this target can run simulations: 64-bit Linux with glibc.

@@ -1,6 +1,6 @@
 //! Runs tests of libtest in simulations.
 
-use crate::launch::{Launch, can_replay};
+use crate::launch::{Launch, Outcome, can_replay};
 
 /// Overrides the seeds of tests: a number, or several separated by commas.
 pub const SEED_VARIABLE: &str = "TWINMESH_SEED";
@@ -13,9 +13,10 @@ pub fn run_test(path: &str, test: fn()) {
     crate::enter(test);
     let (target, name) = split(path);
     for seed in seeds(&[1]) {
-        let outcome = launch(name).run(seed).expect("cannot start a simulation");
-        println!("{}seed {seed}: {:.1?} simulated, trace {:016x}", outcome.output, outcome.duration, outcome.trace);
-        assert!(outcome.has_passed, "to replay: {SEED_VARIABLE}={seed} cargo test --test {target} -- --exact {name}");
+        let Outcome { has_passed, output, trace, duration, real_duration, .. } =
+            launch(name).run(seed).expect("cannot start a simulation");
+        println!("{output}seed {seed}: {duration:.1?} simulated in {real_duration:.1?}, trace {trace:016x}");
+        assert!(has_passed, "to replay: {SEED_VARIABLE}={seed} cargo test --test {target} -- --exact {name}");
     }
 }
 
@@ -40,6 +41,16 @@ pub fn assert_replays(path: &str, default_seeds: &[u64], test: fn()) {
         assert!(!traces.contains(&first.trace), "seed {seed} has the trace of another seed");
         traces.push(first.trace);
     }
+}
+
+/// Runs `test` under one seed after another, and returns the output of the first run that fails.
+///
+/// Call it from the `#[test]` function at `path`, which begins with `module_path!()`.
+pub fn first_failure(path: &str, seeds: impl IntoIterator<Item = u64>, test: fn()) -> Option<String> {
+    crate::enter(test);
+    let launch = launch(split(path).1);
+    let mut outcomes = seeds.into_iter().map(|seed| launch.run(seed).expect("cannot start a simulation"));
+    outcomes.find(|outcome| !outcome.has_passed).map(|outcome| outcome.output)
 }
 
 /// Splits a test's path into its target, which has the crate's name, and its name.

@@ -15,12 +15,18 @@ pub(crate) enum Address {
     Unix(PathBuf),
 }
 
-/// What a bound socket occupies. A port is taken on all addresses of its host.
+/// What a bound socket occupies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Binding {
-    Udp(Host, u16),
-    Tcp(Host, u16),
+    Inet(Port, Ipv4Addr),
     Unix(PathBuf),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Port {
+    host: Host,
+    is_udp: bool,
+    number: u16,
 }
 
 impl Network {
@@ -30,7 +36,7 @@ impl Network {
             return Err(libc::EINVAL);
         }
         let host = socket.host;
-        let with_port = if matches!(socket.kind, Kind::Datagram(_)) { Binding::Udp } else { Binding::Tcp };
+        let is_udp = matches!(socket.kind, Kind::Datagram(_));
         let binding = match &mut address {
             Address::Unix(path) => {
                 // The real call creates the socket's file, and fails as Linux does.
@@ -39,12 +45,9 @@ impl Network {
             }
             Address::Inet(address) if self.route(host, *address.ip()) != Some(host) => return Err(libc::EADDRNOTAVAIL),
             Address::Inet(address) => {
-                if address.port() == 0 {
-                    address.set_port(self.free_port(host, with_port)?);
-                }
-                Some(with_port(host, address.port()))
-                    .filter(|binding| !self.bindings.contains_key(binding))
-                    .ok_or(libc::EADDRINUSE)?
+                let port = self.free_port(Port { host, is_udp, number: address.port() }, *address.ip())?;
+                address.set_port(port.number);
+                Binding::Inet(port, *address.ip())
             }
         };
         self.bindings.insert(binding.clone(), id);
@@ -53,12 +56,26 @@ impl Network {
         Ok(())
     }
 
-    fn free_port(&mut self, host: Host, with_port: fn(Host, u16) -> Binding) -> Checked<u16> {
-        let next = &mut self.interfaces[host.index()].next_port;
-        let mut ports = (*next..EPHEMERAL_PORTS.end).chain(EPHEMERAL_PORTS.start..*next);
-        let port = ports.find(|port| !self.bindings.contains_key(&with_port(host, *port))).ok_or(libc::EADDRINUSE)?;
-        *next = port + 1;
+    /// Returns `wanted` if it is free, or for the number 0 the next ephemeral port.
+    fn free_port(&mut self, wanted: Port, ip: Ipv4Addr) -> Checked<Port> {
+        if wanted.number != 0 {
+            return self.occupant(wanted, ip).map_or(Ok(wanted), |_| Err(libc::EADDRINUSE));
+        }
+        let next = self.interfaces[wanted.host.index()].next_port;
+        let mut ports =
+            (next..EPHEMERAL_PORTS.end).chain(EPHEMERAL_PORTS.start..next).map(|number| Port { number, ..wanted });
+        let port = ports.find(|port| self.occupant(*port, ip).is_none()).ok_or(libc::EADDRINUSE)?;
+        self.interfaces[wanted.host.index()].next_port = port.number + 1;
         Ok(port)
+    }
+
+    /// Returns a socket that has a port on `ip`. The unspecified address overlaps with all others.
+    fn occupant(&self, port: Port, ip: Ipv4Addr) -> Option<SocketId> {
+        let on = |ip| Binding::Inet(port, ip);
+        if ip.is_unspecified() {
+            return self.bindings.range(on(ip)..=on(Ipv4Addr::BROADCAST)).next().map(|(_, id)| *id);
+        }
+        self.bindings.get(&on(ip)).or_else(|| self.bindings.get(&on(Ipv4Addr::UNSPECIFIED))).copied()
     }
 
     /// Returns the source address of an Internet socket's packets. Binds the socket if it has no port yet.
@@ -83,15 +100,12 @@ impl Network {
         }
     }
 
-    /// Returns the socket that is bound to `binding`, if it accepts packets for `ip`.
-    pub(super) fn receiver(&self, binding: &Binding, ip: Ipv4Addr) -> Option<SocketId> {
-        let id = *self.bindings.get(binding)?;
-        let (Binding::Udp(host, _) | Binding::Tcp(host, _)) = binding else { return Some(id) };
-        let Address::Inet(local) = self.sockets[id].local else { return None };
+    /// Returns the socket that receives a packet for `to` on `host`.
+    pub(super) fn receiver(&self, host: Host, is_udp: bool, to: SocketAddrV4) -> Option<SocketId> {
         // After a change of address, only replies to an ephemeral port depend on the source address that the peer has seen.
         let is_stale =
-            EPHEMERAL_PORTS.contains(&local.port()) && ip.octets()[2] < self.interfaces[host.index()].generation;
-        (*local.ip() == ip || ip.is_unspecified() || local.ip().is_unspecified() && !is_stale).then_some(id)
+            EPHEMERAL_PORTS.contains(&to.port()) && to.ip().octets()[2] < self.interfaces[host.index()].generation;
+        self.occupant(Port { host, is_udp, number: to.port() }, *to.ip()).filter(|_| !is_stale)
     }
 
     pub(crate) fn change_address(&mut self, host: Host) {

@@ -53,7 +53,7 @@ impl Network {
         let host = socket.host;
         match self.route(host, *to.ip()).filter(|target| self.is_open(host, *target) && self.is_open(*target, host)) {
             Some(target) => {
-                if let Err(error) = self.establish(id, self.receiver(&Binding::Tcp(target, to.port()), *to.ip())) {
+                if let Err(error) = self.establish(id, self.receiver(target, false, to)) {
                     self.fail(id, error);
                 }
             }

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddrV4;
 
-use super::address::Binding;
 use super::network::Event;
 use super::{Address, Checked, Kind, Network, SocketId};
 use crate::host::Host;
@@ -27,7 +26,7 @@ impl Network {
     }
 
     pub(super) fn deliver_datagram(&mut self, from: SocketAddrV4, to: SocketAddrV4, host: Host, bytes: Vec<u8>) {
-        let Some(id) = self.receiver(&Binding::Udp(host, to.port()), *to.ip()) else { return };
+        let Some(id) = self.receiver(host, true, to) else { return };
         let socket = &mut self.sockets[id];
         if let Kind::Datagram(queue) = &mut socket.kind
             && queue.len() < DATAGRAMS_QUEUED_MAX

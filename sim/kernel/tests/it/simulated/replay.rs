@@ -3,7 +3,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use ring::rand::{SecureRandom as _, SystemRandom};
-use twin_sim_kernel::{Launch, assert_replays};
+use twin_sim_kernel::{assert_replays, first_failure};
 
 /// Prints everything that differs between two real runs.
 #[tokio::main(worker_threads = 3)]
@@ -44,11 +44,7 @@ fn time_jumps_to_the_next_timer() {
 
 /// Runs `main` as the simulation of the test `name`, and returns the output of its failure.
 fn failure(name: &str, main: fn()) -> String {
-    twin_sim_kernel::enter(main);
-    let arguments = [&format!("simulated::replay::{name}"), "--exact", "--nocapture"].map(String::from).into();
-    let outcome = Launch { arguments }.run(1).unwrap();
-    assert!(!outcome.has_passed);
-    outcome.output
+    first_failure(&format!("{}::{name}", module_path!()), [1], main).expect("the simulation fails")
 }
 
 #[test]
