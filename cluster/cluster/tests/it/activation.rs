@@ -25,7 +25,7 @@ impl AnswerReceiver for AnswerChannel {
 /// Most entries that a thousand twins may take which are made in one batch: each alone would take one. Measured 8 to 24.
 const ENTRIES_MAX: u64 = 100;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_thousand_cold_twins_are_made_together() {
     const TWINS: u32 = 1000;
     let world = World::new().await;
@@ -49,7 +49,7 @@ async fn a_thousand_cold_twins_are_made_together() {
     assert!(entries <= ENTRIES_MAX, "{entries} entries");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn what_waits_is_carried_out_in_its_order_and_then_turns_are_in_place_again() {
     const REPORTS: u32 = 300;
     let world = World::new().await;
@@ -113,7 +113,7 @@ fn damage(state_file: &std::path::Path, id: &str) {
     write.commit().unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn all_that_waits_for_a_twin_that_cannot_be_read_is_refused_and_others_go_on() {
     const READINGS: u32 = 50;
     let world = World::new().await;

@@ -25,7 +25,7 @@ async fn with_certificate() -> World {
     world
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_session_is_kept_until_it_ends_or_its_certificate_goes() {
     let world = with_certificate().await;
     let kept = session(NEVER, "a");
@@ -46,7 +46,7 @@ async fn a_session_is_kept_until_it_ends_or_its_certificate_goes() {
     assert_eq!(found(&CERTIFICATE, "app-2").await, None);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sessions_have_a_bound_and_room_again_once_some_have_ended() {
     let world = with_certificate().await;
     let large = session(WallTime::new(1), &"x".repeat(128 * 1024));

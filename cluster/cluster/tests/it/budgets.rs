@@ -13,7 +13,7 @@ use twin_storage::{Storage, StorageOptions};
 const DIRTY_BYTES_MAX: u64 = 64 * 1024;
 const COMMANDS: usize = 500;
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn no_more_commands_come_in_at_once_than_their_rows_have_room() {
     let directory = tempfile::tempdir().unwrap();
     let options = StorageOptions { dirty_bytes_max: DIRTY_BYTES_MAX, ..StorageOptions::in_directory(directory.path()) };

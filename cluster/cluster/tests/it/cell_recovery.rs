@@ -105,7 +105,7 @@ async fn check_disks(lacking: &tempfile::TempDir, having: &tempfile::TempDir) {
     assert_eq!((count(Family::Home), count(Family::Site), count(Family::Cell)), (4, 3, 1));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group_never_runs_again() {
     let three = Three::start().await;
     let (n4, joined) = fourth(&three).await;

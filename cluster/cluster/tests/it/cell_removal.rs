@@ -29,7 +29,7 @@ async fn delete_site(cells: &[CellHandle], site: &SiteId) {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_site_of_a_further_cell_is_deleted_and_its_ids_go_on_above_their_versions_and_stay_locked_out() {
     let three = Three::start().await;
     let first = first_of(&three);
@@ -77,7 +77,7 @@ async fn remove(first: &[CellHandle], name: &str) -> Result<(), CellChangeError>
     .await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn an_empty_cell_is_removed_also_from_a_node_that_was_away_and_its_number_is_not_used_again() {
     let mut three = Three::start().await;
     let first = first_of(&three);

@@ -11,7 +11,7 @@ use twin_core::value::Value;
 use twin_testkit::wait_for;
 use twin_wires::PartitionKind;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn two_cells_are_led_from_two_nodes_and_each_goes_on_without_the_others_leader() {
     let three = Three::start().await;
     let first: Vec<CellHandle> = three.nodes.iter().map(|node| node.cluster.clone()).collect();
@@ -48,7 +48,7 @@ async fn two_cells_are_led_from_two_nodes_and_each_goes_on_without_the_others_le
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
     let mut three = Three::start().await;
     let leads = three.active(|_| true).await;
@@ -108,7 +108,7 @@ async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_cell_creates_twins_while_the_link_between_its_leader_and_the_registrys_is_cut() {
     let three = Three::start().await;
     let leads_registry = three.active(|_| true).await;

@@ -38,7 +38,7 @@ fn report(sender: &MessageSender, round: u64) -> TwinCommand {
     TwinCommand::Report { sender: sender.clone(), first: number, last: number, report: PackedReport::from(&ops[..]) }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_report_to_an_active_twin_costs_a_few_allocations() {
     let world = World::new().await;
     let gateway = sender("g");

@@ -7,7 +7,7 @@ use twin_cluster_harness::world::{World, reported, sender};
 use twin_core::command::CommandAnswer;
 use twin_storage::StorageOptions;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_was_acknowledged_is_there_after_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     // None while the files are copied one after the other: together they would be of no one moment.

@@ -50,7 +50,7 @@ impl Feature for Writer {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_write_that_began_before_its_site_was_deleted_leaves_no_row() {
     let (directory, socket) = (tempfile::tempdir().unwrap(), free());
     let (clock, disk) = (Arc::new(SystemClock::new()), Arc::new(DirectoryDisk::new(directory.path())));

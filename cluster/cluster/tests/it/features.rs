@@ -59,7 +59,7 @@ async fn upgrade(three: &mut Three, at: usize) {
     three.nodes.insert(at, Member::start_with(features, clock, disk, directory, "", peers).await);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_named_feature_waits_for_all_nodes_and_then_keeps_older_ones_out() {
     let mut three = Three::start().await;
     let require = async |node: &Member| node.cluster.registry().require_feature(Probe::CLUSTER_FEATURE).await;
@@ -97,7 +97,7 @@ async fn a_named_feature_waits_for_all_nodes_and_then_keeps_older_ones_out() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_supports_its_features_from_the_moment_it_is_admitted() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
@@ -114,7 +114,7 @@ async fn a_node_supports_its_features_from_the_moment_it_is_admitted() {
     first.cluster.node().shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn requests_reach_the_leader_of_each_cell_and_a_move_resumes_after_its_driver_panics() {
     let mut three = Three::start().await;
     for at in 0..3 {

@@ -125,14 +125,7 @@ async fn bounded<T>(what: &str, work: impl Future<Output = T>) -> T {
     tokio::time::timeout(BOUND, work).await.unwrap_or_else(|_| panic!("{what} was not answered"))
 }
 
-/// Lets so much of tokio's time pass, which takes none of ours.
-async fn pass(time: Duration) {
-    tokio::time::pause();
-    tokio::time::sleep(time).await;
-    tokio::time::resume();
-}
-
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when_there_is_some() {
     let (world, full) = world().await;
     let gateway = sender("g");
@@ -161,7 +154,7 @@ async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when
     let refused = bounded("another write", world.cluster.sites().put_site(&shop, EnrolmentPolicy::Open)).await;
     assert!(refused.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{refused:?}");
 
-    pass(2 * COMMIT_DEADLINE).await;
+    tokio::time::sleep(2 * COMMIT_DEADLINE).await;
     full.store(false);
     let answer = loop {
         match world.report("d", &gateway, 2, 7).await {
@@ -179,7 +172,7 @@ async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when
 }
 
 /// A site is read, changed and written. What waits for room is not yet in what is read.
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn nothing_is_computed_on_rows_that_lack_what_waits_for_room() {
     let (world, full) = world().await;
     let shop = SiteId::new("shop").unwrap();
@@ -189,14 +182,14 @@ async fn nothing_is_computed_on_rows_that_lack_what_waits_for_room() {
     full.store(false);
     let deny = SiteChange { conflict: Some(ConflictPolicy::DenyNew), ..SiteChange::default() };
     while let Err(refusal) = world.cluster.sites().put_site(&shop, deny.clone()).await {
-        assert!(refusal.retry_after().is_some(), "{refusal}");
+        tokio::time::sleep(refusal.retry_after().unwrap_or_else(|| panic!("{refusal}"))).await;
     }
     let site = world.cluster.sites().site(&shop).await.unwrap();
     assert_eq!((site.enrolment, site.conflict), (EnrolmentPolicy::Open, ConflictPolicy::DenyNew));
     world.cluster.node().shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_node_whose_log_waits_for_room_stops_when_it_is_told_to_and_keeps_what_it_acknowledged() {
     let (world, full) = world().await;
     let gateway = sender("g");
@@ -217,7 +210,7 @@ async fn a_node_whose_log_waits_for_room_stops_when_it_is_told_to_and_keeps_what
 
 /// A start writes a vote, a barrier and more, and each may be the first that finds no room. The replica's own queue is full of ticks after
 /// 104 s, if its clock goes on: then it waits for itself for ever.
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_start_that_waited_for_room_for_minutes_goes_on_wherever_it_was() {
     let directory = tempfile::tempdir().unwrap();
     let room = Arc::<Room>::default();
@@ -242,7 +235,7 @@ async fn a_start_that_waited_for_room_for_minutes_goes_on_wherever_it_was() {
         bounded("the start", waits).await;
         if !starting.is_finished() {
             // Of the first write minutes, and of the others more than a barrier is waited for.
-            pass(if waited == 0 { Duration::from_secs(300) } else { 2 * COMMIT_DEADLINE }).await;
+            tokio::time::sleep(if waited == 0 { Duration::from_secs(300) } else { 2 * COMMIT_DEADLINE }).await;
         }
         // The log also waits for writes that a start does not need, such as the committed id. A start that gave up fails below.
         let is_started = starting.is_finished();

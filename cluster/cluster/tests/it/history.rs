@@ -23,7 +23,7 @@ async fn at_once(world: &World, commands: impl IntoIterator<Item = TwinCommand>)
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn changes_that_are_in_flight_together_are_all_in_the_history() {
     let world = World::new().await;
     world.put("label").await;

@@ -96,7 +96,7 @@ impl<const AT: usize> CellHook for Counter<AT> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn hooks_nest_in_the_order_of_their_features_and_each_keeps_its_state_rows_and_checks() {
     let features = Features::default().with::<Counter<0>>().with::<Counter<1>>().with_settings(Calls::default());
     let calls: Arc<Calls> = features.settings();

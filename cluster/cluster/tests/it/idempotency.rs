@@ -30,7 +30,7 @@ async fn send(world: &World, key: &str, n: i64) -> Result<IdempotentAnswer, Refu
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_key_survives_passivation_a_broken_chain_and_a_restart() {
     // One grain a shard: the others push this one out.
     let world = World::with(ClusterOptions { active_grains_max: 64, ..ClusterOptions::default() }).await;
@@ -65,7 +65,7 @@ async fn a_key_survives_passivation_a_broken_chain_and_a_restart() {
 }
 
 /// The repeats overtake the answer of the first, and each other.
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_sent_many_times_at_once_takes_effect_once() {
     let world = World::new().await;
     world.put("label").await;

@@ -9,7 +9,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::families::Family;
 use twin_storage::{Storage, StorageOptions};
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_twin_made_again_starts_above_everything_of_its_former_life() {
     let world = World::new().await;
     let first = world.put("label").await;
@@ -24,7 +24,7 @@ async fn a_twin_made_again_starts_above_everything_of_its_former_life() {
     assert!(second.reported_version > first.reported_version, "{second:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_lets_a_device_in_outlives_its_twin() {
     let world = World::new().await;
     let lamp = twin("lamp");
@@ -39,7 +39,7 @@ async fn what_lets_a_device_in_outlives_its_twin() {
     assert_eq!(world.cluster.mqtt_devices().device_credentials(&lamp).unwrap(), locked_out);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn credentials_that_are_registered_while_their_device_is_deregistered_go_with_it() {
     let world = World::new().await;
     let lamp = twin("lamp");
@@ -66,7 +66,7 @@ async fn credentials_that_are_registered_while_their_device_is_deregistered_go_w
     assert_eq!(rows.len(), 1, "that of the cluster itself");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn listing_follows_the_twins_lives_page_by_page() {
     let world = World::new().await;
     for number in 0..25 {
@@ -89,7 +89,7 @@ async fn listing_follows_the_twins_lives_page_by_page() {
     assert_eq!(seen, expected);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_foreign_cursor_and_an_unknown_site_are_refused() {
     let world = World::new().await;
     let query = TwinQuery { site: None, after: Some("nonsense".into()), limit: 10 };
@@ -104,7 +104,7 @@ async fn a_foreign_cursor_and_an_unknown_site_are_refused() {
     assert!(matches!(world.cluster.call(&twin("x"), command, 0).await, Err(Refusal::SiteNotFound { .. })));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sites_and_gateways_survive_a_restart_and_credentials_are_made_once() {
     let world = World::new().await;
     let site = SiteId::new("store-1").unwrap();

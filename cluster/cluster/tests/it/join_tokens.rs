@@ -32,7 +32,7 @@ impl Clock for PutForward {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_join_token_ends_after_an_hour_and_lets_in_nobody_who_cannot_read_what_is_written() {
     let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<PutForward>::default());
     let directory = tempfile::tempdir().unwrap();

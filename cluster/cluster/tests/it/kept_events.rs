@@ -93,7 +93,7 @@ async fn replayed(world: &World, twin: &'static str, after: EventNo) -> (Vec<u64
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_oldest_events_go_where_there_are_too_many_and_who_missed_them_is_told() {
     let most = BYTES_MAX / EVENT_BYTES as u64;
     let world = World::with(options()).await;
@@ -136,7 +136,7 @@ async fn the_oldest_events_go_where_there_are_too_many_and_who_missed_them_is_to
     assert_eq!(replayed(&world, "freezer", place).await, (vec![1], true), "events push no alarm out");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn events_are_kept_from_the_first_observer_on_until_one_that_comes_back_would_lack_some() {
     let world = World::with(options()).await;
     world.put("label").await;
@@ -165,7 +165,7 @@ async fn events_are_kept_from_the_first_observer_on_until_one_that_comes_back_wo
     assert_eq!(replayed(&world, "label", place(back.begun_at)).await, (vec![end + 2], false));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_observer_behind_one_event_gets_those_after_it_over_any_number_of_leads() {
     let world = World::new().await;
     world.put("label").await;

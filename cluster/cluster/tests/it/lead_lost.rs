@@ -34,7 +34,7 @@ async fn make_site(three: &Three, may: impl Fn(usize) -> bool + Copy, site: &Sit
     futures_util::future::join_all(puts).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_since() {
     let three = Three::start().await;
     let (store, begun) = (site("store-1"), Instant::now());
@@ -90,7 +90,7 @@ async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_sin
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_site_whose_deletion_meets_the_end_of_the_lead_is_answered_for_at_once() {
     let (three, begun) = (Three::start().await, Instant::now());
     while !is_answered_at_the_end_of_the_lead(&three).await {
@@ -135,7 +135,7 @@ async fn is_answered_at_the_end_of_the_lead(three: &Three) -> bool {
     answer.is_err()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
     let three = Three::start().await;
     let begun = Instant::now();

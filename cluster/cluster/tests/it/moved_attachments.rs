@@ -26,7 +26,7 @@ fn attach(site: &SiteId, stay: Stay) -> TwinCommand {
     TwinCommand::Attach { sender, saw: AttachmentNo::new(0), may_create: false, is_new: true }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn attachments_of_an_id_rise_over_deletes_other_sites_moves_and_lost_leaders() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;

@@ -18,7 +18,7 @@ use twin_transports::server::SessionBackend as _;
 /// Twins that make several parts of a copy.
 const TWINS: usize = 1000;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_site_moves_with_all_that_it_has_and_back_again() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
@@ -95,7 +95,7 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_both_cells_are_lost() {
     let mut three = Three::start().await;
     let leads = three.active(|_| true).await;
@@ -166,7 +166,7 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_move_can_be_taken_back_while_the_site_is_copied_and_it_goes_on_where_it_is() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
@@ -265,7 +265,7 @@ async fn quarrel(cells: &Cells, id: &str, sites: &[SiteId], mut random: Random, 
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn an_id_has_one_owner_and_its_versions_rise_while_sites_move_and_want_it_from_each_other() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
@@ -309,7 +309,7 @@ async fn an_id_has_one_owner_and_its_versions_rise_while_sites_move_and_want_it_
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn ids_of_a_site_that_was_deleted_are_free_for_others_and_for_a_later_site_of_its_name() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;

@@ -85,7 +85,7 @@ async fn leave_alone(three: &mut Three, survivor: usize, site: &SiteId) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_move_in_either_direction_loses_nothing_when_both_cells_lose_their_majorities() {
     let (mut three, site) = cluster_with_site().await;
     let ways = [("first", "berlin"), ("berlin", "first")];
@@ -118,7 +118,7 @@ async fn a_move_in_either_direction_loses_nothing_when_both_cells_lose_their_maj
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_next_leader_finishes_a_cancellation_and_the_abandoned_copy_never_shows() {
     let (mut three, site) = cluster_with_site().await;
     let cells = Cells::of(&three).await;
@@ -152,7 +152,7 @@ async fn an_arriving_site_is_never_reported_missing() {
         held_move(&cells, &site, ("first", "berlin"), MoveBreakpoint::Committed).await;
         let berlin = cells.berlin[leader(&cells.berlin, |_| true).await].clone();
         let (cell, id) = (berlin.clone(), site.clone());
-        // Without a pause, so that the entry that opens the site is applied in the middle of a lookup.
+        // Without a pause, so that the entry that opens the site is applied in the middle of a lookup. Only real threads race like that.
         let lookup = tokio::task::spawn_blocking(move || {
             let started = Instant::now();
             loop {
@@ -174,7 +174,7 @@ async fn an_arriving_site_is_never_reported_missing() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn an_arriving_site_is_not_reported_missing_by_a_leader_with_a_stale_registry() {
     let (three, _) = cluster_with_site().await;
     let cells = Cells::of(&three).await;

@@ -10,7 +10,7 @@ use twin_core::numbers::{AttachmentNo, Seq};
 use twin_core::refusal::Refusal;
 use twin_transports::server::SubmittedMessage;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_report_resent_after_a_restart_takes_effect_once() {
     let world = World::new().await;
     world.put("s").await;
@@ -32,7 +32,7 @@ async fn a_report_resent_after_a_restart_takes_effect_once() {
     assert_eq!(document.reported_version.get(), 4);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_roamed_devices_old_gateway_cannot_overwrite() {
     let world = World::new().await;
     world.put("s").await;
@@ -47,7 +47,7 @@ async fn a_roamed_devices_old_gateway_cannot_overwrite() {
     assert_eq!(reported(&world.read("s").await.unwrap()), Some(&2.into()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn many_reports_in_flight_keep_their_order() {
     let world = World::new().await;
     world.put("s").await;
@@ -83,7 +83,7 @@ impl AnswerReceiver for AnswerChannel {
 
 /// Batches of one session, each with a report for every twin (so that grains are free at times, taken at others, and still
 /// being loaded at first), while others read the same twins from several tasks.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn batches_and_readings_at_once_keep_the_order_of_each_twin() {
     const TWINS: u64 = 40;
     const BATCHES: u64 = 150;

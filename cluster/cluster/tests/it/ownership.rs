@@ -7,7 +7,7 @@ use twin_cluster_harness::world::{World, reported, sender};
 use twin_core::command::CommandAnswer;
 use twin_core::refusal::Refusal;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_lead_that_is_lost_and_taken_again_loses_nothing_acknowledged_and_doubles_nothing() {
     let world = World::new().await;
     world.put("s").await;
@@ -52,7 +52,7 @@ async fn a_lead_that_is_lost_and_taken_again_loses_nothing_acknowledged_and_doub
     assert_eq!(world.cluster.stats().poisonings, 0, "a lead that is over is no broken chain");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn grains_make_room_for_others_and_come_back_as_they_were() {
     let world = World::with(ClusterOptions { active_grains_max: 64, ..ClusterOptions::default() }).await;
     let gateway = sender("g");
@@ -70,7 +70,7 @@ async fn grains_make_room_for_others_and_come_back_as_they_were() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn past_the_budget_commands_are_refused_with_a_time_to_come_back() {
     let world = World::with(ClusterOptions { admitted_bytes_max: 2000, ..ClusterOptions::default() }).await;
     world.put("s").await;

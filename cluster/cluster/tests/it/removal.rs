@@ -66,7 +66,7 @@ async fn twins_of(cluster: &CellHandle, site: &SiteId) -> usize {
     QueryEngine::new(cluster.feature_context()).export(query).await.unwrap().twins.len()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_that_is_made_again_cannot_bring_a_disk_from_the_drawer() {
     let world = World::new().await;
     let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("g").unwrap() };
@@ -99,7 +99,7 @@ async fn a_gateway_that_is_made_again_cannot_bring_a_disk_from_the_drawer() {
     open(&world, hello(&gateway, 3, 1, 1)).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
     let world = World::new().await;
     let store = site("store-1");
@@ -126,7 +126,7 @@ async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
     assert!(after.incarnation > before.unwrap().incarnation);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_for() {
     let world = World::new().await;
     let store = site("store-1");
@@ -160,7 +160,7 @@ async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_f
     assert_eq!(twins_of(&world.cluster, &store).await, 30, "those of the other gateway");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn of_a_twin_that_comes_and_its_site_that_goes_at_once_only_one_succeeds() {
     let world = World::new().await;
     let store = site("store-1");
@@ -190,7 +190,7 @@ async fn of_a_twin_that_comes_and_its_site_that_goes_at_once_only_one_succeeds()
     assert!(came > 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_attach_makes_no_twin_in_a_site_that_goes() {
     let world = World::new().await;
     let store = site("store-1");
@@ -226,7 +226,7 @@ async fn an_attach_makes_no_twin_in_a_site_that_goes() {
 /// A twin that is put into a site may be anywhere between the look at the site's row and its commit when the site goes. Held there,
 /// by an answer that its grain cannot get rid of, it shows whether the deletion waits for it: without that the site would be gone by
 /// the time that the twin is committed into it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_site_does_not_go_while_a_twin_is_on_its_way_into_it() {
     let world = World::new().await;
     let store = site("store-1");

@@ -82,7 +82,7 @@ async fn fill(cell: &CellHandle) -> Result<(), Refusal> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn rows_are_deleted_with_their_twin_or_site_and_only_a_devices_rows_outlive_both() {
     let world = World::new().await;
     let owned_by = |is_kept: fn(RowOwner) -> bool| -> Vec<&str> {
@@ -95,7 +95,7 @@ async fn rows_are_deleted_with_their_twin_or_site_and_only_a_devices_rows_outliv
     assert_eq!(present(&world.cluster), owned_by(|owner| owner == RowOwner::Device));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_move_takes_rows_of_every_owned_type_along() {
     let three = Three::start().await;
     add_cell(&three, "berlin", 1).await;

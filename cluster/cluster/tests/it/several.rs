@@ -17,7 +17,7 @@ use twin_testkit::until;
 use twin_transports::server::SessionBackend as _;
 use twin_wires::{NetworkImpairment, PartitionKind, TestNetwork};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn followers_that_restart_cost_no_election_and_get_what_they_missed_from_the_log() {
     let mut three = Three::start().await;
     let term = |three: &Three, leads: usize| three.nodes[leads].cluster.overview().unwrap().nodes[leads].groups[0].term;
@@ -41,7 +41,7 @@ async fn followers_that_restart_cost_no_election_and_get_what_they_missed_from_t
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_that_is_given_no_name_or_that_of_another_keeps_its_own() {
     let mut three = Three::start().await;
     for given in ["", "n1"] {
@@ -57,7 +57,7 @@ async fn a_node_that_is_given_no_name_or_that_of_another_keeps_its_own() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_standby_that_is_given_another_name_says_where_it_is_reached_and_takes_the_name_if_it_is_free() {
     let mut three = Three::start().await;
     let active = three.active(|_| true).await;
@@ -78,7 +78,7 @@ async fn a_standby_that_is_given_another_name_says_where_it_is_reached_and_takes
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn gateways_are_told_of_all_nodes_where_there_are_several() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
@@ -90,7 +90,7 @@ async fn gateways_are_told_of_all_nodes_where_there_are_several() {
     first.cluster.node().shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_copy_lacks_nothing_that_is_older_than_it_says() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
@@ -120,7 +120,7 @@ async fn a_copy_lacks_nothing_that_is_older_than_it_says() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_leader_that_is_cut_off_answers_nothing_from_the_past_and_its_observers_read_anew() {
     let three = Three::start().await;
     let begun = Instant::now();
@@ -156,7 +156,7 @@ async fn a_leader_that_is_cut_off_answers_nothing_from_the_past_and_its_observer
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn two_of_three_go_on_without_the_active_one_and_it_comes_back() {
     let mut three = Three::start().await;
     // A starved machine may fail a handover, or elect the same node again; without handovers the lead stays each time.
@@ -179,7 +179,7 @@ async fn two_of_three_go_on_without_the_active_one_and_it_comes_back() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
@@ -191,6 +191,7 @@ async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
             break;
         }
         assert!(begun.elapsed() < PATIENCE, "the log keeps its beginning");
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let (second, told_second) = first.join("n2", &wires).await;
     let (third, told_third) = first.join("n3", &wires).await;
@@ -212,7 +213,7 @@ async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn what_changes_while_a_node_gets_its_copy_is_kept_for_it() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
@@ -238,7 +239,7 @@ async fn what_changes_while_a_node_gets_its_copy_is_kept_for_it() {
     first.cluster.node().shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_that_was_alone_until_now_can_be_joined_at_once() {
     let wires = TestNetwork::new().unwrap();
     let directory = tempfile::tempdir().unwrap();
@@ -270,7 +271,7 @@ async fn a_node_that_was_alone_until_now_can_be_joined_at_once() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_that_is_away_stops_no_writes_however_much_it_misses() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
@@ -292,7 +293,7 @@ async fn a_node_that_is_away_stops_no_writes_however_much_it_misses() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn two_nodes_at_new_addresses_find_each_other_through_the_third() {
     async fn stop(node: Member) -> tempfile::TempDir {
         node.cluster.node().shutdown().await;

@@ -115,7 +115,7 @@ async fn flood(number: usize, gateway: Gateway, stop: Arc<AtomicBool>, full: Arc
     taken
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_slow_disk_fills_outboxes_to_their_caps_and_nothing_else_and_all_goes_when_it_is_fast_again() {
     let store = Store::open().await;
     let before = store.cluster.stats();

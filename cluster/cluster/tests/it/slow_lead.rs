@@ -15,7 +15,7 @@ use super::faulty_disk::NodeDisk;
 const SLOW: Duration = Duration::from_millis(250);
 
 /// Of two nodes one votes, and each write waits for its disk.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn an_active_node_whose_disk_is_slow_gives_the_lead_to_one_whose_disk_is_quick() {
     let (disk, wires) = (FaultyDisk::new(), TestNetwork::new().unwrap());
     let (clock, its_disk) = (Arc::new(SystemClock::new()), Arc::new(NodeDisk(disk.clone())));

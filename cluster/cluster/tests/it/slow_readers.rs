@@ -26,7 +26,7 @@ async fn standby_of(first: &Member, wires: &TestNetwork) -> (Member, membership:
     (second, active)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn answers_that_nobody_reads_keep_nobody_else_from_one() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
@@ -59,7 +59,7 @@ async fn answers_that_nobody_reads_keep_nobody_else_from_one() {
     first.cluster.node().shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_download_has_as_much_under_way_as_fills_a_long_way() {
     /// 30 MB/s where a round trip takes 100 ms.
     const UNDER_WAY_BYTES: usize = 3_000_000;

@@ -59,7 +59,7 @@ async fn joined(nodes: &[Member], clock: &Arc<PutForward>, name: &str, wires: &T
     node
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_spare_node_takes_the_vote_of_one_that_stays_away() {
     let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<PutForward>::default());
     let directory = tempfile::tempdir().unwrap();

@@ -26,7 +26,7 @@ async fn three_with_own_runtime() -> (Three, Runtime) {
     (three, own)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_further_cell_that_stands_still_and_has_no_successor_is_named() {
     let (three, own) = three_with_own_runtime().await;
     drop(add_cell(&three, "berlin", 0).await);
@@ -52,7 +52,7 @@ async fn a_further_cell_that_stands_still_and_has_no_successor_is_named() {
     own.shutdown_background();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_leads_of_all_cells_leave_a_node_whose_committing_threads_stand_still() {
     let (three, own) = three_with_own_runtime().await;
     let (berlin, site) = (add_cell(&three, "berlin", 0).await, SiteId::new("store-17").unwrap());
@@ -73,7 +73,7 @@ async fn the_leads_of_all_cells_leave_a_node_whose_committing_threads_stand_stil
     own.shutdown_background();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_stands_still_and_has_no_successor_says_for_how_long() {
     let own = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let wires = Arc::new(TestNetwork::new().unwrap());

@@ -29,7 +29,7 @@ async fn three_on_disks() -> (Three, Vec<FaultyDisk>) {
     (three, disks)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_lead_leaves_a_disk_that_hangs_and_nobody_relies_on_that_node() {
     let (three, disks) = three_on_disks().await;
     let old = three.active(|_| true).await;
@@ -50,7 +50,7 @@ async fn the_lead_leaves_a_disk_that_hangs_and_nobody_relies_on_that_node() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_lead_leaves_disks_that_fill_one_after_the_other() {
     let (three, disks) = three_on_disks().await;
     for (round, at) in [0, 1, 2, 0].into_iter().enumerate() {
@@ -63,7 +63,7 @@ async fn the_lead_leaves_disks_that_fill_one_after_the_other() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_gives_the_lead_away_once_in_ten_seconds_at_most() {
     let (three, disks) = three_on_disks().await;
     // A busy machine has elections of its own, which may take the lead sooner: then the next node is tried.
@@ -87,7 +87,7 @@ async fn a_node_gives_the_lead_away_once_in_ten_seconds_at_most() {
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_lead_of_a_further_cell_leaves_a_disk_that_hangs_or_is_full() {
     let (three, disks) = three_on_disks().await;
     let first = three.active(|_| true).await;

@@ -64,7 +64,7 @@ fn alarm(sender: &MessageSender) -> TwinCommand {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_full_node_attaches_the_device_that_an_alarm_waits_for_and_takes_the_alarm() {
     let disk = FaultyDisk::new();
     let world = on_disk(&disk).await;
@@ -96,7 +96,7 @@ async fn a_full_node_attaches_the_device_that_an_alarm_waits_for_and_takes_the_a
     world.cluster.node().shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_last_part_of_the_memory_for_commands_is_for_reports_and_not_for_events() {
     let disk = FaultyDisk::new();
     let world = on_disk(&disk).await;

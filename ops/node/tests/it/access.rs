@@ -7,7 +7,7 @@ use twin_node::{Node, NodeError, NodeOptions};
 use crate::http::{Endpoint, Request};
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn everything_under_the_api_needs_the_token() {
     let world = World::start().await;
     let client = world.client();
@@ -40,7 +40,7 @@ async fn everything_under_the_api_needs_the_token() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn health_metrics_and_documentation_are_open() {
     let world = World::start().await;
     let client = world.client();
@@ -64,7 +64,7 @@ async fn health_metrics_and_documentation_are_open() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_node_does_not_start_with_a_token_that_others_can_read() {
     let dir = tempfile::tempdir().unwrap();
     let token = dir.path().join("admin.token");
@@ -78,7 +78,7 @@ async fn a_node_does_not_start_with_a_token_that_others_can_read() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn beyond_loopback_the_rest_is_tls() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path());

@@ -45,7 +45,7 @@ impl Full {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_full_node_and_a_full_outbox_still_take_alarms_soon() {
     let full = Full::start().await;
     let freezer = TwinId::new("freezer").unwrap();
@@ -145,7 +145,7 @@ async fn a_full_node_and_a_full_outbox_still_take_alarms_soon() {
     full.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn alarms_survive_a_restart_of_the_node_and_are_gone_with_the_twin() {
     let mut full = Full::start().await;
     let door = TwinId::new("door").unwrap();

@@ -63,7 +63,7 @@ fn export(client: &Client, query: &str) -> Vec<String> {
     lines.iter().map(|line| format!("{}/{}", line["site"].as_str().unwrap(), line["id"].as_str().unwrap())).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn lists_questions_and_exports_cover_all_cells_at_any_node() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, mut clients) = three(folder.path()).await;

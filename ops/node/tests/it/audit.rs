@@ -11,7 +11,7 @@ fn entries(client: &Client, query: &str) -> Vec<Value> {
     client.get(&format!("audit{query}")).expect(200).json()["entries"].as_array().unwrap().clone()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_is_logged_with_who_what_where_and_outcome() {
     let world = World::start().await;
     let client = world.client();
@@ -33,7 +33,7 @@ async fn a_change_is_logged_with_who_what_where_and_outcome() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn steering_is_one_line_a_request_and_survives_a_restart_in_pages() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_in(dir.path()).await;
@@ -68,7 +68,7 @@ async fn steering_is_one_line_a_request_and_survives_a_restart_in_pages() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_import_that_brings_credentials_is_a_change_and_logged_when_the_first_take_effect() {
     let world = World::start().await;
     let client = world.client();
@@ -103,7 +103,7 @@ async fn an_import_that_brings_credentials_is_a_change_and_logged_when_the_first
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn who_was_turned_away_is_logged_once_a_while_and_counted_each_time() {
     let world = World::start().await;
     let client = world.client();
@@ -127,7 +127,7 @@ async fn who_was_turned_away_is_logged_once_a_while_and_counted_each_time() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_backup_is_logged_with_or_without_keys_and_takes_no_body() {
     let world = World::start().await;
     let client = world.client();

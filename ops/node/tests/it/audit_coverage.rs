@@ -39,7 +39,7 @@ fn body_of(operation: &str, receiver: SocketAddr) -> Value {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn every_mutating_operation_of_the_description_is_in_the_audit_log_whatever_became_of_it() {
     let receiver = Receiver::start().unwrap().addr;
     let world = World::start_with(|options| allowing(receiver, options)).await;

@@ -120,7 +120,7 @@ async fn check_restored(from: PathBuf) -> (u64, u64) {
     let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
     let warnings = tokio::task::block_in_place(|| restore(&options, |_, _| {})).unwrap().warnings;
     assert!(warnings.iter().all(|warning| warning.contains("is unfinished")), "{warnings:?}");
-    let options = NodeOptions { runner: RunnerCommand::beside_test_binary(), ..NodeOptions::local(data_dir) };
+    let options = NodeOptions { runner: RunnerCommand::on_thread(), ..NodeOptions::local(data_dir) };
     let node = start_node(options).await;
     let client = client_of(&node);
     let carts = || {
@@ -140,12 +140,11 @@ async fn check_restored(from: PathBuf) -> (u64, u64) {
     (doubled, warnings.len() as u64)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_message_exactly_once() {
     let count: usize = std::env::var("TWINMESH_AUDIT_BACKUPS").map_or(3, |count| count.parse().unwrap());
     let folder = tempfile::tempdir().unwrap();
-    let (nodes, clients) =
-        three_with(folder.path(), |options| options.runner = RunnerCommand::beside_test_binary()).await;
+    let (nodes, clients) = three_with(folder.path(), |options| options.runner = RunnerCommand::on_thread()).await;
     let client = &clients[0];
     for (cell, near) in [("berlin", "n2"), ("paris", "n3")] {
         // 400: it was added, and the answer was lost.

@@ -54,7 +54,7 @@ async fn check_restored(backup: Vec<u8>) -> Result<(), String> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;

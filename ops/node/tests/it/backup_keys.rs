@@ -8,7 +8,7 @@ use crate::world::World;
 const KEY: &str = "a2V5IG9mIGEgdmFsdmUgLi4u";
 const KEY_BYTES: &[u8] = b"key of a valve ...";
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn without_keys_a_backup_holds_no_secret_of_devices_and_policies() {
     let world = World::start().await;
     let client = world.client();

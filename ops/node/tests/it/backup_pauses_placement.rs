@@ -61,7 +61,7 @@ async fn await_explanation(nodes: &[Node], client: &Client, lines: &[TestNetwork
     panic!("never explained so: {said}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_hold_of_a_backup_keeps_a_store_from_its_nearest_cell_and_its_explanation_says_so() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three_with(folder.path(), |options| options.advertise = Some(FRONT.to_string())).await;

@@ -10,7 +10,7 @@ use crate::world::{SHORT_TIMEOUT, World};
 /// Twins of 28 KB: more than the buffers of both ends hold.
 const TWINS: usize = 300;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_backup_waits_longer_than_other_answers_for_a_client_that_sends_it_on() {
     let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
     let client = world.client();

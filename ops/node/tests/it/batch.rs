@@ -6,7 +6,7 @@ use crate::batch_stream::{Batch, PATH, register, setting};
 use crate::world::World;
 use twin_node::{Node, NodeOptions};
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn ten_thousand_items_are_answered_one_by_one_and_in_order() {
     let world = World::start().await;
     register(&world.node, "t", 10_000).await;
@@ -36,7 +36,7 @@ async fn ten_thousand_items_are_answered_one_by_one_and_in_order() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn of_an_array_nothing_is_carried_out() {
     let world = World::start().await;
     let client = world.client();
@@ -69,7 +69,7 @@ async fn of_an_array_nothing_is_carried_out() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_line_that_is_refused_is_told_and_does_not_end_the_stream() {
     let world = World::start().await;
     let client = world.client();
@@ -117,7 +117,7 @@ async fn a_line_that_is_refused_is_told_and_does_not_end_the_stream() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn items_of_one_twin_take_effect_in_their_order() {
     let world = World::start().await;
     register(&world.node, "t", 2).await;
@@ -132,7 +132,7 @@ async fn items_of_one_twin_take_effect_in_their_order() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn results_come_while_the_request_is_still_being_sent() {
     let world = World::start().await;
     register(&world.node, "t", 1).await;
@@ -152,7 +152,7 @@ async fn results_come_while_the_request_is_still_being_sent() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn where_the_node_has_no_room_a_batch_waits_and_its_client_never_needs_to() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path().join("data"));
@@ -174,7 +174,7 @@ async fn where_the_node_has_no_room_a_batch_waits_and_its_client_never_needs_to(
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn when_the_leader_changes_in_the_middle_every_line_is_answered_and_what_was_acknowledged_is_there() {
     let world = World::start().await;
     register(&world.node, "t", 4_000).await;
@@ -207,7 +207,7 @@ async fn when_the_leader_changes_in_the_middle_every_line_is_answered_and_what_w
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn only_ndjson_by_post_with_the_token_is_taken() {
     let world = World::start().await;
     let client = world.client();

@@ -30,7 +30,7 @@ fn send_endlessly(batch: &Batch) -> std::thread::JoinHandle<u64> {
     })
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_client_that_reads_nothing_is_bounded_and_holds_up_nobody() {
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     register(&world.node, "t", 1_000).await;
@@ -51,7 +51,7 @@ async fn a_client_that_reads_nothing_is_bounded_and_holds_up_nobody() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_client_that_reads_nothing_is_disconnected() {
     let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
     register(&world.node, "t", 1_000).await;
@@ -67,7 +67,7 @@ async fn a_client_that_reads_nothing_is_disconnected() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_client_that_reads_late_gets_every_result() {
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     register(&world.node, "t", 1_000).await;
@@ -98,7 +98,7 @@ async fn a_client_that_reads_late_gets_every_result() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn of_a_body_that_breaks_off_whole_lines_are_done_and_the_last_is_told() {
     let world = World::start().await;
     register(&world.node, "t", 3).await;
@@ -141,7 +141,7 @@ async fn of_a_body_that_breaks_off_whole_lines_are_done_and_the_last_is_told() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn past_the_most_batches_the_next_is_told_to_come_back() {
     let world = World::start().await;
     register(&world.node, "t", 1).await;
@@ -169,7 +169,7 @@ async fn past_the_most_batches_the_next_is_told_to_come_back() {
     assert!(ended.unwrap());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn over_tls_it_is_the_same() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path());
@@ -190,7 +190,7 @@ async fn over_tls_it_is_the_same() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sixteen_batches_at_once_have_no_more_under_way_than_one_may() {
     const SHARE_ITEMS_MAX: usize = 2_048;
     // What an item is admitted with: its line, and what a request and a command weigh beside it.

@@ -18,7 +18,7 @@ fn in_flight(client: &Client) -> u64 {
     client.metric("twinmesh_batch_update_items_in_flight")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn each_id_is_answered_in_order_with_what_get_shows() {
     let world = World::start().await;
     let client = world.client();
@@ -61,7 +61,7 @@ async fn each_id_is_answered_in_order_with_what_get_shows() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_reading_shows_what_was_committed_before_its_line_was_sent() {
     let world = World::start().await;
     let client = world.client();
@@ -80,7 +80,7 @@ async fn a_reading_shows_what_was_committed_before_its_line_was_sent() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn of_large_twins_whose_readings_nobody_takes_a_batch_holds_few() {
     // 32 MB of results, several times what the sockets and the window hold.
     const ITEMS: usize = 1_000;

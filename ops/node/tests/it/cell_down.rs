@@ -7,7 +7,7 @@ use crate::cells::{answered, put, start, three};
 use crate::looks::until;
 use crate::site_tokens::token_of;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn requests_for_other_sites_work_and_partial_answers_name_the_cell() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, clients) = three(folder.path()).await;

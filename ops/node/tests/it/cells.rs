@@ -105,7 +105,7 @@ pub(super) async fn report(gateway: &Gateway, twin: &TwinId, price: u32) {
     tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("the report is acked").unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answers_for_its_twins() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, mut clients) = three(folder.path()).await;

@@ -21,7 +21,7 @@ fn settled(client: &Client, path: &str, lines: &[String]) -> Vec<Value> {
     until(|| send(client, path, lines), |results| !results.iter().any(is_for_now))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn items_go_to_their_cells_and_are_answered_in_their_order() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, clients) = three(folder.path()).await;

@@ -69,7 +69,7 @@ fn hear_without_loss(events: &mut Events, numbers: RangeInclusive<u64>) {
     assert!(resets.iter().all(|reset| reset["eventsFollow"] == true), "{resets:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_leader() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, mut clients) = three(folder.path()).await;
@@ -158,7 +158,7 @@ fn sequence_up_to(mut events: Events, last: u64) -> Vec<String> {
     sequence
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_reset_follows_the_gap_that_a_sites_stay_in_another_cell_leaves() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;

@@ -35,7 +35,7 @@ fn reported(client: &Client) -> (u64, u64) {
     (reported["number"].as_u64().unwrap(), reported["$version"].as_u64().unwrap())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_goes_on_reporting_while_its_store_moves_and_each_report_counts_once() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;

@@ -34,7 +34,7 @@ fn proxy_of(client: &Client, followers: usize) -> String {
     proxy(&site).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_proxy_and_its_followers_find_a_further_cell_through_a_wrong_node() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;

@@ -29,7 +29,7 @@ impl Clock for PutForward {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_cell_gets_the_zone_of_its_node_and_its_lead_returns_there() {
     let (folder, clock) = (tempfile::tempdir().unwrap(), Arc::<PutForward>::default());
     let (nodes, clients) = three_with(folder.path(), |options| {
@@ -65,7 +65,7 @@ async fn a_cell_gets_the_zone_of_its_node_and_its_lead_returns_there() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_cell_within_a_zone_has_all_its_copies_there_or_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let place = |options: &mut NodeOptions| {

@@ -30,7 +30,7 @@ impl Tls {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn new_connections_see_the_new_certificate_and_open_ones_go_on() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path());
@@ -89,7 +89,7 @@ async fn new_connections_see_the_new_certificate_and_open_ones_go_on() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_ca_that_was_replaced_by_a_reload_is_the_directorys_own_from_then_on() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let node = start_node(NodeOptions::local(dir.path())).await;
@@ -111,7 +111,7 @@ async fn a_ca_that_was_replaced_by_a_reload_is_the_directorys_own_from_then_on()
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_certificate_from_elsewhere_is_read_again_and_one_that_does_not_fit_its_key_is_refused() {
     let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     // Two CAs of another node, whose certificates do as any other.

@@ -28,7 +28,7 @@ fn completed(store: &Store) -> Value {
     until(change, |change| change["state"] == "completed" && change["counts"]["pending"] == 0)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn each_device_is_counted_by_its_answer_and_nothing_is_reverted() {
     let store = Store::open().await;
     store.gateway.on_method("reboot", |call| async move {
@@ -51,7 +51,7 @@ async fn each_device_is_counted_by_its_answer_and_nothing_is_reverted() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn no_device_is_called_twice_where_the_lead_is_lost_and_those_under_way_are_unknown() {
     const DEVICES: usize = 200;
     let store = Store::open().await;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::firmware::upload;
 use crate::gateway::Store;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn missing_content_and_wrapped_patches_are_refused_in_plans_and_lists() {
     let store = Store::open().await;
     let client = &store.client;
@@ -49,7 +49,7 @@ async fn missing_content_and_wrapped_patches_are_refused_in_plans_and_lists() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn previews_warn_of_versions_that_are_compared_as_text() {
     let store = Store::open().await;
     let client = &store.client;

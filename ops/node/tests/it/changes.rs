@@ -24,7 +24,7 @@ fn until(client: &Client, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
     wait_for(path, read, |(status, change)| *status == 200 && holds(change)).1
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn each_device_is_counted_by_how_far_it_is_and_the_late_ones_are_named() {
     let store = Store::open().await;
     let client = &store.client;
@@ -96,7 +96,7 @@ async fn each_device_is_counted_by_how_far_it_is_and_the_late_ones_are_named() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_is_scheduled_paused_resumed_cancelled_and_reverted() {
     let world = World::start().await;
     let client = world.client();
@@ -138,7 +138,7 @@ async fn a_change_is_scheduled_paused_resumed_cancelled_and_reverted() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_that_cannot_be_is_refused_with_its_reason_and_changes_nothing() {
     let world = World::start().await;
     let client = world.client();
@@ -170,7 +170,7 @@ async fn a_change_that_cannot_be_is_refused_with_its_reason_and_changes_nothing(
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_list_names_what_is_wrong_with_it_before_anything_is_changed() {
     let world = World::start().await;
     let client = world.client();
@@ -244,7 +244,7 @@ async fn reject_next_price(store: &Store, after: Version) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn rejections_halt_a_running_change() {
     let store = Store::open().await;
     let client = &store.client;

@@ -34,7 +34,7 @@ fn prices(client: &Client) -> Value {
     (0..4).map(|at| twin(at)["properties"]["desired"]["price"].clone()).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_list_covers_all_cells_at_any_node_and_is_reverted_from_a_backup() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
@@ -77,7 +77,7 @@ async fn a_list_covers_all_cells_at_any_node_and_is_reverted_from_a_backup() {
     alone.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_devices_of_a_job_are_listed_from_all_cells_at_any_node() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn writers_meet_by_the_steering_etag_in_either_form() {
     let world = World::start().await;
     let client = world.client();
@@ -34,7 +34,7 @@ async fn writers_meet_by_the_steering_etag_in_either_form() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn if_match_any_on_a_missing_twin_is_412_for_put() {
     let world = World::start().await;
     let client = world.client();
@@ -44,7 +44,7 @@ async fn if_match_any_on_a_missing_twin_is_412_for_put() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_reader_that_has_it_gets_304() {
     let world = World::start().await;
     let client = world.client();

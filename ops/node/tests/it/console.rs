@@ -66,7 +66,7 @@ fn exchange(client: &Client, code: &Value) -> Response {
     client.send_bare("POST", "/console/token", &json, Some(json!({ "code": code }).to_string().as_bytes()))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_code_is_good_once_for_a_token_of_the_same_scope_that_ends_with_the_one_that_asked() {
     let world = World::start().await;
     let admin = world.client();
@@ -105,7 +105,7 @@ async fn a_code_is_good_once_for_a_token_of_the_same_scope_that_ends_with_the_on
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_session_cookie_needs_the_console_header_and_ends_at_sign_out() {
     let world = World::start().await;
     let admin = world.client();
@@ -134,7 +134,7 @@ async fn a_session_cookie_needs_the_console_header_and_ends_at_sign_out() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn search_text_has_the_id_and_all_tag_values_in_lower_case() {
     let world = World::start().await;
     let client = world.client();
@@ -148,7 +148,7 @@ async fn search_text_has_the_id_and_all_tag_values_in_lower_case() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn one_admin_token_is_signed_in_to_a_bounded_number_of_consoles() {
     let world = World::start().await;
     let admin = world.client();
@@ -165,7 +165,7 @@ async fn one_admin_token_is_signed_in_to_a_bounded_number_of_consoles() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_summary_counts_gateways_and_what_devices_lack() {
     let world = World::start().await;
     let client = world.client();

@@ -60,7 +60,7 @@ fn notice(status: &Status) -> &str {
     status.notice.as_ref().map_or("", |(code, _)| code)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_gets_new_credentials_while_the_old_ones_work_on_until_they_are_ended() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let label = TwinId::new("label").unwrap();
@@ -95,7 +95,7 @@ async fn a_gateway_gets_new_credentials_while_the_old_ones_work_on_until_they_ar
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn old_credentials_end_by_themselves_and_their_session_with_them() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let old = store.gateway(&store.credentials, store.state.path());
@@ -125,7 +125,7 @@ async fn old_credentials_end_by_themselves_and_their_session_with_them() {
 }
 
 /// The session is closed in the middle of reports; what the gateway has taken comes with the new credentials on the same disk.
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn nothing_is_lost_or_doubled_across_the_end_of_old_credentials() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let label = TwinId::new("label").unwrap();
@@ -161,7 +161,7 @@ async fn nothing_is_lost_or_doubled_across_the_end_of_old_credentials() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_credential_used_twice_replaces_and_both_sides_hear_of_it() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let owner = store.gateway(&store.credentials, store.state.path());
@@ -180,7 +180,7 @@ async fn a_credential_used_twice_replaces_and_both_sides_hear_of_it() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn where_the_policy_denies_a_second_one_it_is_refused_and_the_first_goes_on() {
     let store = Store::open(json!({"enrolment": "open", "credentialConflict": "deny-new"})).await;
     let label = TwinId::new("label").unwrap();
@@ -213,7 +213,7 @@ async fn where_the_policy_denies_a_second_one_it_is_refused_and_the_first_goes_o
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_device_beyond_the_sites_list_is_refused_counted_and_logged() {
     let store = Store::open(json!({"enrolment": "list"})).await;
     let devices = "sites/store/devices";
@@ -246,7 +246,7 @@ async fn a_device_beyond_the_sites_list_is_refused_counted_and_logged() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_that_trusts_another_ca_is_seen_at_the_node_by_its_address() {
     let store = Store::open(json!({})).await;
     let other = tempfile::tempdir().unwrap();

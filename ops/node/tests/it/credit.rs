@@ -17,7 +17,7 @@ const GATEWAYS: usize = 4;
 const REPORTS: u64 = 2_000;
 const DEVICES: u64 = 20;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateways_with_backlogs_fill_a_small_budget_and_are_hardly_ever_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path().join("data"));

@@ -15,7 +15,7 @@ fn ids(client: &Client, query: &str) -> Vec<Value> {
     found["items"].as_array().unwrap().iter().map(|twin| twin["deviceId"].clone()).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn half_a_twin_fails_no_query_shows_as_a_problem_and_is_restored_as_a_warning() {
     let world = World::start().await;
     let client = world.client();

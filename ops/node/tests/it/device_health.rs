@@ -32,7 +32,7 @@ fn open_alarms(store: &Store, names: &[&str]) -> Value {
     store.until("alarms", |page| members(&page["items"], "name") == names)["items"].take()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_dead_unit_and_a_broken_probe_show_wherever_the_twins_do() {
     let (store, clock) = store_with_clock().await;
     let mut events = store.client.observe("events?site=store&prefix=dead");
@@ -84,7 +84,7 @@ async fn a_dead_unit_and_a_broken_probe_show_wherever_the_twins_do() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_dead_bus_is_one_alarm_that_names_its_devices_unless_the_site_has_switched_that_off() {
     let (store, clock) = store_with_clock().await;
     let fridges: Vec<_> = (10..40).map(|number| id(&format!("fridge-{number}"))).collect();
@@ -130,7 +130,7 @@ async fn a_dead_bus_is_one_alarm_that_names_its_devices_unless_the_site_has_swit
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_faulty_box_and_an_offline_gateway_have_alarms_without_a_rule() {
     let (store, clock) = store_with_clock().await;
     store.client.post("sites/store/gateways", json!({"name": "not-installed"})).expect(201);

@@ -25,7 +25,7 @@ fn send(client: &Client, lines: &str) -> Response {
     client.request("POST", DEVICES).typed_body("application/x-ndjson", lines).send(stream).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_long_list_is_taken_whole_and_one_that_is_refused_changes_nothing() {
     let world = World::start().await;
     let client = world.client();

@@ -114,7 +114,7 @@ fn why(gateway: &Gateway, twin: &TwinId) -> String {
     waiting.into_iter().find(|device| device.twin == *twin).unwrap().why
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_example_goes_on_at_once_with_a_lost_state_folder() {
     let shop = Shop::open().await;
     let credentials = shop.credentials("g1");
@@ -132,7 +132,7 @@ async fn the_example_goes_on_at_once_with_a_lost_state_folder() {
     shop.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_replacement_under_another_name_gets_the_devices_of_a_box_that_is_gone() {
     let shop = Shop::open().await;
     let (label, listens) = (id("label-1"), id("listens-only"));
@@ -161,7 +161,7 @@ async fn a_replacement_under_another_name_gets_the_devices_of_a_box_that_is_gone
     shop.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_old_box_that_is_plugged_in_after_weeks_takes_nothing_and_holds_up_nothing() {
     let shop = Shop::open().await;
     let (label, listens) = (id("label-1"), id("listens-only"));
@@ -207,7 +207,7 @@ async fn an_old_box_that_is_plugged_in_after_weeks_takes_nothing_and_holds_up_no
     shop.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_device_that_two_gateways_hear_does_not_go_to_and_fro() {
     let shop = Shop::open().await;
     let label = id("label-1");
@@ -240,7 +240,7 @@ async fn a_device_that_two_gateways_hear_does_not_go_to_and_fro() {
     shop.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_that_is_back_first_after_an_outage_costs_the_other_no_report() {
     let shop = Shop::open().await;
     let sessions = |count: u64| until(|| shop.client.metric::<u64>("twinmesh_gateway_sessions"), |open| *open == count);

@@ -16,7 +16,7 @@ async fn with_few_places() -> World {
     World::start_with(|options| NodeOptions { observers_max: PLACES, ..options }).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn observers_hear_of_what_was_committed_and_only_of_their_site() {
     let world = World::start().await;
     let client = world.client();
@@ -47,7 +47,7 @@ async fn observers_hear_of_what_was_committed_and_only_of_their_site() {
     while !of_y.line().is_empty() {}
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn observers_are_bounded() {
     let world = with_few_places().await;
     let client = world.client();
@@ -57,7 +57,7 @@ async fn observers_are_bounded() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn two_thousand_observers_hear_of_a_change_and_other_clients_are_served() {
     // Both ends of each connection are in this process, beside those of other tests.
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
@@ -76,7 +76,7 @@ async fn two_thousand_observers_hear_of_a_change_and_other_clients_are_served() 
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_observer_that_missed_many_chunks_of_events_hears_each_once() {
     let world = World::start().await;
     let client = world.client();
@@ -91,7 +91,7 @@ async fn an_observer_that_missed_many_chunks_of_events_hears_each_once() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn who_closes_the_connection_leaves_its_place_within_what_retry_after_says() {
     let world = with_few_places().await;
     let client = world.client();
@@ -113,7 +113,7 @@ async fn who_closes_the_connection_leaves_its_place_within_what_retry_after_says
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn who_asks_for_the_head_takes_no_place() {
     let world = with_few_places().await;
     let client = world.client();
@@ -133,7 +133,7 @@ async fn who_asks_for_the_head_takes_no_place() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_observer_that_was_cut_off_hears_what_it_missed_before_what_comes() {
     let world = World::start().await;
     let client = world.client();
@@ -161,7 +161,7 @@ async fn an_observer_that_was_cut_off_hears_what_it_missed_before_what_comes() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_cannot_be_taken_up_is_a_reset_and_never_silence() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_in(dir.path()).await;
@@ -189,7 +189,7 @@ async fn what_cannot_be_taken_up_is_a_reset_and_never_silence() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_observer_hears_only_of_the_twins_and_the_place_that_it_asked_for() {
     let world = World::start().await;
     let client = world.client();
@@ -215,7 +215,7 @@ async fn an_observer_hears_only_of_the_twins_and_the_place_that_it_asked_for() {
 }
 
 /// The number in an event's id.
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_observer_with_a_condition_hears_of_the_twins_for_which_it_holds() {
     let world = World::start().await;
     let client = world.client();
@@ -238,7 +238,7 @@ fn number(id: &str) -> u64 {
     id.split('-').nth(1).unwrap().parse().unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_observer_that_hardly_reads_is_told_how_much_it_missed_and_can_have_it() {
     /// More than an observer may be behind (8,192), and than the buffers of both sides hold, with events of so many bytes.
     const EVENTS: usize = 16_000;
@@ -286,7 +286,7 @@ async fn an_observer_that_hardly_reads_is_told_how_much_it_missed_and_can_have_i
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_observer_that_hardly_reads_misses_no_event_that_a_device_was_acknowledged() {
     /// More than the node keeps in memory for its observers (32 MiB, in which such a number takes many times its text), and than the buffers of
     /// both sides hold.

@@ -49,7 +49,7 @@ async fn furnish(world: &World) -> Client {
     client
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_export_has_every_twin_once_in_order_and_says_when_it_is_whole() {
     let world = World::start().await;
     let client = furnish(&world).await;
@@ -89,7 +89,7 @@ async fn an_export_has_every_twin_once_in_order_and_says_when_it_is_whole() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn from_any_line_on_an_export_goes_on_without_a_gap_or_a_double() {
     let world = World::start().await;
     let client = furnish(&world).await;
@@ -109,7 +109,7 @@ async fn from_any_line_on_an_export_goes_on_without_a_gap_or_a_double() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_prefix_is_found_in_every_one_of_many_sites() {
     let world = World::start().await;
     let client = world.client();
@@ -129,7 +129,7 @@ async fn a_prefix_is_found_in_every_one_of_many_sites() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_export_that_nobody_reads_holds_little_and_ends() {
     const TWINS: usize = 600;
     let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
@@ -149,7 +149,7 @@ async fn an_export_that_nobody_reads_holds_little_and_ends() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_import_leaves_sections_alone_that_a_line_lacks() {
     let world = World::start().await;
     let client = world.client();
@@ -168,7 +168,7 @@ async fn an_import_leaves_sections_alone_that_a_line_lacks() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_was_exported_is_imported_elsewhere_and_again_without_effect() {
     let from = World::start().await;
     let source = furnish(&from).await;
@@ -207,7 +207,7 @@ async fn what_was_exported_is_imported_elsewhere_and_again_without_effect() {
     to.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_import_replaces_tags_and_desired_whole_and_never_reported() {
     let world = World::start().await;
     let client = world.client();
@@ -244,7 +244,7 @@ async fn an_import_replaces_tags_and_desired_whole_and_never_reported() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_cursor_of_a_site_that_is_not_there_is_told_and_the_export_goes_on_behind_it() {
     let world = World::start().await;
     let client = world.client();

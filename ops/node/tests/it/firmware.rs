@@ -31,7 +31,7 @@ fn starting_in(mut plan: Value, delay_ms: i64) -> Value {
     plan
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_firmware_that_fails_its_self_test_or_silences_its_device_stays_in_the_first_wave() {
     let store = Store::open().await;
     let (client, label) = (&store.client, TwinId::new("label").unwrap());

@@ -11,7 +11,7 @@ use crate::gateway::Store;
 use crate::http::Client;
 use crate::looks::until;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_box_enrols_into_a_further_cell_and_every_node_reaches_it() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
@@ -59,7 +59,7 @@ async fn a_box_enrols_into_a_further_cell_and_every_node_reaches_it() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn only_its_gateway_and_tokens_without_a_site_change_a_boxs_twin() {
     let store = Store::open().await;
     let admin = &store.client;

@@ -46,7 +46,7 @@ impl Store {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_report_is_read_back_and_a_desired_price_comes_back_as_applied() {
     let store = Store::open().await;
     let label = TwinId::new("label#1").unwrap();
@@ -83,7 +83,7 @@ async fn a_report_is_read_back_and_a_desired_price_comes_back_as_applied() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn methods_are_answered_missing_late_or_unconnected() {
     let store = Store::open().await;
     let label = TwinId::new("label").unwrap();
@@ -108,7 +108,7 @@ async fn methods_are_answered_missing_late_or_unconnected() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_method_call_with_a_key_reaches_the_device_once_and_every_repeat_hears_its_answer() {
     let store = Store::open().await;
     let label = TwinId::new("label").unwrap();
@@ -172,7 +172,7 @@ async fn a_method_call_with_a_key_reaches_the_device_once_and_every_repeat_hears
 }
 
 /// A client that asks again gets the answer, although the connection that asked first has gone.
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_call_with_a_key_goes_on_when_its_caller_goes() {
     let store = Store::open().await;
     let label = TwinId::new("label").unwrap();

@@ -59,7 +59,7 @@ fn credentials(file: &str, made: &Made) -> Credentials {
     Credentials::from_json_with(file, certificate).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_with_its_own_certificate_reports_and_no_secret_was_ever_made() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let made = store.pki.make("g1");
@@ -91,7 +91,7 @@ async fn a_gateway_with_its_own_certificate_reports_and_no_secret_was_ever_made(
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn other_certificates_are_refused_by_name_counted_and_logged_with_their_keys() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let (mine, others, stranger) = (store.pki.make("g1"), store.pki.make("g2"), store.pki.make("g3"));
@@ -114,7 +114,7 @@ async fn other_certificates_are_refused_by_name_counted_and_logged_with_their_ke
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_chain_that_is_too_long_is_refused_within_tls_and_the_gateway_reads_why() {
     let store = Store::open(json!({})).await;
     let mine = store.pki.make("g1");
@@ -133,7 +133,7 @@ async fn a_chain_that_is_too_long_is_refused_within_tls_and_the_gateway_reads_wh
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_is_no_certificate_is_refused_and_changes_nothing() {
     let store = Store::open(json!({})).await;
     let made = store.pki.make("g1");
@@ -154,7 +154,7 @@ async fn what_is_no_certificate_is_refused_and_changes_nothing() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn certificates_and_secrets_take_each_others_place_with_overlap_and_a_renewed_one_needs_no_word() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let label = TwinId::new("label").unwrap();
@@ -204,7 +204,7 @@ async fn certificates_and_secrets_take_each_others_place_with_overlap_and_a_rene
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_certificate_ends_by_the_nodes_clock_and_its_session_with_it() {
     let store = Store::open(json!({})).await;
     let key = KeyPair::generate().unwrap();
@@ -226,7 +226,7 @@ async fn a_certificate_ends_by_the_nodes_clock_and_its_session_with_it() {
 }
 
 /// No gateway could connect with it: better refused when it is registered than found out in the store.
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_certificate_that_has_ended_is_not_registered_and_one_that_has_not_begun_is() {
     let store = Store::open(json!({})).await;
     let ended = store.pki.make_for(&KeyPair::generate().unwrap(), "g1", Duration::ZERO);
@@ -253,7 +253,7 @@ async fn a_certificate_that_has_ended_is_not_registered_and_one_that_has_not_beg
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_certificate_file_that_is_replaced_is_shown_from_the_next_connection_on() {
     let store = Store::open(json!({})).await;
     let first = store.pki.make("g1");
@@ -277,7 +277,7 @@ async fn a_certificate_file_that_is_replaced_is_shown_from_the_next_connection_o
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_removed_gateways_session_ends_at_once_and_a_second_one_is_denied_by_policy() {
     let store = Store::open(json!({"credentialConflict": "deny-new"})).await;
     let made = store.pki.make("g1");
@@ -304,7 +304,7 @@ async fn a_removed_gateways_session_ends_at_once_and_a_second_one_is_denied_by_p
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn registered_certificates_survive_a_restart_of_the_node() {
     let (dir, state) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let made = Pki::new().make("g1");

@@ -12,7 +12,7 @@ async fn report(gateway: &Gateway, twin: &str) {
     gateway.report(&twin, &json!({"on": true})).await.unwrap().acked().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn with_a_gateway_go_the_twins_that_no_other_served_since() {
     let store = Store::open().await;
     let client = &store.client;

@@ -19,7 +19,7 @@ async fn start(folder: &Path, name: &str, join: Option<JoinOptions>) -> Node {
     Node::start(options).await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_lead_is_handed_over_before_anything_ends() {
     twin_testkit::acquire_cluster_slot();
     let folder = tempfile::tempdir().unwrap();

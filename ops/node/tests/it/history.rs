@@ -21,7 +21,7 @@ fn backup(client: &Client) -> Vec<u8> {
     client.send("POST", "backup", &[("Content-Length", "0")], None).expect(200).body
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn each_way_of_changing_a_twin_leaves_its_author_and_the_values_before() {
     let world = World::start().await;
     let admin = world.client();
@@ -69,7 +69,7 @@ async fn each_way_of_changing_a_twin_leaves_its_author_and_the_values_before() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_history_is_exported_on_request_restored_and_gone_with_its_twin() {
     let world = World::start().await;
     let client = world.client();

@@ -14,7 +14,7 @@ fn is_replayed(response: &Response) -> bool {
     response.header("idempotency-replayed") == Some("true")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_that_is_sent_again_is_answered_as_before_and_takes_no_effect() {
     let world = World::start().await;
     let client = world.client();
@@ -54,7 +54,7 @@ async fn a_change_that_is_sent_again_is_answered_as_before_and_takes_no_effect()
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_a_key_cannot_promise_is_refused() {
     let world = World::start().await;
     let client = world.client();
@@ -110,7 +110,7 @@ async fn what_a_key_cannot_promise_is_refused() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_key_goes_with_its_twin_and_the_description_says_so() {
     let world = World::start().await;
     let client = world.client();
@@ -125,7 +125,7 @@ async fn a_key_goes_with_its_twin_and_the_description_says_so() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn items_of_a_batch_have_keys_each() {
     let world = World::start().await;
     let client = world.client();
@@ -160,7 +160,7 @@ async fn items_of_a_batch_have_keys_each() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_site_is_changed_once_with_a_key_whatever_others_do_to_it_meanwhile() {
     let world = World::start().await;
     let client = world.client();
@@ -188,7 +188,7 @@ async fn a_site_is_changed_once_with_a_key_whatever_others_do_to_it_meanwhile() 
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_key_makes_credentials_once_and_a_repeat_is_told_what_to_do() {
     let world = World::start().await;
     let client = world.client();

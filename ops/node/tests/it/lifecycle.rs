@@ -5,7 +5,7 @@ use twin_node::{Node, NodeError, NodeOptions};
 use crate::http::Request;
 use crate::world::{World, client_of, start_in};
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_directory_and_an_address_are_one_nodes() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_in(dir.path()).await;
@@ -27,7 +27,7 @@ async fn a_directory_and_an_address_are_one_nodes() {
     Node::start(NodeOptions::local(dir.path().join("other"))).await.unwrap().shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_stop_closes_idle_connections_and_the_ports() {
     let world = World::start().await;
     let client = world.client();

@@ -46,7 +46,7 @@ async fn refused(options: NodeOptions) -> String {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_node_whose_address_for_others_is_taken_says_so_before_it_joins_them() {
     let taken = UdpSocket::bind(LOCAL).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -55,7 +55,7 @@ async fn a_node_whose_address_for_others_is_taken_says_so_before_it_joins_them()
     assert!(why.contains("choose another address with --peer"), "{why}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_node_that_listens_everywhere_has_to_say_where_others_reach_it() {
     let (v4, v6) = (SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0), SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), 0));
     for (peer, http, quic, flag) in [
@@ -89,7 +89,7 @@ fn invitation(client: &Client) -> JoinOptions {
     JoinOptions { at: at.as_str().unwrap().to_owned(), token: made["token"].as_str().unwrap().to_owned() }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_audit_log_has_the_nodes_that_were_refused() {
     let (folder, clock) = (tempfile::tempdir().unwrap(), Arc::<PutForward>::default());
     let local = |name: &str| NodeOptions::local(folder.path().join(name));

@@ -8,7 +8,7 @@ use crate::world::World;
 
 const METHODS: [&str; 5] = ["get", "put", "patch", "delete", "post"];
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn every_described_operation_exists_and_no_other() {
     let world = World::start().await;
     let client = world.client();

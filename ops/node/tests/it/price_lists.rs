@@ -38,7 +38,7 @@ fn with_pilot(mut plan: Value) -> Value {
     plan
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_doubtful_list_is_held_even_on_resume_and_a_faulty_line_is_skipped_on_resume() {
     let world = World::start().await;
     let client = &world.client();
@@ -86,7 +86,7 @@ async fn a_doubtful_list_is_held_even_on_resume_and_a_faulty_line_is_skipped_on_
     client.send("PUT", "changes/list/list", &[("Content-Type", "application/json")], Some(b"{}")).expect(415);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_preview_shows_columns_waves_and_the_largest_changes_and_changes_nothing() {
     let world = World::start().await;
     let client = &world.client();
@@ -122,7 +122,7 @@ async fn a_preview_shows_columns_waves_and_the_largest_changes_and_changes_nothi
     assert_eq!(suggestion, json!({"where": "tags.sku = '111' AND properties.desired.price = 1", "twins": 3}));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_list_finds_its_twins_at_the_start_and_skips_those_that_are_reassigned_before_their_wave() {
     let world = World::start().await;
     let client = &world.client();
@@ -145,7 +145,7 @@ async fn a_list_finds_its_twins_at_the_start_and_skips_those_that_are_reassigned
     assert_eq!((&counts["pending"], &counts["superseded"]), (&json!(2), &json!(1)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_later_wave_keeps_what_was_written_since_the_start_even_if_the_value_was_the_same() {
     let world = World::start().await;
     let client = &world.client();

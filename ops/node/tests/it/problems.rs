@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::http::{Incoming, LAST_CHUNK, write_chunk};
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn malformed_requests_are_400() {
     let world = World::start().await;
     let client = world.client();
@@ -33,7 +33,7 @@ async fn malformed_requests_are_400() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn broken_document_rules_are_422_and_named() {
     let world = World::start().await;
     let client = world.client();
@@ -71,7 +71,7 @@ async fn broken_document_rules_are_422_and_named() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn too_much_is_413_and_the_limit_is_told() {
     let world = World::start().await;
     let client = world.client();
@@ -92,7 +92,7 @@ async fn too_much_is_413_and_the_limit_is_told() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn other_content_types_are_415() {
     let world = World::start().await;
     let client = world.client();
@@ -106,7 +106,7 @@ async fn other_content_types_are_415() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn unknown_routes_are_404_and_wrong_methods_405() {
     let world = World::start().await;
     let client = world.client();
@@ -121,7 +121,7 @@ async fn unknown_routes_are_404_and_wrong_methods_405() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_contradicts_the_state_is_409() {
     let world = World::start().await;
     let client = world.client();
@@ -138,7 +138,7 @@ async fn what_contradicts_the_state_is_409() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_chunked_body_is_bounded_too() {
     use std::io::Write as _;
     let world = World::start().await;

@@ -24,7 +24,7 @@ fn furnish(client: &Client) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_question_is_answered_from_memory_and_from_the_file_alike() {
     let mut world = World::start().await;
     furnish(&world.client());
@@ -67,7 +67,7 @@ async fn a_question_is_answered_from_memory_and_from_the_file_alike() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn pages_have_every_twin_once_in_the_order_of_ids() {
     let world = World::start().await;
     let client = world.client();
@@ -114,7 +114,7 @@ async fn pages_have_every_twin_once_in_the_order_of_ids() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_a_device_reported_and_who_serves_it_can_be_asked_for() {
     let store = Store::open().await;
     let report = async |id: &str, reported: Value| {
@@ -146,7 +146,7 @@ async fn what_a_device_reported_and_who_serves_it_can_be_asked_for() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_is_no_question_is_refused_with_its_position_and_changes_nothing() {
     let world = World::start().await;
     let client = world.client();
@@ -178,7 +178,7 @@ async fn what_is_no_question_is_refused_with_its_position_and_changes_nothing() 
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_field_with_fixed_values_matches_in_any_case() {
     let world = World::start().await;
     let client = world.client();

@@ -59,7 +59,7 @@ impl Store {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_certificate_that_was_renewed_before_its_end_is_shown_as_soon_as_the_session_ends() {
     let store = Store::open().await;
     let key = KeyPair::generate().unwrap();
@@ -74,7 +74,7 @@ async fn a_certificate_that_was_renewed_before_its_end_is_shown_as_soon_as_the_s
     store.close(gateway).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_certificate_that_is_renewed_after_its_end_is_shown_in_the_pause_after_the_refusal() {
     let store = Store::open().await;
     let key = KeyPair::generate().unwrap();
@@ -99,7 +99,7 @@ async fn a_certificate_that_is_renewed_after_its_end_is_shown_in_the_pause_after
     store.close(gateway).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_secret_that_is_replaced_in_its_file_is_used_at_once() {
     let store = Store::open().await;
     store.post("sites/store/gateways", json!({"name": "g1"}));
@@ -120,7 +120,7 @@ async fn a_secret_that_is_replaced_in_its_file_is_used_at_once() {
     store.close(gateway).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_whose_node_has_another_ca_goes_on_as_soon_as_its_file_has_it() {
     let store = Store::open().await;
     store.client.put("sites/store", json!({"enrolment": "open"})).expect(200);

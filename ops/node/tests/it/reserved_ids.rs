@@ -69,7 +69,7 @@ async fn two_stores() -> (World, Client, Client, Client) {
     (world, admin, store, lyon)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_deleted_mqtt_device_keeps_its_id_for_its_site() {
     let (world, admin, store, lyon) = two_stores().await;
     // A twin that never had a key leaves its id free.
@@ -104,7 +104,7 @@ async fn a_deleted_mqtt_device_keeps_its_id_for_its_site() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_cannot_enrol_the_deleted_mqtt_device_of_another_site() {
     let (world, admin, ..) = two_stores().await;
     register_and_delete(&admin, "lyon", "lamp", "enabled");
@@ -112,7 +112,7 @@ async fn a_gateway_cannot_enrol_the_deleted_mqtt_device_of_another_site() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_id_on_a_list_is_for_the_sites_that_list_it() {
     let (world, admin, store, lyon) = two_stores().await;
     for (site, twin) in [("default", "a"), ("default", "z"), ("lyon", "both"), ("lyon", "theirs"), ("store", "both")] {
@@ -131,7 +131,7 @@ async fn an_id_on_a_list_is_for_the_sites_that_list_it() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn reserved_and_listed_ids_hold_across_cells_and_moves() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;

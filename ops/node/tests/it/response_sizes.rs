@@ -57,7 +57,7 @@ fn assert_whole_twins_are_bounded(client: &Client, twins: usize) {
     });
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_query_that_repeats_a_field_is_refused_in_every_shape() {
     let world = World::start().await;
     let client = world.client();
@@ -77,7 +77,7 @@ async fn a_query_that_repeats_a_field_is_refused_in_every_shape() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn whole_twins_count_as_long_as_their_json() {
     let world = World::start().await;
     let client = world.client();
@@ -88,7 +88,7 @@ async fn whole_twins_count_as_long_as_their_json() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_bounds_hold_for_the_twins_of_all_cells_together() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
@@ -111,7 +111,7 @@ fn unread(client: &Client, text: &str) -> Incoming<TcpStream> {
     client.request("POST", "query").json(&json!({"query": text})).keep_alive().open(client.connect()).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn unread_answers_of_a_store_fill_only_its_share() {
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     let admin = world.client();

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sections_are_read_whole_and_by_pointer() {
     let world = World::start().await;
     let client = world.client();
@@ -24,7 +24,7 @@ async fn sections_are_read_whole_and_by_pointer() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sections_are_replaced_merged_and_removed_in_parts() {
     let world = World::start().await;
     let client = world.client();
@@ -50,7 +50,7 @@ async fn sections_are_replaced_merged_and_removed_in_parts() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_delta_leads_from_a_known_version_to_the_current_one() {
     let world = World::start().await;
     let client = world.client();

@@ -16,7 +16,7 @@ fn import_of(site: &str, twins: usize) -> String {
     (0..twins).map(|n| json!({"id": format!("l-{n}"), "site": site, "desired": {"n": n}}).to_string() + "\n").collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_site_goes_alone_only_when_nothing_hangs_on_it() {
     let world = World::start().await;
     let client = world.client();
@@ -49,7 +49,7 @@ async fn a_site_goes_alone_only_when_nothing_hangs_on_it() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn with_all_that_hangs_on_it_a_site_goes_and_versions_do_not_go_back() {
     let world = World::start().await;
     let client = world.client();
@@ -87,7 +87,7 @@ async fn with_all_that_hangs_on_it_a_site_goes_and_versions_do_not_go_back() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn nothing_comes_into_a_site_while_it_goes() {
     let world = World::start().await;
     let client = world.client();
@@ -173,7 +173,7 @@ async fn with_two_sites(twins: usize) -> (World, Client) {
     (world, client)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_site_that_goes_while_a_backup_is_taken_leaves_nothing_behind_in_the_restored_node() {
     // Backups up to format 3 of the state have the directory in a group of its own, which was read after the cell: here as slowly as a client
     // may take a backup, before the deletion of the site and after it. They are without keys, so a CA of today is put into them.
@@ -199,7 +199,7 @@ async fn a_site_that_goes_while_a_backup_is_taken_leaves_nothing_behind_in_the_r
     assert_eq!(sites, [("default".to_owned(), 0), ("stays".to_owned(), 3)]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn backups_taken_while_a_site_with_many_twins_is_deleted_are_each_of_one_moment() {
     const TWINS: usize = 2_000;
     let (world, client) = with_two_sites(TWINS).await;

@@ -91,7 +91,7 @@ const LIMITED: [&str; 35] = [
     "inviteToConsole",
 ];
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothing_of_others() {
     let (world, admin, manager) = two_stores().await;
     let (before, page) = (admin.get("twins/theirs").expect(200).json(), console_of(&manager));
@@ -144,7 +144,7 @@ async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothin
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn it_steers_its_own_twins_and_no_way_of_asking_reaches_others() {
     let (world, admin, manager) = two_stores().await;
     let key = [("Idempotency-Key", "k")];
@@ -188,7 +188,7 @@ async fn it_steers_its_own_twins_and_no_way_of_asking_reaches_others() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn its_streams_tell_of_its_site_alone_also_of_an_id_that_another_site_had_meanwhile() {
     let (world, admin, manager) = two_stores().await;
     let streams = [manager.observe("events"), manager.observe("twins/ours/events")];
@@ -209,7 +209,7 @@ async fn its_streams_tell_of_its_site_alone_also_of_an_id_that_another_site_had_
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn one_site_cannot_take_the_event_streams_of_the_others() {
     let (world, admin, manager) = two_stores().await;
     let open: Vec<_> = (0..twin_node::limits::SITE_OBSERVERS_MAX).map(|_| manager.observe("events")).collect();
@@ -224,7 +224,7 @@ async fn one_site_cannot_take_the_event_streams_of_the_others() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn tokens_end_with_their_site_and_take_no_room_of_others() {
     let (world, admin, manager) = two_stores().await;
     let add = |body: Value| admin.post("tokens", body);
@@ -253,7 +253,7 @@ async fn tokens_end_with_their_site_and_take_no_room_of_others() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_recreated_site_shows_no_events_alarms_or_counts_of_the_deleted_one() {
     let world = World::start().await;
     let (admin, label) = (world.client(), TwinId::new("label").unwrap());
@@ -297,7 +297,7 @@ async fn a_recreated_site_shows_no_events_alarms_or_counts_of_the_deleted_one() 
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn with_several_cells_any_node_shows_it_its_site_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
@@ -351,7 +351,7 @@ async fn with_several_cells_any_node_shows_it_its_site_alone() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn devices_jobs_shows_a_sites_token_only_its_own_devices() {
     let (world, admin, manager) = two_stores().await;
     let job = Some(AzureJobFields { condition: "*".to_owned(), ..AzureJobFields::default() });

@@ -5,7 +5,7 @@ use twin_transports::auth::Credentials;
 
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sites_are_created_changed_and_shown() {
     let world = World::start().await;
     let client = world.client();
@@ -41,7 +41,7 @@ async fn sites_are_created_changed_and_shown() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sites_come_in_pages_or_all_at_once() {
     let world = World::start().await;
     let client = world.client();
@@ -71,7 +71,7 @@ async fn sites_come_in_pages_or_all_at_once() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateways_credentials_are_shown_once_and_revoked() {
     let world = World::start().await;
     let client = world.client();
@@ -96,7 +96,7 @@ async fn a_gateways_credentials_are_shown_once_and_revoked() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_keeps_its_title_and_is_found_by_it() {
     let world = World::start().await;
     let client = world.client();
@@ -126,7 +126,7 @@ async fn a_gateway_keeps_its_title_and_is_found_by_it() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_node_shows_itself_and_its_groups() {
     let world = World::start().await;
     let nodes = world.client().get("nodes").expect(200).json();

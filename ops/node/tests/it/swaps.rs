@@ -18,7 +18,7 @@ fn summary(client: &Client, id: &str) -> Value {
     json!([twin["site"], twin["tags"]["shelf"], twin["properties"]["desired"]["price"]])
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_store_replaces_a_label_unless_a_change_has_yet_to_reach_it_and_the_back_office_moves_it() {
     let world = World::start().await;
     let admin = world.client();
@@ -72,7 +72,7 @@ async fn a_store_replaces_a_label_unless_a_change_has_yet_to_reach_it_and_the_ba
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_device_moves_between_cells_unless_its_credentials_cannot() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
@@ -104,7 +104,7 @@ async fn a_device_moves_between_cells_unless_its_credentials_cannot() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_move_between_cells_waits_for_the_new_leader_to_learn_its_own_claim() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;

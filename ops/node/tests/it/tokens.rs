@@ -21,7 +21,7 @@ fn made(client: &Client, name: &str, scope: &str) -> Client {
     with_token(client, made.json()["token"].as_str().unwrap())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn tokens_are_made_listed_and_revoked_without_a_restart() {
     let world = World::start().await;
     let admin = world.client();
@@ -60,7 +60,7 @@ async fn tokens_are_made_listed_and_revoked_without_a_restart() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_revoked_token_is_refused_by_the_next_request_however_often_it_was_used() {
     let world = World::start().await;
     let admin = world.client();
@@ -76,7 +76,7 @@ async fn a_revoked_token_is_refused_by_the_next_request_however_often_it_was_use
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_wrong_token_is_answered_like_any_other_and_counted() {
     let world = World::start().await;
     let admin = world.client();
@@ -99,7 +99,7 @@ async fn a_wrong_token_is_answered_like_any_other_and_counted() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_token_ends_by_itself_and_whoever_has_it_hears_so() {
     let world = World::start().await;
     let admin = world.client();
@@ -119,7 +119,7 @@ async fn a_token_ends_by_itself_and_whoever_has_it_hears_so() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_stream_ends_with_the_token_that_opened_it() {
     let world = World::start().await;
     let admin = world.client();
@@ -132,7 +132,7 @@ async fn a_stream_ends_with_the_token_that_opened_it() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_last_token_that_can_make_tokens_is_not_revoked() {
     let world = World::start().await;
     let admin = world.client();
@@ -156,7 +156,7 @@ async fn started(dir: &std::path::Path) -> Node {
     start_node(NodeOptions::local(dir)).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_data_directory_holds_no_token_once_the_first_one_is_taken_away() {
     let dir = tempfile::tempdir().unwrap();
     let node = started(dir.path()).await;
@@ -194,7 +194,7 @@ async fn the_data_directory_holds_no_token_once_the_first_one_is_taken_away() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_line_put_into_the_data_directory_is_the_way_back_in_but_only_once() {
     use std::os::unix::fs::PermissionsExt as _;
     let dir = tempfile::tempdir().unwrap();
@@ -298,7 +298,7 @@ fn expected(operation: &str) -> &'static str {
     "steer"
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn every_operation_refuses_a_lesser_scope_and_names_the_one_it_needs() {
     let world = World::start().await;
     let admin = world.client();

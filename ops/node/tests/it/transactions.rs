@@ -36,7 +36,7 @@ async fn labels() -> (World, Client) {
     (world, client)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_transaction_changes_all_of_its_twins_once_or_none() {
     let (world, client) = labels().await;
     let manager = token_of(&client, "store", "steer");
@@ -95,7 +95,7 @@ async fn a_transaction_changes_all_of_its_twins_once_or_none() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn filters_rules_and_open_changes_treat_a_transaction_like_any_write() {
     let (world, client) = labels().await;
     client.put("filters/price", json!({"require": "properties.desired.price > 0"})).expect(201);
@@ -128,7 +128,7 @@ async fn filters_rules_and_open_changes_treat_a_transaction_like_any_write() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn transactions_follow_their_site_between_cells() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;

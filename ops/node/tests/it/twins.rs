@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::world::{World, client_of, start_in};
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_twin_is_registered_read_changed_and_deleted() {
     let world = World::start().await;
     let client = world.client();
@@ -50,7 +50,7 @@ async fn a_twin_is_registered_read_changed_and_deleted() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_that_changes_nothing_raises_no_version() {
     let world = World::start().await;
     let client = world.client();
@@ -61,7 +61,7 @@ async fn a_change_that_changes_nothing_raises_no_version() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn ids_are_percent_decoded_exactly_once() {
     let world = World::start().await;
     let client = world.client();
@@ -88,7 +88,7 @@ async fn ids_are_percent_decoded_exactly_once() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn twins_are_listed_by_site_in_pages() {
     let world = World::start().await;
     let client = world.client();
@@ -122,7 +122,7 @@ fn encode(text: &str) -> String {
     })
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_twin_survives_a_restart_of_its_node() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_in(dir.path()).await;
@@ -135,7 +135,7 @@ async fn a_twin_survives_a_restart_of_its_node() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_twin_that_no_device_touched_was_never_heard_also_above_a_floor() {
     let world = World::start().await;
     let client = world.client();
@@ -150,7 +150,7 @@ async fn a_twin_that_no_device_touched_was_never_heard_also_above_a_floor() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_twin_goes_back_as_it_was_shown_unless_it_changed_meanwhile() {
     let world = World::start().await;
     let client = world.client();
@@ -171,7 +171,7 @@ async fn a_twin_goes_back_as_it_was_shown_unless_it_changed_meanwhile() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn twins_of_other_services_come_in_as_they_were_written() {
     let world = World::start().await;
     let client = world.client();

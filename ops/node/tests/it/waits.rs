@@ -38,7 +38,7 @@ async fn with_label() -> (Store, TwinId) {
     (store, label)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_is_answered_when_its_gateway_has_it_and_when_the_device_follows_by_word_or_by_deed() {
     let (store, label) = with_label().await;
     let delivered = patch(&store.client, "wait=delivered", json!({"desired": {"price": 1}}));
@@ -77,7 +77,7 @@ async fn a_change_is_answered_when_its_gateway_has_it_and_when_the_device_follow
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_rejection_ends_the_wait_and_is_told() {
     let (store, label) = with_label().await;
     let waits = patch(&store.client, "wait=applied", json!({"desired": {"price": -1}}));
@@ -92,7 +92,7 @@ async fn a_rejection_ends_the_wait_and_is_told() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_wait_ends_at_its_timeout_with_another_value_and_with_the_twin() {
     let world = World::start().await;
     let client = world.client();

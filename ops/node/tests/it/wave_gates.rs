@@ -61,7 +61,7 @@ impl Fleet {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_pilot_that_falls_back_during_the_soak_time_halts_the_rollout() {
     let fleet = Fleet::open().await;
     fleet.start("fw", json!({"soak": "PT1H", "halt": {"rejectedPercent": 2}})).await;
@@ -78,7 +78,7 @@ async fn a_pilot_that_falls_back_during_the_soak_time_halts_the_rollout() {
     fleet.close().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_pilot_that_dies_during_the_soak_time_halts_the_rollout_and_a_resumed_wave_soaks_on() {
     let fleet = Fleet::open().await;
     fleet.start("fw", json!({"soak": "PT1H", "halt": {"rejectedPercent": 2}})).await;
@@ -90,7 +90,7 @@ async fn a_pilot_that_dies_during_the_soak_time_halts_the_rollout_and_a_resumed_
     fleet.close().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn approval_follows_the_soak_time_and_never_overrides_the_rule() {
     let fleet = Fleet::open().await;
     let plan = json!({"soak": "PT1S", "approve": true, "next": {"appliedPercent": 98}});
@@ -112,7 +112,7 @@ async fn approval_follows_the_soak_time_and_never_overrides_the_rule() {
     fleet.close().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn each_wave_with_twins_needs_its_own_approval() {
     let fleet = Fleet::open().await;
     let waves =

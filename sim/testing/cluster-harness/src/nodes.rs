@@ -130,7 +130,6 @@ impl Member {
         directory: tempfile::TempDir,
         wires: &TestNetwork,
     ) -> Self {
-        twin_testkit::acquire_light_cluster_slot();
         let socket = free();
         let options = peers(directory.path(), socket, wires.to(socket).unwrap());
         Self::start_by(clock, disk, directory, "n1", options).await

@@ -10,5 +10,5 @@ pub mod ports;
 mod slots;
 mod wait;
 
-pub use slots::{acquire_cluster_slot, acquire_light_cluster_slot};
+pub use slots::acquire_cluster_slot;
 pub use wait::{Outcome, until, wait_for};

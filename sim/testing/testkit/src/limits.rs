@@ -15,5 +15,3 @@ pub(crate) const PAUSE_DIVISOR: u32 = 4;
 
 /// Tests that run a cluster at once, for each core.
 pub(crate) const CLUSTERS_PER_CORE: usize = 2;
-/// The same for in-process nodes without REST servers. Such a test uses about a fifth of a core.
-pub(crate) const LIGHT_CLUSTERS_PER_CORE: usize = 4;

@@ -7,7 +7,7 @@ use std::cell::OnceCell;
 use std::num::NonZero;
 use std::sync::{Condvar, Mutex, PoisonError};
 
-use crate::limits::{CLUSTERS_PER_CORE, LIGHT_CLUSTERS_PER_CORE};
+use crate::limits::CLUSTERS_PER_CORE;
 
 static TAKEN: Mutex<usize> = Mutex::new(0);
 static RELEASED: Condvar = Condvar::new();
@@ -19,8 +19,8 @@ thread_local! {
 struct Slot;
 
 impl Slot {
-    fn acquire(per_core: usize) -> Self {
-        let slots = per_core * std::thread::available_parallelism().map_or(1, NonZero::get);
+    fn acquire() -> Self {
+        let slots = CLUSTERS_PER_CORE * std::thread::available_parallelism().map_or(1, NonZero::get);
         let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
         *RELEASED.wait_while(taken, |taken| *taken >= slots).unwrap_or_else(PoisonError::into_inner) += 1;
         Self
@@ -39,13 +39,6 @@ impl Drop for Slot {
 /// Call it on the test's own thread, which holds the slot until it ends. Further calls on that thread return at once.
 pub fn acquire_cluster_slot() {
     SLOT.with(|slot| {
-        slot.get_or_init(|| Slot::acquire(CLUSTERS_PER_CORE));
-    });
-}
-
-/// Like [`acquire_cluster_slot`], with a higher limit, for in-process nodes without REST servers.
-pub fn acquire_light_cluster_slot() {
-    SLOT.with(|slot| {
-        slot.get_or_init(|| Slot::acquire(LIGHT_CLUSTERS_PER_CORE));
+        slot.get_or_init(Slot::acquire);
     });
 }

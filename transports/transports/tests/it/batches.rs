@@ -47,7 +47,7 @@ fn ack(frame: Frame) -> BatchAck {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_batch_becomes_commands_in_order_and_one_ack_that_lists_refusals_only() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -83,7 +83,7 @@ async fn a_batch_becomes_commands_in_order_and_one_ack_that_lists_refusals_only(
     assert_eq!(server.handle.stats().messages.get(), 7);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn events_go_the_same_way() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -98,7 +98,7 @@ async fn events_go_the_same_way() {
     assert_eq!((boot.get(), seq.get(), name.as_str(), payload), (4, 9, "button", &Value::from(true).into()));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn no_ack_before_every_message_is_answered() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -112,7 +112,7 @@ async fn no_ack_before_every_message_is_answered() {
     assert_eq!(ack(next(&mut reader).await).batch, 1);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_reply_dropped_by_a_dying_grain_is_a_retryable_refusal() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -127,7 +127,7 @@ async fn a_reply_dropped_by_a_dying_grain_is_a_retryable_refusal() {
     assert!(ack.refused.iter().all(|(_, refusal)| refusal.retry_after().is_some()));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_stream_stops_being_read_while_eight_batches_are_open() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -168,7 +168,7 @@ async fn a_stream_stops_being_read_while_eight_batches_are_open() {
     drop(sending.await.unwrap());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn what_is_in_flight_when_the_gateway_finishes_its_stream_is_still_acked() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -183,7 +183,7 @@ async fn what_is_in_flight_when_the_gateway_finishes_its_stream_is_still_acked()
     assert!(timeout(crate::server::WAIT, reader.next()).await.unwrap().unwrap().is_none(), "and then it ends");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn an_ack_full_of_long_refusals_still_fits_a_frame() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -201,7 +201,7 @@ async fn an_ack_full_of_long_refusals_still_fits_a_frame() {
     assert_eq!(ack(next(&mut reader).await).refused.len(), 256);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_sampled_batch_hands_its_trace_context_on() {
     static SEEN: parking_lot::Mutex<Vec<String>> = parking_lot::Mutex::new(Vec::new());
     let server =

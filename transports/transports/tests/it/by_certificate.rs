@@ -69,7 +69,7 @@ async fn refused(server: &TestServer, credentials: &Credentials) -> Refused {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn by_tcp_the_registered_certificate_is_taken_and_no_other() {
     let server = TestServer::start();
     let credentials = server.certified("gw-1", &certificate(9999));
@@ -86,7 +86,7 @@ async fn by_tcp_the_registered_certificate_is_taken_and_no_other() {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_with_the_registered_certificate_is_welcome_without_a_challenge() {
     let server = TestServer::start();
     let credentials = server.certified("gw-1", &certificate(9999));
@@ -102,7 +102,7 @@ async fn a_gateway_with_the_registered_certificate_is_welcome_without_a_challeng
     assert_eq!((server.handle.stats().sessions.get(), server.handle.stats().sessions_by_certificate.get()), (2, 1));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_key_that_is_not_the_registered_one_is_named_and_nobody_learns_which_gateways_exist() {
     let server = TestServer::start();
     let (mine, other) = (certificate(9999), certificate(9999));
@@ -131,7 +131,7 @@ async fn a_key_that_is_not_the_registered_one_is_named_and_nobody_learns_which_g
     assert!(server.backend.saw_nothing());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_hello_by_certificate_without_one_and_a_hello_by_secret_of_a_certified_gateway_are_refused() {
     let server = TestServer::start();
     let secret = server.gateway("store-1", "gw-1");
@@ -145,7 +145,7 @@ async fn a_hello_by_certificate_without_one_and_a_hello_by_secret_of_a_certified
     assert!(server.backend.saw_nothing());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_certificate_that_has_ended_is_refused_by_name_but_only_to_whoever_holds_the_right_one() {
     let server = TestServer::start();
     // By the server's clock it is 1970.
@@ -207,7 +207,7 @@ fn quic(config: ClientConfig) -> quinn::ClientConfig {
     quinn::ClientConfig::new(Arc::new(quinn::crypto::rustls::QuicClientConfig::try_from(config).unwrap()))
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn whoever_shows_a_certificate_without_its_key_or_with_a_giant_chain_gets_no_connection_and_is_told() {
     let server = TestServer::start();
     let (mine, thief) = (certificate(9999), certificate(9999));
@@ -234,7 +234,7 @@ async fn whoever_shows_a_certificate_without_its_key_or_with_a_giant_chain_gets_
     assert!(server.backend.saw_nothing());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_second_connection_proves_the_certificate_anew_as_there_is_nothing_to_resume() {
     let server = TestServer::start();
     let mine = certificate(9999);

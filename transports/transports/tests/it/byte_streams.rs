@@ -122,7 +122,7 @@ impl Way {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn what_sessions_need_is_there_over_tcp_and_over_a_socket_pair() {
     let node = Node::new();
     check(node.link(tcp().await).await).await;
@@ -155,7 +155,7 @@ async fn check((node, gateway): (Link, Link)) {
     assert!(gateway.open(StreamClass::State).await.is_err() && node.read_message().await.is_err());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn before_the_welcome_there_is_one_stream() {
     let node = Node::new();
     let (node, gateway) = node.link(tcp().await).await;
@@ -165,7 +165,7 @@ async fn before_the_welcome_there_is_one_stream() {
     assert!(node.accept().now_or_never().is_none());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn what_was_written_before_the_end_arrives() {
     const BYTES: usize = 200_000;
     let node = Node::new();
@@ -268,7 +268,7 @@ async fn a_gateway_whose_way_is_known_to_be_open_gets_no_answers_and_asks_the_no
     assert_eq!((node.close_reason(), gateway.close_reason()), (None, None));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn standbys_and_those_who_trust_another_ca_say_so() {
     let (node, other) = (Node::new(), Node::new());
     let address = ([127, 0, 0, 1], 1).into();

@@ -140,7 +140,7 @@ proptest! {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_reader_dropped_half_way_through_a_frame_loses_nothing() {
     let (far, near) = tokio::io::duplex(1024);
     let mut reader = FrameReader::new(near, FRAME_BYTES_MAX);
@@ -157,7 +157,7 @@ async fn a_reader_dropped_half_way_through_a_frame_loses_nothing() {
     assert_eq!(reader.next().await.unwrap(), Some(frame));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_claim_is_refused_before_anything_is_read_for_it() {
     let (mut far, near) = tokio::io::duplex(64);
     far.write_all(&[0xff, 0xff, 0xff, 0xff]).await.unwrap();
@@ -168,7 +168,7 @@ async fn a_claim_is_refused_before_anything_is_read_for_it() {
     );
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_frame_longer_than_the_limit_is_not_written_and_the_writer_goes_on() {
     let (far, near) = tokio::io::duplex(4096);
     let mut writer = FrameWriter::new(far, 200);

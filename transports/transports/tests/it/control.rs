@@ -38,7 +38,7 @@ pub(crate) fn roamed_twin(index: usize, last: u64) -> RoamedTwin {
     RoamedTwin { twin: twin(index), last, gateway: gateway.name }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn whose_a_device_is_follows_the_answer_to_an_attach_that_does_not_get_it() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -68,7 +68,7 @@ async fn whose_a_device_is_follows_the_answer_to_an_attach_that_does_not_get_it(
     gateway.quiet().await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn attach_results_come_in_the_order_of_the_items() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -90,7 +90,7 @@ async fn attach_results_come_in_the_order_of_the_items() {
     assert_eq!(results.results, [Ok(()), Err(Refusal::Conflict { last: AttachmentNo::new(9) })]);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_call_goes_down_and_its_result_comes_back() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -115,7 +115,7 @@ async fn a_call_goes_down_and_its_result_comes_back() {
         .await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_call_into_a_full_queue_or_an_ended_session_is_not_sent() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -143,7 +143,7 @@ async fn a_call_into_a_full_queue_or_an_ended_session_is_not_sent() {
     assert!(!link.call(call));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn heartbeats_arrive_and_late_ones_are_ignored() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -167,7 +167,7 @@ async fn heartbeats_arrive_and_late_ones_are_ignored() {
 }
 
 /// The last heartbeat says how the gateway left, and nothing comes after it.
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_heartbeat_counts_though_the_connection_was_closed_before_it_was_read() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -195,7 +195,7 @@ async fn the_last_heartbeat_counts_though_the_connection_was_closed_before_it_wa
     assert_eq!(numbers, [1, 2]);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_that_finishes_its_control_stream_says_goodbye() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");

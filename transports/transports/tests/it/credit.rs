@@ -39,7 +39,7 @@ fn ack(frame: Frame) -> BatchAck {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn each_ack_says_how_far_the_stream_may_go_and_that_only_rises() {
     let server = TestServer::start();
     let (gateway, welcome) = open(&server).await;
@@ -64,7 +64,7 @@ async fn each_ack_says_how_far_the_stream_may_go_and_that_only_rises() {
     );
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_that_knows_no_credit_goes_on_without() {
     let server = TestServer::start();
     server.backend.fill_permille.store(FULL, Ordering::Relaxed);
@@ -78,7 +78,7 @@ async fn a_gateway_that_knows_no_credit_goes_on_without() {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_full_node_grants_one_batch_and_more_once_it_has_room() {
     let server = TestServer::start();
     server.backend.fill_permille.store(FULL, Ordering::Relaxed);
@@ -104,7 +104,7 @@ async fn a_full_node_grants_one_batch_and_more_once_it_has_room() {
     assert!(ack(next(&mut reader).await).credit > 1);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_node_that_stays_full_lets_a_stream_ask_now_and_then() {
     let server = TestServer::start();
     server.backend.fill_permille.store(FULL, Ordering::Relaxed);
@@ -120,7 +120,7 @@ async fn a_node_that_stays_full_lets_a_stream_ask_now_and_then() {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_that_ignores_its_credit_is_refused_by_name() {
     let server = TestServer::start();
     server.backend.fill_permille.store(FULL, Ordering::Relaxed);

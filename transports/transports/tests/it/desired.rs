@@ -31,7 +31,7 @@ async fn attached(server: &TestServer, knows: u64) -> Gateway {
     gateway
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_that_knows_less_gets_the_delta_after_its_attach() {
     let server = TestServer::start();
     server.backend.desired.lock().insert(twin(0), 5);
@@ -42,7 +42,7 @@ async fn a_gateway_that_knows_less_gets_the_delta_after_its_attach() {
     gateway.quiet().await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_that_knows_all_gets_nothing() {
     let server = TestServer::start();
     server.backend.desired.lock().insert(twin(0), 5);
@@ -50,7 +50,7 @@ async fn a_gateway_that_knows_all_gets_nothing() {
     gateway.quiet().await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_change_during_a_fetch_leads_to_another_one() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 0).await;
@@ -71,7 +71,7 @@ async fn a_change_during_a_fetch_leads_to_another_one() {
     assert_eq!((second.from.get(), second.to.get()), (1, 2));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn under_a_storm_of_changes_the_gateway_ends_at_the_last_version_without_a_gap() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 0).await;
@@ -95,7 +95,7 @@ async fn under_a_storm_of_changes_the_gateway_ends_at_the_last_version_without_a
     gateway.quiet().await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn changes_of_twins_that_are_not_attached_here_are_not_fetched() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 0).await;
@@ -109,7 +109,7 @@ async fn changes_of_twins_that_are_not_attached_here_are_not_fetched() {
     assert_eq!(server.backend.commands.lock().len(), before);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn delivered_is_told_to_the_twin_and_again_if_it_was_busy() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 0).await;
@@ -136,7 +136,7 @@ async fn delivered_is_told_to_the_twin_and_again_if_it_was_busy() {
     assert_eq!(told, [("gw-1".to_owned(), 4), ("gw-1".to_owned(), 4)]);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn many_twins_are_fetched_with_bounded_concurrency_and_all_arrive() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");

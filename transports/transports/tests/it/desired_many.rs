@@ -57,7 +57,7 @@ async fn deltas(gateway: &mut Gateway) -> Vec<Desired> {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_change_that_follows_what_was_sent_goes_down_as_it_is() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 1, 5).await;
@@ -78,7 +78,7 @@ async fn a_change_that_follows_what_was_sent_goes_down_as_it_is() {
     assert_eq!(fetches(&server.backend), 1);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn changes_of_many_twins_share_frames_and_each_comes_once() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 2_000, 1).await;
@@ -94,7 +94,7 @@ async fn changes_of_many_twins_share_frames_and_each_comes_once() {
     gateway.quiet().await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_that_reads_late_misses_nothing_and_what_waits_for_it_is_bounded() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 500, 1).await;
@@ -122,7 +122,7 @@ async fn a_gateway_that_reads_late_misses_nothing_and_what_waits_for_it_is_bound
     gateway.quiet().await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn notes_and_changes_in_any_mixture_lead_to_the_last_version_without_a_gap() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 1, 1).await;
@@ -150,7 +150,7 @@ async fn notes_and_changes_in_any_mixture_lead_to_the_last_version_without_a_gap
     gateway.quiet().await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_change_too_large_for_its_operations_is_fetched_and_does_not_end_the_session() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 1, 1).await;
@@ -160,7 +160,7 @@ async fn a_change_too_large_for_its_operations_is_fetched_and_does_not_end_the_s
     assert_eq!(fetches(&server.backend), 1);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn what_a_device_has_applied_is_not_told_as_delivered_first() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 2, 1).await;

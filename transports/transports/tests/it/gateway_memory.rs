@@ -7,7 +7,7 @@ use twin_transports::endpoint::client_endpoint;
 /// Most bytes that an endpoint holds.
 const ENDPOINT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateways_endpoint_fits_a_small_box() {
     let node = SocketAddr::from((Ipv4Addr::LOCALHOST, 8443));
     let cost = allocation_counter::measure(|| drop(client_endpoint(node).unwrap()));

@@ -25,7 +25,7 @@ async fn refusal_of(server: &TestServer, credentials: &Credentials, hello: &Hell
     gateway.refused().await
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_with_its_credentials_is_welcome() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -41,7 +41,7 @@ async fn a_gateway_with_its_credentials_is_welcome() {
     assert_eq!(server.handle.stats().refusals().map(|(_, count)| count).sum::<u64>(), 0);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn wrong_credentials_of_any_kind_get_the_same_words_and_reach_nothing() {
     let server = TestServer::start();
     let good = server.gateway("store-1", "gw-1");
@@ -67,7 +67,7 @@ async fn wrong_credentials_of_any_kind_get_the_same_words_and_reach_nothing() {
     assert!(server.backend.saw_nothing());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_hello_that_was_changed_after_signing_does_not_fit_its_proof() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -82,7 +82,7 @@ async fn a_hello_that_was_changed_after_signing_does_not_fit_its_proof() {
     assert!(server.backend.saw_nothing());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_proof_is_of_no_use_on_another_connection() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -98,7 +98,7 @@ async fn a_proof_is_of_no_use_on_another_connection() {
     assert!(server.backend.saw_nothing());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn another_protocol_version_is_refused_by_name() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -114,7 +114,7 @@ async fn another_protocol_version_is_refused_by_name() {
     assert!(server.backend.saw_nothing());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_node_with_another_ca_is_not_trusted() {
     let server = TestServer::start();
     let mut credentials = server.gateway("store-1", "gw-1");
@@ -126,7 +126,7 @@ async fn a_node_with_another_ca_is_not_trusted() {
     assert!(server.backend.saw_nothing());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_restarted_node_keeps_its_ca_and_old_credentials_hold() {
     let dir = tempfile::tempdir().unwrap();
     let first = NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &[]).unwrap();
@@ -145,7 +145,7 @@ async fn a_restarted_node_keeps_its_ca_and_old_credentials_hold() {
     assert!(NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &[]).is_err(), "never a new CA in silence");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_connection_that_says_nothing_is_ended() {
     let server = TestServer::start_with(|options| options.handshake_timeout = Duration::from_secs(3));
     let credentials = server.gateway("store-1", "gw-1");
@@ -157,7 +157,7 @@ async fn a_connection_that_says_nothing_is_ended() {
     assert_eq!(server.handle.stats().refused(RefusalCode::HandshakeTimeout), 2);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn unauthenticated_connections_have_a_bound_and_free_their_place() {
     let server = TestServer::start_with(|options| options.unauthenticated_max = 1);
     let credentials = server.gateway("store-1", "gw-1");
@@ -173,7 +173,7 @@ async fn unauthenticated_connections_have_a_bound_and_free_their_place() {
     let (_two, _) = Gateway::open(&server, &credentials).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn in_a_crowd_a_gateway_that_can_be_reached_at_its_address_gets_in() {
     let server = TestServer::start_with(|options| options.unauthenticated_max = 8);
     let credentials = server.gateway("store-1", "gw-1");
@@ -186,7 +186,7 @@ async fn in_a_crowd_a_gateway_that_can_be_reached_at_its_address_gets_in() {
     assert_eq!(server.handle.stats().retries.get(), 1);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_host_that_takes_every_place_it_can_keeps_no_other_out() {
     let server = TestServer::start_with(|options| options.unauthenticated_max = 8);
     let credentials = server.gateway("store-1", "gw-1");
@@ -202,7 +202,7 @@ async fn a_host_that_takes_every_place_it_can_keeps_no_other_out() {
     let (_gateway, _) = Gateway::open(&server, &credentials).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn the_backends_refusals_have_their_own_codes() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -217,7 +217,7 @@ async fn the_backends_refusals_have_their_own_codes() {
     assert!(server.backend.closed.lock().is_empty(), "what was not opened is not closed");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_second_stream_before_the_welcome_is_refused() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -229,7 +229,7 @@ async fn a_second_stream_before_the_welcome_is_refused() {
     assert!(server.backend.saw_nothing());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_session_cannot_begin_with_anything_but_the_handshake() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -248,7 +248,7 @@ async fn a_session_cannot_begin_with_anything_but_the_handshake() {
     assert!(server.backend.saw_nothing());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_stopping_node_says_so() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -262,7 +262,7 @@ async fn a_stopping_node_says_so() {
     assert_eq!(*server.backend.closed.lock(), [welcome.session]);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn the_backend_can_end_a_session_with_a_code() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");

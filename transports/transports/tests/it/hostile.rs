@@ -60,37 +60,37 @@ fn noise(count: usize) -> Vec<u8> {
     bytes
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn random_bytes_are_refused() {
     before_auth(&noise(1000), false, RefusalCode::BadFrame).await;
     on_state_stream(&noise(100_000), false, RefusalCode::BadFrame).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_frame_that_claims_4_gb_is_refused_at_its_length() {
     before_auth(&[0xff, 0xff, 0xff, 0xff, 0x92], false, RefusalCode::FrameTooLong).await;
     on_state_stream(&[0xff, 0xff, 0xff, 0xff, 0x92], false, RefusalCode::FrameTooLong).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_frame_that_is_fine_later_is_too_long_before_authentication() {
     let claim = (FRAME_BYTES_MAX_UNAUTHENTICATED as u32 + 1).to_be_bytes();
     before_auth(&claim, false, RefusalCode::FrameTooLong).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_truncated_frame_is_refused() {
     before_auth(&[0, 0, 0, 100, 0x92, 0x01], true, RefusalCode::BadFrame).await;
     before_auth(&[0, 0], true, RefusalCode::BadFrame).await;
     on_state_stream(&[0, 0, 1, 0, 0x92, 0x20], true, RefusalCode::BadFrame).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn an_empty_frame_is_refused() {
     on_state_stream(&[0, 0, 0, 0], false, RefusalCode::BadFrame).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn an_unknown_kind_is_skipped_and_counted() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -131,7 +131,7 @@ async fn bad_batch(batches: Vec<StateBatch>, words: &str) {
     assert!(server.backend.commands.lock().is_empty(), "nothing of a bad batch is submitted");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn an_unknown_index_is_refused_with_the_whole_batch() {
     let good = message(0, WireBody::Lost);
     bad_batch(
@@ -143,19 +143,19 @@ async fn an_unknown_index_is_refused_with_the_whole_batch() {
     bad_batch(vec![batch(1, vec!["esl-1"], vec![good, unknown_path])], "property number 5").await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn batch_numbers_rise_by_one() {
     bad_batch(vec![batch(1, vec!["esl-1"], vec![]), batch(3, vec![], vec![])], "batch 3 follows batch 1").await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_number_range_that_overflows_is_refused() {
     let mut overflowing = message(0, WireBody::Lost);
     overflowing.more = u64::MAX;
     bad_batch(vec![batch(1, vec!["esl-1"], vec![overflowing])], "2^64").await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_batch_with_too_many_messages_is_refused() {
     // Our own encoder would not write it, so it is put together by hand.
     let messages: Vec<StateMessage> = (0..=BATCH_MESSAGES_MAX).map(|_| message(0, WireBody::Lost)).collect();
@@ -165,7 +165,7 @@ async fn a_batch_with_too_many_messages_is_refused() {
     on_state_stream(&bytes, false, RefusalCode::BadFrame).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_bad_twin_id_is_refused() {
     let body = rmp_serde::to_vec(&(32, (1, false, ["bad id"], [0_u8; 0], [0_u8; 0]))).unwrap();
     let mut bytes = (body.len() as u32).to_be_bytes().to_vec();
@@ -173,7 +173,7 @@ async fn a_bad_twin_id_is_refused() {
     on_state_stream(&bytes, false, RefusalCode::BadFrame).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_frame_on_the_wrong_stream_is_refused() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -193,7 +193,7 @@ async fn a_frame_on_the_wrong_stream_is_refused() {
     assert!(server.backend.commands.lock().is_empty());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_message_of_another_class_than_its_stream_is_refused_with_the_whole_batch() {
     let alarm = Alarm {
         name: "door".into(),
@@ -230,7 +230,7 @@ async fn a_message_of_another_class_than_its_stream_is_refused_with_the_whole_ba
     assert!(server.backend.commands.lock().is_empty(), "nothing of a bad batch is submitted");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_heartbeat_with_a_value_that_none_can_have_is_refused_by_name() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -244,7 +244,7 @@ async fn a_heartbeat_with_a_value_that_none_can_have_is_refused_by_name() {
     assert!(server.backend.heartbeats.lock().is_empty());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_malformed_heartbeat_is_refused() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");

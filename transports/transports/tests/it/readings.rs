@@ -68,7 +68,7 @@ fn name(view: &Result<Bytes, Refusal>) -> String {
     desired.as_object().unwrap()["name"].as_str().unwrap().to_owned()
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_reads_twins_of_its_own_site_only_and_each_refusal_stands_alone() {
     let server = server();
     let credentials = server.gateway("store-1", "gw-1");
@@ -89,7 +89,7 @@ async fn a_gateway_reads_twins_of_its_own_site_only_and_each_refusal_stands_alon
     assert_eq!(views(&mut stream).await, Views { request: 8, first: 0, results: vec![] });
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn answers_come_in_the_order_of_the_request_whenever_the_twins_answer() {
     let server = server();
     let credentials = server.gateway("store-1", "gw-1");
@@ -109,7 +109,7 @@ async fn answers_come_in_the_order_of_the_request_whenever_the_twins_answer() {
     assert!(answer.results.iter().all(|result| matches!(result, Err(Refusal::Unavailable { .. }))));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn beyond_the_requests_in_flight_the_stream_is_not_read() {
     let server = server();
     let credentials = server.gateway("store-1", "gw-1");
@@ -139,7 +139,7 @@ fn answer_bytes(server: &TestServer, length: usize) -> Arc<Mutex<Vec<TwinId>>> {
     asked
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_large_answer_comes_in_several_frames_and_what_is_too_much_is_to_be_asked_again() {
     let server = server();
     let credentials = server.gateway("store-1", "gw-1");
@@ -169,7 +169,7 @@ async fn a_large_answer_comes_in_several_frames_and_what_is_too_much_is_to_be_as
     assert!(matches!(views(&mut stream).await.results[..], [Err(Refusal::Busy { .. })]));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn what_does_not_belong_on_the_stream_ends_the_session() {
     for (wrong, what) in [
         (Frame::from(get(1, 0..READ_TWINS_MAX)), None),

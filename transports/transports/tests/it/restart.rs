@@ -61,7 +61,7 @@ async fn path_to(node: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
     (addr, open)
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_learns_of_a_killed_nodes_return_from_the_node() {
     let dir = tempfile::tempdir().unwrap();
     let load = || NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &[]).unwrap();

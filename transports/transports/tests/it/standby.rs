@@ -27,7 +27,7 @@ async fn is_refused(server: &TestServer, credentials: &Credentials) -> bool {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_standby_refuses_gateways_in_their_tls_handshake_until_it_is_active() {
     let server = TestServer::start_with(|options| options.serves_gateways = false);
     let credentials = server.gateway("store-1", "gw-1");
@@ -40,7 +40,7 @@ async fn a_standby_refuses_gateways_in_their_tls_handshake_until_it_is_active() 
     assert!(server.backend.closed.lock().is_empty(), "session {} goes on", welcome.session);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn gateways_wait_at_a_node_that_takes_over_but_not_for_ever() {
     let server = TestServer::start_with(|options| options.serves_gateways = false);
     let credentials = server.gateway("store-1", "gw-1");
@@ -63,7 +63,7 @@ async fn gateways_wait_at_a_node_that_takes_over_but_not_for_ever() {
     tokio::time::timeout(WAIT, waited).await.expect("a session with the node that took over");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn gateways_do_not_wait_at_a_node_that_takes_over_where_they_would_keep_others_out() {
     let server = TestServer::start_with(|options| {
         options.serves_gateways = false;
@@ -83,7 +83,7 @@ async fn gateways_do_not_wait_at_a_node_that_takes_over_where_they_would_keep_ot
     tokio::time::timeout(WAIT, at_once).await.expect("a refusal at once");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn sessions_end_when_their_node_becomes_a_standby_and_may_come_again_soon() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -103,7 +103,7 @@ async fn sessions_end_when_their_node_becomes_a_standby_and_may_come_again_soon(
     assert!(is_refused(&server, &credentials).await);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_node_that_is_active_again_at_once_has_ended_the_sessions_of_before() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
@@ -116,7 +116,7 @@ async fn a_node_that_is_active_again_at_once_has_ended_the_sessions_of_before() 
     until("the old session is closed", || *server.backend.closed.lock() == [before.session]).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn who_names_the_standbys_protocol_gets_no_session_either() {
     let server = TestServer::start_with(|options| options.serves_gateways = false);
     let mut tls = client_config(&server.certificates.ca_pem()).unwrap();
@@ -129,7 +129,7 @@ async fn who_names_the_standbys_protocol_gets_no_session_either() {
     assert!(server.backend.saw_nothing());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_handle_that_is_kept_keeps_no_socket() {
     let server = TestServer::start();
     let (handle, addr) = (server.handle.clone(), server.addr());

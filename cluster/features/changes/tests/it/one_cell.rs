@@ -95,7 +95,7 @@ async fn steer(world: &World, id: &str, desired: &str) {
     document(world.call(id, &steer).await);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_takes_effect_once_for_each_twin_though_the_lead_is_lost_again_and_again() {
     let world = World::new().await;
     furnish(&world.cluster, 3, 700).await;
@@ -137,7 +137,7 @@ async fn a_change_takes_effect_once_for_each_twin_though_the_lead_is_lost_again_
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_revert_sets_back_what_is_still_the_changes() {
     let world = World::new().await;
     furnish(&world.cluster, 1, 20).await;
@@ -171,7 +171,7 @@ async fn a_revert_sets_back_what_is_still_the_changes() {
     wait_for("reverted twins count as superseded", total, |total| (total.superseded, total.gone) == (19, 1)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_next_wave_waits_for_the_rule_and_for_people() {
     let world = World::new().await;
     furnish(&world.cluster, 3, 10).await;
@@ -198,7 +198,7 @@ async fn the_next_wave_waits_for_the_rule_and_for_people() {
     assert_eq!(world.cluster.feature::<Changes>().cancel(&change).await, Err(ChangeError::Over(change)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_a_twin_cannot_take_is_counted_and_stops_nobody() {
     let world = World::new().await;
     furnish(&world.cluster, 1, 3).await;
@@ -224,7 +224,7 @@ async fn what_a_twin_cannot_take_is_counted_and_stops_nobody() {
     assert!(matches!(answer, CommandAnswer::Document { .. }));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn of_changes_that_ended_long_ago_only_the_counts_are_left() {
     let (clock, directory) = (Arc::<ClockAhead>::default(), tempfile::tempdir().unwrap());
     let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
@@ -257,7 +257,7 @@ async fn of_changes_that_ended_long_ago_only_the_counts_are_left() {
     world.cluster.feature::<Changes>().revert(&name(1), "t").await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn changes_run_side_by_side_and_each_is_reverted_alone_whatever_its_id() {
     let world = World::new().await;
     let cluster = &world.cluster;
@@ -300,7 +300,7 @@ async fn changes_run_side_by_side_and_each_is_reverted_alone_whatever_its_id() {
     until_desired(r#"{"price": 1, "row": 7}"#).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_leader_whose_clock_is_off_holds_a_scheduled_change_and_says_so() {
     let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<ClockAhead>::default());
     let first = Member::found(&wires).await;
@@ -326,7 +326,7 @@ async fn a_leader_whose_clock_is_off_holds_a_scheduled_change_and_says_so() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_resumes_after_its_driver_panics() {
     let has_panicked = Arc::new(AtomicBool::new(false));
     let planted = has_panicked.clone();
@@ -350,7 +350,7 @@ async fn a_change_resumes_after_its_driver_panics() {
     assert_eq!(read(&world, "l-0-2").await, (Some(2.into()), 2));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sites_advance_together_unless_the_change_may_halt() {
     /// More than a step or a count takes from a site at a time.
     const LABELS: usize = 260;
@@ -375,7 +375,7 @@ async fn sites_advance_together_unless_the_change_may_halt() {
     world.cluster.node().shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn at_the_limit_a_change_that_never_got_a_usable_list_makes_room() {
     let (clock, directory) = (Arc::<ClockAhead>::default(), tempfile::tempdir().unwrap());
     let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
@@ -400,7 +400,7 @@ async fn at_the_limit_a_change_that_never_got_a_usable_list_makes_room() {
     assert_eq!(cancelled.map(|change| change.id).collect::<Vec<_>>(), [name(2)]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn counts_from_one_pause_are_not_reused_in_the_next() {
     let (clock, directory) = (Arc::<ClockAhead>::default(), tempfile::tempdir().unwrap());
     let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();

@@ -54,7 +54,7 @@ async fn prices(cells: &Cells, site: &SiteId) -> Vec<Value> {
     prices
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_change_takes_effect_once_in_all_cells_while_sites_move_and_leads_are_lost() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
@@ -136,7 +136,7 @@ fn is_over(error: ChangeError) -> Result<(), ChangeError> {
     if matches!(error, ChangeError::Over(_)) { Ok(()) } else { Err(error) }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_list_file_reaches_twins_in_all_cells_and_yields_to_a_write_in_a_site_that_has_moved_since() {
     let three = Three::start().await;
     add_cell(&three, "berlin", (three.active(|_| true).await + 1) % 3).await;

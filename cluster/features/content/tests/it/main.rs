@@ -30,7 +30,7 @@ async fn read(node: &Member, id: ContentId) -> Vec<u8> {
     wait_for("the content is read", read, Result::is_ok).await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn an_acknowledged_upload_survives_damage_and_the_loss_of_the_disk_that_received_it() {
     let mut three = Three::start().await;
     let bytes: Bytes = (0..2 * CHUNK_BYTES + 5).map(|at| (at % 251) as u8).collect();
@@ -71,7 +71,7 @@ async fn an_acknowledged_upload_survives_damage_and_the_loss_of_the_disk_that_re
     three.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn only_content_that_nothing_names_signs_or_wants_is_hidden_and_then_collected() {
     let world = World::new().await;
     let contents = world.cluster.feature::<Contents>();

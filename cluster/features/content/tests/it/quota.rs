@@ -17,7 +17,7 @@ async fn begin(contents: &Contents, id: u8, size_bytes: u64) -> Result<ContentUp
     contents.begin_upload(ContentId::new([id; 32]), size_bytes, UploadOptions::default()).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn uploads_in_progress_count_against_the_quota() {
     let world = World::new().await;
     let contents = world.cluster.feature::<Contents>();
@@ -33,7 +33,7 @@ async fn uploads_in_progress_count_against_the_quota() {
     world.cluster.node().shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn an_upload_that_the_leader_refuses_leaves_no_file() {
     let three = Three::start().await;
     let active = three.active(|_| true).await;

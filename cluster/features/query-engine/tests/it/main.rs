@@ -60,7 +60,7 @@ async fn merged(cells: &[World], query: &str) -> Vec<Value> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn queries_and_exports_read_stored_twins_without_activating_them() {
     let world = cell_with(&[1, 2, 3, 4]).await.restart().await;
     let request = request("SELECT tags.n FROM devices WHERE tags.n != 2");
@@ -75,7 +75,7 @@ async fn queries_and_exports_read_stored_twins_without_activating_them() {
     world.cluster.node().shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_parts_of_two_cells_merge_into_one_answer() {
     let cells = [cell_with(&[1, 2, 3, 6]).await, cell_with(&[4, 5]).await];
     let cases: [(&str, &[i64]); 4] = [

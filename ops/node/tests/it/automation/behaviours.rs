@@ -97,12 +97,12 @@ async fn a_store_with_expensive_turns_delays_another_store_by_only_a_few() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn many_fridges_count_exactly_into_one_twin_across_a_move_and_a_failover() {
     const FRIDGES: u64 = 100;
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, mut clients) =
-        three_with(folder.path(), |options| options.runner = RunnerCommand::beside_test_binary()).await;
+        three_with(folder.path(), |options| options.runner = RunnerCommand::on_thread()).await;
     let client = &clients[1];
     answered(|| client.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
     put(client, "sites/store", &json!({"enrolment": "open", "place": {"cell": "first"}}));

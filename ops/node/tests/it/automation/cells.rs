@@ -9,7 +9,7 @@ use crate::cells::{add_gateway, answered, leader, put, three_with};
 use crate::cells_moves::move_to;
 use crate::looks::until;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn alarms_and_reminders_arrive_once_and_in_order_across_moves_and_a_failover() {
     let (folder, receiver) = (tempfile::tempdir().unwrap(), Receiver::start().unwrap());
     let hosts = vec![receiver.addr.to_string().parse().unwrap()];

@@ -34,7 +34,7 @@ fn open_alarms(client: &Client) -> Value {
     page["items"].as_array().unwrap().iter().map(|alarm| json!([alarm["name"], alarm["details"]["offline"]])).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_dead_bus_gets_its_alarm_after_a_site_move_a_restore_and_a_renaming() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three_with(folder.path(), |_| {}).await;

@@ -70,7 +70,7 @@ async fn a_rate_limiting_nginx_gets_every_item_in_order_and_refuses_few() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_wrong_configuration_drops_nothing_and_a_bad_item_shows_with_its_reason() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
@@ -96,7 +96,7 @@ async fn a_wrong_configuration_drops_nothing_and_a_bad_item_shows_with_its_reaso
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_unreadable_item_shows_as_the_sinks_error() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
@@ -112,7 +112,7 @@ async fn an_unreadable_item_shows_as_the_sinks_error() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_test_a_resume_and_a_put_each_end_the_pause() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
@@ -135,7 +135,7 @@ async fn a_test_a_resume_and_a_put_each_end_the_pause() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_new_url_is_signed_with_the_old_secret_too() {
     let receiver = Receiver::start().unwrap();
     let dead = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -155,7 +155,7 @@ async fn a_new_url_is_signed_with_the_old_secret_too() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_deleted_sites_own_alarm_is_cleared_for_a_sink_that_no_longer_selects_it() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
@@ -170,7 +170,7 @@ async fn a_deleted_sites_own_alarm_is_cleared_for_a_sink_that_no_longer_selects_
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_alarms_of_a_site_deleted_in_another_cell_are_cleared_when_the_receiver_returns() {
     let folder = tempfile::tempdir().unwrap();
     let receiver = Receiver::start().unwrap();

@@ -30,11 +30,7 @@ fn warm_rule() -> Value {
 }
 
 pub fn allowing(addr: SocketAddr, options: NodeOptions) -> NodeOptions {
-    NodeOptions {
-        sink_hosts: vec![addr.to_string().parse().unwrap()],
-        runner: RunnerCommand::beside_test_binary(),
-        ..options
-    }
+    NodeOptions { sink_hosts: vec![addr.to_string().parse().unwrap()], runner: RunnerCommand::on_thread(), ..options }
 }
 
 /// A store with the rule `warm`, on a node that may send to this address.

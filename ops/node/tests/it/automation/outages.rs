@@ -143,7 +143,7 @@ fn alarms(client: &Client, fridge: &str) -> Vec<([i64; 2], bool, bool)> {
     alarms
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_day_offline_gives_the_alarms_and_series_of_a_box_that_stayed_online() {
     let time = Arc::new(TrueClock::new());
     let world = World::start_by(time.clone()).await;

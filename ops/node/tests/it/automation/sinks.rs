@@ -11,7 +11,7 @@ use super::{allowing, messages, report, store_sending_to, summary, webhook};
 use crate::looks::until;
 use crate::world::client_of;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_sink_follows_no_redirect_is_paused_by_410_and_loses_nothing() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
@@ -43,7 +43,7 @@ async fn a_sink_follows_no_redirect_is_paused_by_410_and_loses_nothing() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_full_queue_drops_its_oldest_events_keeps_the_alarm_and_reports_the_gap() {
     const EVENTS: usize = 600;
     let receiver = Receiver::start().unwrap();
@@ -73,7 +73,7 @@ async fn a_full_queue_drops_its_oldest_events_keeps_the_alarm_and_reports_the_ga
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_deleted_site_leaves_only_its_alarm_messages_in_a_paused_sink() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
@@ -96,7 +96,7 @@ async fn a_deleted_site_leaves_only_its_alarm_messages_in_a_paused_sink() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn secrets_are_shown_once_and_a_restored_sink_waits_with_its_queue() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
@@ -139,7 +139,7 @@ async fn secrets_are_shown_once_and_a_restored_sink_waits_with_its_queue() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_chat_message_is_one_line_in_which_a_device_can_mention_nobody() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;

@@ -14,7 +14,7 @@ use crate::http::Client;
 use crate::looks::until;
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_warm_fridge_starts_its_fan_and_its_alarm_reaches_a_signed_webhook() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
@@ -60,7 +60,7 @@ async fn a_warm_fridge_starts_its_fan_and_its_alarm_reaches_a_signed_webhook() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_new_rule_finds_idle_twins_and_a_store_sees_only_its_own_alarms() {
     let store = Store::open().await;
     let client = &store.client;
@@ -101,7 +101,7 @@ async fn a_new_rule_finds_idle_twins_and_a_store_sees_only_its_own_alarms() {
     store.world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_filter_refuses_every_writer_by_name_and_path() {
     let world = World::start().await;
     let client = world.client();
@@ -138,7 +138,7 @@ async fn a_filter_refuses_every_writer_by_name_and_path() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_preview_counts_the_twins_that_a_filter_would_refuse_and_changes_nothing() {
     let world = World::start().await;
     let client = world.client();
@@ -165,7 +165,7 @@ async fn a_preview_counts_the_twins_that_a_filter_would_refuse_and_changes_nothi
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_reminder_survives_a_restart() {
     let world = World::start().await;
     let client = world.client();
@@ -182,7 +182,7 @@ async fn a_reminder_survives_a_restart() {
     world.node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_offline_store_is_one_alarm() {
     let store = Store::open().await;
     for number in 0..20 {

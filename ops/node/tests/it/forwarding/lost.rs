@@ -6,7 +6,7 @@ use super::*;
 
 const KEY: &str = "Idempotency-Key";
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_lost_its_answer_is_repeated_once_if_it_reads_or_has_a_key() {
     let two = Two::start().await;
     let client = two.client();
@@ -41,7 +41,7 @@ async fn what_lost_its_answer_is_repeated_once_if_it_reads_or_has_a_key() {
     two.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_with_a_key_goes_to_the_next_active_node_once_there_is_one() {
     let two = Two::start_with(true).await;
     let client = two.client();

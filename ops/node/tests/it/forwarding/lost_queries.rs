@@ -2,7 +2,7 @@
 
 use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_query_whose_answer_was_lost_is_not_resent() {
     let two = Two::start().await;
     let client = two.client();

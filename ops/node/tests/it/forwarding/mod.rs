@@ -190,7 +190,7 @@ impl Two {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_standby_gives_the_active_nodes_answers() {
     let two = Two::start().await;
     let (client, direct) = (two.client(), two.client_of_active());
@@ -218,7 +218,7 @@ async fn a_standby_gives_the_active_nodes_answers() {
     two.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_is_about_the_standby_itself_is_answered_by_it() {
     let two = Two::start().await;
     let own = client_of(&two.standby);
@@ -230,7 +230,7 @@ async fn what_is_about_the_standby_itself_is_answered_by_it() {
     two.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_standby_signs_browsers_in_by_codes_of_the_active_node() {
     let two = Two::start().await;
     let client = two.client();
@@ -245,7 +245,7 @@ async fn a_standby_signs_browsers_in_by_codes_of_the_active_node() {
     two.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_active_node_holds_everything_against_the_clients_own_address() {
     let two = Two::start().await;
     let client = two.client();
@@ -259,7 +259,7 @@ async fn the_active_node_holds_everything_against_the_clients_own_address() {
     two.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_batch_is_answered_while_it_is_sent() {
     let two = Two::start().await;
     let client = two.client();
@@ -281,7 +281,7 @@ async fn a_batch_is_answered_while_it_is_sent() {
     two.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn events_arrive_as_they_happen_until_the_client_or_the_standby_goes() {
     let two = Two::start().await;
     let (client, direct) = (two.client(), two.client_of_active());
@@ -303,7 +303,7 @@ async fn events_arrive_as_they_happen_until_the_client_or_the_standby_goes() {
     active.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
     /// With their values 10 MB: more than the sockets and all else on the way hold.
     const TWINS: usize = 600;
@@ -333,7 +333,7 @@ async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
     two.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_active_node_that_dies_cuts_the_answer_and_then_there_is_none() {
     let two = Two::start().await;
     let client = two.client();
@@ -357,7 +357,7 @@ async fn an_active_node_that_dies_cuts_the_answer_and_then_there_is_none() {
     two.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_request_is_sent_on_once_only() {
     let two = Two::start().await;
     let (mut ours, theirs) = duplex(LINK_BYTES);
@@ -370,7 +370,7 @@ async fn a_request_is_sent_on_once_only() {
     two.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_standby_reads_its_own_copy_for_those_who_take_what_is_old() {
     let two = Two::start().await;
     let client = two.client();
@@ -408,7 +408,7 @@ async fn a_standby_reads_its_own_copy_for_those_who_take_what_is_old() {
     two.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_audit_log_of_each_node_is_read_through_any_of_them() {
     let two = Two::start_with(true).await;
     let (client, direct) = (two.client(), two.client_of_active());

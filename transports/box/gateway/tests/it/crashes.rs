@@ -15,7 +15,7 @@ fn crash(from: &Path) -> tempfile::TempDir {
     dir
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn what_was_promised_is_there_after_a_crash() {
     let world = World::new(true);
     let node = Node::start(world);
@@ -33,7 +33,7 @@ async fn what_was_promised_is_there_after_a_crash() {
     assert_eq!(node.world.reported_version(&label), 51);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn what_was_promised_while_connected_is_with_the_node_or_in_the_file() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -74,7 +74,7 @@ async fn what_was_promised_while_connected_is_with_the_node_or_in_the_file() {
     assert!(gateway.dead_letters().is_empty());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_source_that_goes_on_from_its_position_has_each_row_take_effect_once() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -106,7 +106,7 @@ async fn a_source_that_goes_on_from_its_position_has_each_row_take_effect_once()
     assert!(gateway.dead_letters().is_empty());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_position_that_does_not_rise_is_refused_and_changes_nothing() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -121,7 +121,7 @@ async fn a_position_that_does_not_rise_is_refused_and_changes_nothing() {
     assert_eq!(node.world.reported(&id("d")), r#"{"a":1}"#);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_rolled_back_outbox_goes_on_under_a_new_identity_with_what_is_new() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();

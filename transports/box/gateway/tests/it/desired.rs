@@ -9,7 +9,7 @@ use twin_transports::frames::device::CallOutcome;
 
 use crate::node::{Node, World, id, within};
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_desired_change_comes_down_and_its_ack_goes_up() {
     let node = Node::start(World::new(false));
     let label = id("label-1");
@@ -37,7 +37,7 @@ async fn a_desired_change_comes_down_and_its_ack_goes_up() {
     assert!(convergence.contains("no led") && convergence.contains("applied"), "{convergence}");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn what_was_missed_while_away_comes_as_one_delta() {
     let node = Node::start(World::new(false));
     let label = id("label-1");
@@ -60,7 +60,7 @@ async fn what_was_missed_while_away_comes_as_one_delta() {
     assert_eq!(to_compact(&last.desired), r#"{"price":3}"#);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_method_is_answered_once_however_often_the_call_comes() {
     let node = Node::start(World::new(true));
     let label = id("label-1");
@@ -83,7 +83,7 @@ async fn a_method_is_answered_once_however_often_the_call_comes() {
     assert_eq!(outcome(9), [CallOutcome::NotHere]);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn many_changes_are_taken_and_acked_at_once() {
     let node = Node::start(World::new(true));
     let labels: Vec<_> = (0..600).map(|number| id(&format!("label-{number}"))).collect();

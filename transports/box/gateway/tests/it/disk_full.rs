@@ -67,7 +67,7 @@ async fn fill(gateway: &Gateway) -> (u64, BlockedReportTask) {
     panic!("10,000 reports found room");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_full_disk_refuses_by_name_keeps_what_was_promised_and_goes_on_when_there_is_room() {
     let node = Node::start(World::new(true));
     let disk = FaultyDisk::new();
@@ -102,7 +102,7 @@ async fn a_full_disk_refuses_by_name_keeps_what_was_promised_and_goes_on_when_th
     assert_eq!(node.world.reported_version(&label), 22, "each of 21 once, on top of the attach");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn on_a_full_disk_what_the_node_acks_is_taken_and_the_backlog_is_sent() {
     let node = Node::start(World::new(true));
     let disk = FaultyDisk::new();
@@ -143,7 +143,7 @@ async fn on_a_full_disk_what_the_node_acks_is_taken_and_the_backlog_is_sent() {
     gateway.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_that_waits_for_room_ends_when_it_is_told_to_and_starts_again() {
     let node = Node::start(World::new(true));
     let disk = FaultyDisk::new();
@@ -164,7 +164,7 @@ async fn a_gateway_that_waits_for_room_ends_when_it_is_told_to_and_starts_again(
 }
 
 /// A first start has none of the pages that are kept for later ones.
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_first_start_on_a_full_disk_says_why_not() {
     let node = Node::start(World::new(true));
     let disk = FaultyDisk::new();
@@ -179,7 +179,7 @@ async fn stop(gateway: Gateway) {
     drop(gateway);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_that_was_stopped_opens_on_a_full_disk_sends_what_it_has_and_takes_more_once_there_is_room() {
     let node = Node::start(World::new(true));
     for (reports, bytes) in [(0, 0), (1, 10), (7, 200), (400, 200), (700, 4_000)] {
@@ -212,11 +212,7 @@ async fn a_gateway_that_was_stopped_opens_on_a_full_disk_sends_what_it_has_and_t
             async move { gateway.report_at(&label, &json!({"n": 999}), "source", 1).await.map(drop) }
         });
         // Long enough for it to meet the full disk.
-        let finds_out = async {
-            while !last.is_finished() {
-                tokio::task::yield_now().await;
-            }
-        };
+        let finds_out = until("the report has ended", || last.is_finished());
         drop(tokio::time::timeout(A_WHILE, finds_out).await);
         disk.leave_room(None);
         // Refused by name meanwhile, or promised now.

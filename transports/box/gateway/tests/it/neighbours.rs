@@ -51,7 +51,7 @@ async fn asked_to_carry(gateway: TcpStream, name: &str) -> Option<TcpStream> {
     None
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_handshake_through_a_neighbour_goes_on_while_the_gateway_searches_for_a_node_again() {
     let active = Node::start(World::new(true));
     let standby = active.standby();
@@ -74,7 +74,7 @@ async fn a_handshake_through_a_neighbour_goes_on_while_the_gateway_searches_for_
     assert_eq!(gateway.status().through.unwrap().as_str(), "g1");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_that_is_named_as_its_own_neighbour_does_not_go_through_itself() {
     let standby = Node::start(World::new(true)).standby();
     let (itself, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
@@ -85,7 +85,7 @@ async fn a_gateway_that_is_named_as_its_own_neighbour_does_not_go_through_itself
     assert_eq!(read.unwrap(), 0, "it begins a link to the node");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_that_is_refused_through_a_neighbour_says_so() {
     let active = Node::start(World::new(true));
     let standby = active.standby();

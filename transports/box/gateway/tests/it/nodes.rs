@@ -24,7 +24,7 @@ fn open(node: &Node, gateway: &str, dir: &Path, nodes: &[SocketAddr]) -> Gateway
     Gateway::open(Options { node: list, ..node.options(gateway, dir) }).unwrap()
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn the_active_node_is_found_behind_a_silent_address_and_a_standby() {
     let active = Node::start(World::new(true));
     let standby = active.standby();
@@ -35,7 +35,7 @@ async fn the_active_node_is_found_behind_a_silent_address_and_a_standby() {
     assert_eq!(gateway.status().counters.sessions, 1);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn gateways_go_to_the_next_active_node_as_often_as_it_changes() {
     let first = Node::start(World::new(true));
     let (second, third) = (first.standby(), first.standby());
@@ -61,7 +61,7 @@ async fn gateways_go_to_the_next_active_node_as_often_as_it_changes() {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn without_an_active_node_the_status_says_what_each_answered_and_the_next_one_is_found() {
     let node = Node::start(World::new(true));
     node.serve_gateways(false);
@@ -83,7 +83,7 @@ async fn without_an_active_node_the_status_says_what_each_answered_and_the_next_
     until("a session", || gateway.status().connected).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_node_that_goes_silent_is_left_for_the_next_active_one() {
     let first = Node::start(World::new(true));
     let second = first.standby();
@@ -100,7 +100,7 @@ async fn a_node_that_goes_silent_is_left_for_the_next_active_one() {
     assert_eq!(first.world.reported_version(&id("d")), 3, "each report took effect once");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_goes_to_the_node_that_its_last_one_names_though_it_knew_of_none() {
     let first = Node::start(World::new(true));
     let second = first.standby();
@@ -114,7 +114,7 @@ async fn a_gateway_goes_to_the_node_that_its_last_one_names_though_it_knew_of_no
     within("the ack", gateway.report(&id("d"), &json!({"n": 1})).await.unwrap().acked()).await.unwrap();
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_that_was_told_of_one_node_learns_of_the_others_and_keeps_them() {
     let first = Node::start(World::new(true));
     let second = first.standby();
@@ -133,7 +133,7 @@ async fn a_gateway_that_was_told_of_one_node_learns_of_the_others_and_keeps_them
     within("the ack", gateway.report(&id("d"), &json!({"n": 1})).await.unwrap().acked()).await.unwrap();
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_reports_to_no_cluster_that_was_given_up_for_one_that_it_has_met_also_after_a_restart() {
     let node = Node::start(World::new(true));
     let owner = |lineage| OwnerOrder { site_epoch: lineage, lineage, term: 1 };

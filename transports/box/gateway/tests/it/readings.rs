@@ -21,7 +21,7 @@ async fn connected(node: &Node, dir: &std::path::Path) -> Gateway {
     gateway
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_view_tells_what_is_reported_desired_and_followed() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -41,7 +41,7 @@ async fn a_view_tells_what_is_reported_desired_and_followed() {
     assert_eq!(view.office(), Ok(None));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn many_are_read_in_one_call_each_or_its_refusal_in_its_place() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -63,7 +63,7 @@ async fn many_are_read_in_one_call_each_or_its_refusal_in_its_place() {
     assert!(within("nothing", gateway.read_all(&[])).await.unwrap().is_empty());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn readings_side_by_side_each_get_their_own_answer() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -83,7 +83,7 @@ async fn readings_side_by_side_each_get_their_own_answer() {
     }
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn what_is_refused_for_the_moment_is_asked_again_also_in_the_next_session() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -109,7 +109,7 @@ async fn what_is_refused_for_the_moment_is_asked_again_also_in_the_next_session(
     assert_eq!(to_compact(&view.desired().unwrap()), r#"{"n":1}"#);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_reading_ends_with_the_gateway() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();

@@ -15,7 +15,7 @@ fn rule() -> Refusal {
     Refusal::Rule(RuleViolation { code: "test".into(), pointer: "/reported".into(), message: "no".into(), limit: None })
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_message_refused_for_good_is_a_dead_letter_and_the_next_ones_go_on() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -44,7 +44,7 @@ async fn a_message_refused_for_good_is_a_dead_letter_and_the_next_ones_go_on() {
     assert_eq!(gateway.dead_letters().len(), 1, "dead letters survive a restart");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn an_unregistered_device_waits_and_blocks_nobody() {
     let node = Node::start(World::new(false));
     let (known, unknown) = (id("known"), id("unknown"));
@@ -60,7 +60,7 @@ async fn an_unregistered_device_waits_and_blocks_nobody() {
     assert_eq!(node.world.reported(&unknown), r#"{"a":1}"#);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn busy_makes_one_device_wait_in_order_and_no_other() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -82,7 +82,7 @@ async fn busy_makes_one_device_wait_in_order_and_no_other() {
     assert!(gateway.dead_letters().is_empty());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_roamed_devices_old_gateway_cannot_overwrite_and_says_so() {
     let node = Node::start(World::new(true));
     let (dir_a, dir_b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -113,7 +113,7 @@ async fn a_roamed_devices_old_gateway_cannot_overwrite_and_says_so() {
     until("b is told, though it says nothing", || matches!(b.link(&label), TwinLink::Conflict { .. })).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn numbers_that_the_node_lost_are_declared_lost_and_hold_up_nothing() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -139,7 +139,7 @@ async fn numbers_that_the_node_lost_are_declared_lost_and_hold_up_nothing() {
     within("the end", gateway.shutdown()).await;
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_device_that_gets_a_forgotten_ones_place_gets_neither_its_name_nor_its_receipts() {
     let node = Node::start(World::new(false));
     let (typo, fridge) = (id("typo"), id("fridge"));

@@ -10,7 +10,7 @@ use twin_testkit::until;
 
 use crate::node::{Node, World, id, within};
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_report_is_acked_and_stands_in_the_twin() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -27,7 +27,7 @@ async fn a_report_is_acked_and_stands_in_the_twin() {
     assert!(within("the shutdown", gateway.shutdown()).await);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn what_was_reported_without_a_node_is_sent_when_there_is_one() {
     let world = World::new(true);
     let stopped = {
@@ -51,7 +51,7 @@ async fn what_was_reported_without_a_node_is_sent_when_there_is_one() {
     assert_eq!(node.world.reported_version(&label), 21, "each report took effect once");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn cuts_in_the_middle_lose_nothing_and_repeat_nothing() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -76,7 +76,7 @@ async fn cuts_in_the_middle_lose_nothing_and_repeat_nothing() {
     assert!(gateway.dead_letters().is_empty());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_restarted_gateway_sends_the_older_stay_first_and_then_its_own() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -105,7 +105,7 @@ async fn a_restarted_gateway_sends_the_older_stay_first_and_then_its_own() {
     assert_eq!(attachments, [1, 1, 2], "the older stay is taken up again, then the new one follows");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn events_need_no_attach_and_keep_their_order() {
     let node = Node::start(World::new(true));
     node.world.put(&id("door"), "{}");
@@ -123,7 +123,7 @@ async fn events_need_no_attach_and_keep_their_order() {
     assert_eq!(gateway.link(&id("door")), TwinLink::NotServed);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_wrong_secret_is_told_and_tried_again_slowly() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -141,7 +141,7 @@ async fn a_wrong_secret_is_told_and_tried_again_slowly() {
     );
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_gateway_that_stops_says_how_it_leaves() {
     // The first heartbeat comes with the session, the next one long after this test.
     let node = Node::start_asking(World::new(true), Duration::from_secs(60));
@@ -156,7 +156,7 @@ async fn a_gateway_that_stops_says_how_it_leaves() {
     assert_eq!((last.devices, last.backlog_messages, last.backlog_bytes), (1, 0, 0));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_node_that_is_not_trusted_is_told() {
     let (node, other) = (Node::start(World::new(true)), Node::start(World::new(true)));
     let dir = tempfile::tempdir().unwrap();

@@ -75,7 +75,7 @@ async fn connected(node: &Node, dir: &std::path::Path) -> (Gateway, Arc<Mutex<Ne
     (gateway, network)
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_path_that_died_is_left_for_a_new_connection() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -89,7 +89,7 @@ async fn a_path_that_died_is_left_for_a_new_connection() {
     assert_eq!(node.world.reported_version(&id("d")), 3, "each report took effect once");
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_hiccup_of_the_network_ends_no_session() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -114,7 +114,7 @@ async fn a_hiccup_of_the_network_ends_no_session() {
     assert_eq!((status.session, status.counters.sessions), (session, 1));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_reading_that_waits_on_a_path_that_died_is_asked_again_on_the_new_one() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();

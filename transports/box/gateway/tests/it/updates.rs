@@ -8,7 +8,7 @@ use twin_gateway::{Gateway, NotAcked, Options, Report, Update};
 
 use crate::node::{Node, World, id, within};
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn prepared_properties_do_what_the_same_report_does() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -37,7 +37,7 @@ async fn prepared_properties_do_what_the_same_report_does() {
     assert_eq!(node.world.reported(&id("label-2")), r#"{"price":true}"#);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn an_update_that_breaks_a_rule_is_told_and_changes_nothing() {
     let node = Node::start(World::new(true));
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -58,7 +58,7 @@ async fn an_update_that_breaks_a_rule_is_told_and_changes_nothing() {
     assert_eq!((gateway.status().counters.appended, other.status().counters.appended), (0, 0));
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn more_paths_than_have_numbers_are_reported_all_the_same_also_after_a_restart() {
     let world = World::new(true);
     let node = Node::start(world);
@@ -92,7 +92,7 @@ async fn more_paths_than_have_numbers_are_reported_all_the_same_also_after_a_res
     assert!(gateway.dead_letters().is_empty());
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn one_receipt_for_many_waits_for_all_and_says_what_was_refused() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
@@ -115,7 +115,7 @@ async fn one_receipt_for_many_waits_for_all_and_says_what_was_refused() {
     assert_eq!(node.world.reported(&id("d1")), r#"{"n":7}"#);
 }
 
-#[tokio::test]
+#[twin_sim_kernel::test]
 async fn a_report_of_nothing_waits_for_nothing() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
