@@ -1,0 +1,10 @@
+//! The faults, and their random schedule.
+
+mod fault;
+mod machines;
+mod network;
+mod operator;
+mod schedule;
+
+pub use fault::Fault;
+pub(crate) use schedule::inject_randomly;

@@ -1,0 +1,158 @@
+//! The operator's actions. The cluster may refuse any of them, but what was begun must finish once the other faults have ended.
+
+use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
+
+use anyhow::ensure;
+use rand::{random_bool, random_range};
+use serde_json::{Value, json};
+
+use super::machines::claim_disk;
+use super::schedule::Injection;
+use crate::ledger::{event, note, retry};
+use crate::office::{items, text};
+use crate::plan::pick;
+use crate::world::{Node, World};
+
+pub(super) fn prefer(injection: &Injection) {
+    let name = pick(&injection.world.nodes).machine.name();
+    injection.begin(name);
+    drop(injection.world.office.attempt("POST", &format!("nodes/{name}/prefer"), Value::Null));
+}
+
+pub(super) fn drain(injection: &Injection) {
+    let office = &injection.world.office;
+    let name = pick(&injection.world.nodes).machine.name();
+    injection.begin(name);
+    drop(office.attempt("POST", &format!("nodes/{name}/drain"), Value::Null));
+    injection.hold();
+    drop(office.call("POST", &format!("nodes/{name}/resume"), Value::Null));
+}
+
+fn request_move(world: &World, store: &str, cell: &str) -> Result<Value, twin_client::Error> {
+    event("site move requested");
+    world.office.attempt("PUT", &format!("sites/{store}"), json!({"place": {"cell": cell}}))
+}
+
+pub(super) fn move_site(injection: &Injection) {
+    let world = injection.world;
+    if world.cells.len() > 1 {
+        let store = pick(&world.stores);
+        let cell = pick(&world.cells);
+        injection.begin(format_args!("{store} to {cell}"));
+        drop(request_move(world, &store, &cell));
+        if random_bool(0.3) {
+            std::thread::sleep(Duration::from_millis(random_range(0..30)));
+            drop(request_move(world, &store, &pick(&world.cells)));
+        }
+    }
+}
+
+/// Runs `work` if the cluster has a spare node, and no other maintenance is under way.
+fn maintain(injection: &Injection, work: impl FnOnce(&'static World)) {
+    if let Some(_turn) = injection.shared.maintenance.try_lock().filter(|_| injection.world.nodes.len() >= 3) {
+        work(injection.world);
+    }
+}
+
+pub(super) fn add_cell(injection: &Injection) {
+    maintain(injection, |world| {
+        let cell = format!("extra-{}", random_range(0..1_000_000));
+        let store = pick(&world.stores);
+        injection.begin(format_args!("{cell} for {store}"));
+        let added = world.office.attempt("POST", "cells", json!({ "name": cell }));
+        if added.is_ok() {
+            drop(request_move(world, &store, &cell));
+            injection.hold();
+        }
+        retry("removing a cell", || match world.office.attempt("DELETE", &format!("cells/{cell}"), Value::Null) {
+            Err(error) if error.is("cell-not-empty") => request_move(world, &store, &world.cells[0]).and(Err(error)),
+            Err(error) if error.is("cell-not-found") => Ok(Value::Null),
+            result => result,
+        });
+    });
+}
+
+/// Waits until a node has joined since it was given an empty disk, and all nodes have the replicas that they should.
+fn await_member(world: &World, node: &Node, count: usize) {
+    retry("joining", || {
+        ensure!(
+            node.machine.folder().join(twin_node::member::MEMBER_FILE).exists(),
+            "{} is no member",
+            node.machine.name()
+        );
+        let listed = world.office.attempt("GET", "nodes", Value::Null)?;
+        let nodes = items(&listed["nodes"]);
+        let has_caught_up = |listed: &Value| text(&listed["name"]) == node.machine.name() && listed["lagMs"].is_u64();
+        ensure!(nodes.len() == count && nodes.iter().any(has_caught_up), "{listed}");
+        Ok(())
+    });
+}
+
+pub(super) fn join_node(injection: &Injection) {
+    maintain(injection, |world| {
+        if !injection.may_kill(1) {
+            return;
+        }
+        let name = format!("extra-{}", random_range(0..1_000));
+        injection.begin(&name);
+        let node =
+            Node::start(&name, &world.plan, world.webhook.addr, Some(pick(&world.nodes).invite(&world.office, None)));
+        // A join may be refused during faults, and a removed node stops with an error.
+        node.machine.excuse_failures(true);
+        await_member(world, &node, world.nodes.len() + 1);
+        injection.hold();
+        retry("removing a node", || {
+            drop(world.office.attempt("POST", &format!("nodes/{name}/drain"), Value::Null));
+            match world.office.attempt("DELETE", &format!("nodes/{name}"), Value::Null) {
+                Err(error) if error.is("node-not-found") => Ok(Value::Null),
+                result => result,
+            }
+        });
+        node.machine.kill();
+    });
+}
+
+/// Runs `damage` on one node, and then replaces it. Only one disk is lost at a time: the cluster is healthy before the next.
+fn lose_disk(injection: &Injection, damage: impl FnOnce(&Node)) {
+    maintain(injection, |world| {
+        let lost = random_range(0..world.nodes.len());
+        let node = &world.nodes[lost];
+        claim_disk(injection, node.machine, || {
+            if !injection.may_kill(2) {
+                return;
+            }
+            injection.begin(format_args!("of {}", node.machine.name()));
+            node.machine.excuse_failures(true);
+            damage(node);
+            node.machine.cut_power();
+            let other = &world.nodes[(lost + 1) % world.nodes.len()];
+            node.wipe(other.invite(&world.office, Some(node.machine.name())));
+            note(format_args!("{} starts with an empty disk", node.machine.name()));
+            node.machine.restart();
+            await_member(world, node, world.nodes.len());
+            node.machine.excuse_failures(false);
+        });
+        world.await_health();
+    });
+}
+
+pub(super) fn wiped_disk(injection: &Injection) {
+    lose_disk(injection, |_| {});
+}
+
+pub(super) fn flipped_bit(injection: &Injection) {
+    lose_disk(injection, |node| {
+        node.machine.kill();
+        let path = node.machine.folder().join(pick(&["state.redb", "log.journal"]));
+        let bytes = std::fs::read(&path).expect("a node has its data files");
+        // Most of a file is unused, and zero.
+        let offsets = std::iter::repeat_with(|| random_range(0..bytes.len())).take(10_000);
+        if let Some(offset) = offsets.into_iter().find(|offset| bytes[*offset] != 0) {
+            let file = std::fs::File::options().write(true).open(&path).expect("a data file is writable");
+            file.write_all_at(&[bytes[offset] ^ (1 << random_range(0..8))], offset as u64).expect("cannot flip a bit");
+        }
+        node.machine.restart();
+        injection.hold();
+    });
+}

@@ -1,0 +1,102 @@
+//! Starts faults at random times. Each runs on a thread of its own, so they overlap.
+
+use std::fmt::Display;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::thread::sleep;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rand::{random_bool, random_range, random_ratio};
+use twin_sim_kernel::{Host, now};
+
+use super::Fault;
+use crate::ledger::{add, expect_progress, ledger, note};
+use crate::limits::{AIM_TIMEOUT, AIMED_ONE_IN, FAULT_DURATION_MAX, FAULT_PAUSE_MAX, KILLS_MAX, LONG_FAULT_ONE_IN};
+use crate::plan::{name, pick};
+use crate::world::{Machine, World, join_all};
+
+/// What the faults of a run share.
+#[derive(Default)]
+pub(super) struct Shared {
+    kills: AtomicU32,
+    /// Held while the operator changes the cluster's nodes or cells, which is done one at a time.
+    pub(super) maintenance: Mutex<()>,
+    /// The machines whose disk has a fault.
+    pub(super) faulty_disks: Mutex<Vec<Host>>,
+}
+
+/// One fault that is about to happen.
+pub(super) struct Injection {
+    pub(super) world: &'static World,
+    pub(super) shared: &'static Shared,
+    pub(super) target: &'static Machine,
+    fault: Fault,
+    duration: Duration,
+}
+
+impl Injection {
+    /// Counts the fault. One that does not apply to this world returns without calling this.
+    pub(super) fn begin(&self, detail: impl Display) {
+        let name = name(&self.fault);
+        add(&mut ledger().report.faults, &name, 1);
+        note(format_args!("{name} {detail}, for {:.1} s", self.duration.as_secs_f64()));
+    }
+
+    /// Waits for the fault's duration.
+    pub(super) fn hold(&self) {
+        sleep(self.duration);
+    }
+
+    /// Returns whether the run may still end this many processes.
+    pub(super) fn may_kill(&self, count: usize) -> bool {
+        self.shared.kills.fetch_add(count as u32, Relaxed) + count as u32 <= KILLS_MAX
+    }
+}
+
+/// Injects the plan's faults for its duration, and returns when all have ended.
+pub(crate) fn inject_randomly(world: &'static World) {
+    let shared: &'static Shared = Box::leak(Box::default());
+    let end = now() + Duration::from_secs(world.plan.seconds);
+    let mut running = Vec::new();
+    expect_progress(false);
+    loop {
+        let aimed = if random_ratio(1, AIMED_ONE_IN) { await_event() } else { None };
+        sleep(random_range(Duration::ZERO..if aimed.is_some() { FAULT_PAUSE_MAX / 100 } else { FAULT_PAUSE_MAX }));
+        if now() >= end {
+            break;
+        }
+        if world.plan.faults.is_empty() {
+            continue;
+        }
+        let fault = pick(&world.plan.faults);
+        let longest = FAULT_DURATION_MAX * if random_ratio(1, LONG_FAULT_ONE_IN) { 4 } else { 1 };
+        let duration = random_range(Duration::ZERO..longest).min(end.saturating_sub(now()));
+        let injection = Injection { world, shared, target: choose_target(world, aimed), fault, duration };
+        running.push(std::thread::spawn(move || fault.inject(&injection)));
+    }
+    // From here on only the operator's work remains, which must finish.
+    expect_progress(true);
+    join_all(running);
+}
+
+/// Waits for the next rare event, and returns its host.
+fn await_event() -> Option<Host> {
+    let began = now();
+    while now() < began + AIM_TIMEOUT {
+        sleep(Duration::from_millis(2));
+        if let Some((_, host)) = ledger().last_event.filter(|(at, _)| *at > began) {
+            return Some(host);
+        }
+    }
+    None
+}
+
+/// Prefers the host of the event, and then nodes to boxes.
+fn choose_target(world: &World, aimed: Option<Host>) -> &'static Machine {
+    let machines = world.machines();
+    match machines.iter().find(|machine| Some(machine.host) == aimed) {
+        Some(machine) if random_bool(0.7) => machine,
+        _ if random_bool(0.5) => pick(&world.nodes).machine,
+        _ => pick(&machines),
+    }
+}

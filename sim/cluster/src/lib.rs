@@ -1,0 +1,28 @@
+//! The whole system under one seed: real nodes, gateways, agents and REST clients on the hosts of `twin-sim-kernel`.
+//! See `docs/simulation.md`.
+//!
+//! - A [`Plan`] says which [`World`] to build, and which [`Workload`]s and [`Fault`]s to run in it. [`run`] carries it out.
+//! - [`scenario`] builds a world for a test that injects its own faults.
+//! - [`search`] is the program `twin-simulate`, which runs many seeds.
+//!
+//! A check that fails panics, and any panic ends the run.
+#![allow(clippy::disallowed_methods, reason = "the kernel simulates the clocks and the randomness")]
+
+mod faults;
+mod ledger;
+mod limits;
+mod logging;
+mod office;
+mod plan;
+mod run;
+pub mod search;
+mod workloads;
+mod world;
+
+pub use faults::Fault;
+pub use ledger::{check, settle};
+pub use office::Office;
+pub use plan::{Bug, Plan};
+pub use run::{run, scenario};
+pub use workloads::Workload;
+pub use world::{Machine, World};

@@ -1,0 +1,34 @@
+//! The bounds of a run, with their reasons. All times are simulated.
+
+use std::time::Duration;
+
+/// The time in which a world must be built, or must settle after the last fault. The longest back-off of a gateway is half of it.
+pub(crate) const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause between two attempts of a request or a probe.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// A client gives up on a connection, and on a response, after these times.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which programs that have ended are restarted, as by systemd.
+pub(crate) const RESTART_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The default duration of the faults. With [`FAULT_PAUSE_MAX`] that gives some 40 of them.
+pub(crate) const FAULT_SECONDS: u64 = 40;
+/// The longest pause between the starts of two faults.
+pub(crate) const FAULT_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The longest fault. It outlasts an election, and the 5 s after which a store's gateways choose another proxy.
+pub(crate) const FAULT_DURATION_MAX: Duration = Duration::from_secs(6);
+/// One fault in this many lasts four times as long, which outlasts the timeouts of sessions, moves and hanging disks.
+pub(crate) const LONG_FAULT_ONE_IN: u32 = 10;
+/// One fault in this many waits for an event such as an election, and at most this long.
+pub(crate) const AIMED_ONE_IN: u32 = 3;
+pub(crate) const AIM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Killed processes leak their memory, so faults end no more than these.
+pub(crate) const KILLS_MAX: u32 = 15;
+/// The backups that a run restores. Each needs a node of its own.
+pub(crate) const BACKUPS_MAX: usize = 2;
+
+/// The last entries of the timeline, which a failure prints.
+pub(crate) const TIMELINE_SHOWN: usize = 15;
+/// A search of this many seeds with all workloads and faults fails if a rare event has never happened.
+pub(crate) const COVERAGE_SEEDS: u64 = 100;

@@ -1,0 +1,113 @@
+//! The back office: `twin-client` over the nodes' REST API.
+
+use serde_json::Value;
+use twin_client::{ApiPath, Client, Error, Method, Options, Request, Response};
+
+use crate::ledger::retry;
+use crate::limits::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
+use crate::plan::pick;
+
+/// A client that sends each attempt to a random node. Paths are below `/api/v1/`, and a `null` body is none.
+#[derive(Clone, Debug)]
+pub struct Office {
+    nodes: Vec<Client>,
+}
+
+impl Office {
+    pub(crate) fn new(urls: &[String], token: &str) -> Self {
+        let client = |url: &String| {
+            let mut options = Options::new(url.parse().expect("a node's URL is valid"), token);
+            options.retry_for = std::time::Duration::ZERO;
+            options.connect_timeout = CONNECT_TIMEOUT;
+            options.answer_timeout = RESPONSE_TIMEOUT;
+            Client::new(options).expect("a node's token is valid")
+        };
+        Self { nodes: urls.iter().map(client).collect() }
+    }
+
+    /// Returns an office that uses only the node with this index.
+    pub fn at(&self, node: usize) -> Self {
+        Self { nodes: vec![self.nodes[node].clone()] }
+    }
+
+    /// Returns a client of all nodes.
+    pub(crate) fn client(&self) -> Client {
+        let urls: Vec<&str> = self.nodes.iter().map(Client::current_url).collect();
+        self.nodes[0].at(urls.join(",").parse().expect("the nodes' URLs are valid"))
+    }
+
+    pub(crate) fn send(&self, request: &Request) -> Result<Response, Error> {
+        pick(&self.nodes).send(request)
+    }
+
+    /// Sends a request once.
+    pub fn attempt(&self, method: &str, path: &str, body: Value) -> Result<Value, Error> {
+        let request = Request::new(Method::from_bytes(method.as_bytes()).expect("a method"), ApiPath::new(path));
+        let response = self.send(&if body.is_null() { request } else { request.json(body) })?;
+        if response.body.is_empty() { Ok(Value::Null) } else { response.json() }
+    }
+
+    /// Sends a request once, and fails the run if it is refused for good. Returns `None` if it has failed otherwise.
+    #[track_caller]
+    pub(crate) fn try_once(&self, method: &str, path: &str, body: Value) -> Option<Value> {
+        let result = self.attempt(method, path, body);
+        assert!(result.as_ref().err().is_none_or(is_transient), "{method} {path} was refused: {result:?}");
+        result.ok()
+    }
+
+    /// Repeats a request until it succeeds, or is refused for good.
+    #[track_caller]
+    pub fn call(&self, method: &str, path: &str, body: Value) -> Result<Value, Error> {
+        retry(&format!("{method} {path}"), || match self.attempt(method, path, body.clone()) {
+            Err(error) if is_transient(&error) => Err(error),
+            result => Ok(result),
+        })
+    }
+
+    /// Repeats a request until it succeeds. Fails the run if it is refused for good.
+    #[track_caller]
+    pub fn must(&self, method: &str, path: &str, body: Value) -> Value {
+        match self.call(method, path, body) {
+            Ok(value) => value,
+            Err(error) => panic!("{method} {path} was refused: {error:?}"),
+        }
+    }
+
+    /// Reads a resource that must exist.
+    #[track_caller]
+    pub fn get(&self, path: &str) -> Value {
+        self.must("GET", path, Value::Null)
+    }
+
+    /// Creates or replaces a resource.
+    #[track_caller]
+    pub fn put(&self, path: &str, body: Value) -> Value {
+        self.must("PUT", path, body)
+    }
+
+    /// Returns the rows of a query.
+    #[track_caller]
+    pub(crate) fn query(&self, query: &str) -> Vec<Value> {
+        items(&self.must("POST", "query", serde_json::json!({ "query": query }))["items"]).to_vec()
+    }
+}
+
+/// Returns whether a fault can explain an error.
+pub(crate) fn is_transient(error: &Error) -> bool {
+    error.problem().is_none_or(|problem| matches!(problem.status, 408 | 429 | 500..))
+}
+
+/// Returns the items of an array, and none for any other value.
+pub(crate) fn items(array: &Value) -> &[Value] {
+    array.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Returns a whole number, and 0 for a missing value.
+pub(crate) fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap_or(0)
+}
+
+/// Returns a string, and an empty one for a missing value.
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

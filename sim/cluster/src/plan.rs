@@ -1,0 +1,111 @@
+//! What a run consists of.
+
+use std::fmt;
+
+use clap::ValueEnum;
+use rand::seq::IndexedRandom as _;
+use rand::{random_bool, random_range};
+
+use crate::faults::Fault;
+use crate::limits::FAULT_SECONDS;
+use crate::workloads::Workload;
+
+/// A world, and what happens in it.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The nodes `n1` and so on.
+    pub nodes: usize,
+    /// The cell `first`, and then `cell-2` and so on. More than one needs three nodes.
+    pub cells: usize,
+    /// The sites `store-1` and so on, which go to the cells in turn.
+    pub stores: usize,
+    /// The CPUs of each node.
+    pub cpus: usize,
+    /// Whether nodes have so little memory that they evict twins and refuse requests.
+    pub small_budgets: bool,
+    /// Whether each store has a second gateway, and one uplink for both.
+    pub shared_uplink: bool,
+    /// The workloads, which run together.
+    pub workloads: Vec<Workload>,
+    /// The kinds of fault to choose from.
+    pub faults: Vec<Fault>,
+    /// How long faults are injected.
+    pub seconds: u64,
+    /// A deliberate bug, which the checks must find.
+    pub bug: Option<Bug>,
+}
+
+/// A planted bug.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Bug {
+    /// Nodes acknowledge a change before it is committed.
+    AckBeforeCommit,
+    /// A leader answers reads without confirming that it still leads.
+    ReadWithoutProof,
+    /// The nodes' disks ignore syncs.
+    LyingDisk,
+}
+
+impl Default for Plan {
+    /// Three nodes and one store, without workloads or faults.
+    fn default() -> Self {
+        Self {
+            nodes: 3,
+            cells: 1,
+            stores: 1,
+            cpus: 1,
+            small_budgets: false,
+            shared_uplink: false,
+            workloads: Vec::new(),
+            faults: Vec::new(),
+            seconds: FAULT_SECONDS,
+            bug: None,
+        }
+    }
+}
+
+impl Plan {
+    /// Draws a world, and subsets of the workloads and faults. Leaving some out lets the others reach deeper states.
+    pub fn random() -> Self {
+        let nodes = pick(&[1, 3, 3, 3, 3, 5]);
+        Self {
+            nodes,
+            cells: random_range(1..=nodes.min(3)),
+            stores: random_range(1..=4),
+            cpus: pick(&[1, 1, 2]),
+            small_budgets: random_bool(0.3),
+            shared_uplink: random_bool(0.3),
+            workloads: subset(0.7),
+            faults: subset(0.5),
+            ..Self::default()
+        }
+    }
+}
+
+/// Returns a random item.
+pub(crate) fn pick<T: Clone>(items: &[T]) -> T {
+    items.choose(&mut rand::rng()).expect("there is an item").clone()
+}
+
+/// Returns at least one variant, and each of the others with this probability.
+fn subset<T: ValueEnum + PartialEq>(probability: f64) -> Vec<T> {
+    let certain = pick(T::value_variants());
+    T::value_variants().iter().filter(|item| **item == certain || random_bool(probability)).cloned().collect()
+}
+
+/// Returns a variant's name on the command line.
+pub(crate) fn name(value: &impl ValueEnum) -> String {
+    value.to_possible_value().expect("no variant is hidden").get_name().to_owned()
+}
+
+pub(crate) fn names(values: &[impl ValueEnum]) -> String {
+    values.iter().map(name).collect::<Vec<_>>().join(",")
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { nodes, cells, stores, cpus, small_budgets, shared_uplink, .. } = self;
+        write!(f, "nodes={nodes} cells={cells} stores={stores} cpus={cpus} small_budgets={small_budgets} ")?;
+        write!(f, "shared_uplink={shared_uplink} workloads={}", names(&self.workloads))
+    }
+}

@@ -1,0 +1,53 @@
+//! The course of a run: build the world, start the workloads, inject faults, let the world settle, and check it.
+
+use std::sync::mpsc;
+
+use crate::ledger::{REPORT_FILE, expect_progress, ledger, note, timestamped};
+use crate::plan::Plan;
+use crate::world::World;
+use crate::{faults, logging};
+
+/// Runs a plan with random faults. Call it once, in a simulation. Panics if a check fails.
+pub fn run(plan: Plan) {
+    scenario(plan, faults::inject_randomly);
+}
+
+/// Like [`run`], but `script` injects the faults, and must end them. It has 60 simulated seconds for its waits.
+pub fn scenario(plan: Plan, script: impl FnOnce(&'static World) + Send + 'static) {
+    logging::start();
+    // Tokio's first runtime creates a global socket for signals, which must not belong to a process that can be killed.
+    drop(tokio::runtime::Runtime::new());
+    ledger().report.plan = plan.to_string();
+    let (finish, finished) = mpsc::channel();
+    let abort = finish.clone();
+    std::panic::set_hook(Box::new(move |panic| {
+        let host = twin_sim_kernel::Host::current().name();
+        let failure = timestamped(format_args!("on {host}, {}", panic.to_string().replace('\n', " ")));
+        // Printed at once, since some panics abort the process.
+        println!("{failure}");
+        ledger().report.failure.get_or_insert(failure);
+        // Only the first message is received.
+        let _ = abort.send(());
+    }));
+    std::thread::spawn(move || {
+        expect_progress(true);
+        let world = World::build(plan);
+        world.plan.workloads.iter().for_each(|workload| workload.start(world));
+        note("workloads started");
+        expect_progress(true);
+        script(world);
+        note("faults ended");
+        world.finish();
+        finish.send(())
+    });
+    finished.recv().expect("the panic hook keeps a sender");
+
+    let report = ledger().report.clone();
+    let json = serde_json::to_vec(&report).expect("a report is plain data");
+    std::fs::write(std::env::temp_dir().join(REPORT_FILE), json).expect("cannot write the report");
+    if report.failure.is_some() {
+        print!("{report}");
+        // The hook has recorded the cause already.
+        std::panic::resume_unwind(Box::new(()));
+    }
+}

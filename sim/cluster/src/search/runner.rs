@@ -1,0 +1,112 @@
+//! Runs the seeds.
+
+use std::num::NonZero;
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use clap::Parser as _;
+use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
+use twin_sim_kernel::{Launch, Outcome};
+
+use super::cli::Cli;
+use super::summary::Summary;
+use crate::ledger::{REPORT_FILE, Report};
+use crate::limits::{COVERAGE_SEEDS, TIMELINE_SHOWN};
+
+/// The program's main function.
+pub fn main() -> anyhow::Result<ExitCode> {
+    let cli = Cli::parse();
+    ensure!(twin_sim_kernel::IS_SUPPORTED, "simulations need 64-bit Linux with glibc");
+    let choices = cli.choices.clone();
+    twin_sim_kernel::enter(|| crate::run(choices.plan()));
+    if !twin_sim_kernel::can_replay() {
+        ensure!(!cli.twice, "--twice needs address randomisation switched off, which this machine forbids");
+        eprintln!("warning: address randomisation cannot be switched off here, so a seed may not replay");
+    }
+    if let Some(folder) = &cli.logs {
+        std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    }
+
+    let first = cli.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    let count =
+        if cli.minutes.is_some() { u64::MAX } else { cli.seeds.unwrap_or(if cli.seed.is_some() { 1 } else { 10 }) };
+    let duration = cli.minutes.map_or(Duration::MAX, |minutes| Duration::from_secs(60 * minutes));
+    let bar = ProgressBar::new(cli.minutes.map_or(count, |_| duration.as_secs()));
+    bar.set_style(ProgressStyle::with_template("{bar:40} {percent:>3} %  {elapsed}  {msg}")?);
+    bar.enable_steady_tick(Duration::from_secs(1));
+    let started = Instant::now();
+    let next = AtomicU64::new(0);
+    let summary = Mutex::new(Summary::new(first));
+    let work = || -> anyhow::Result<()> {
+        loop {
+            let index = next.fetch_add(1, Relaxed);
+            if index >= count || started.elapsed() >= duration || (cli.fail_fast && summary.lock().has_failures()) {
+                return Ok(());
+            }
+            let seed = first.wrapping_add(index);
+            let (report, simulated, real) = run_seed(&cli, seed)?;
+            if report.failure.is_some() {
+                bar.suspend(|| println!("seed {seed} failed: {report}to replay: {}\n", replay_command(&cli, seed)));
+            }
+            let mut summary = summary.lock();
+            summary.add(seed, &report, simulated, real);
+            bar.set_message(summary.progress());
+            bar.set_position(cli.minutes.map_or(summary.seeds, |_| started.elapsed().as_secs()));
+        }
+    };
+    std::thread::scope(|scope| {
+        let workers: Vec<_> =
+            (0..std::thread::available_parallelism().map_or(1, NonZero::get)).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().try_for_each(|worker| worker.join().expect("a worker has panicked"))
+    })?;
+    bar.finish_and_clear();
+
+    let summary = summary.into_inner();
+    print!("{summary}");
+    let missing = summary.missing_events();
+    let lacks_coverage = summary.seeds >= COVERAGE_SEEDS && cli.choices.flags().is_empty() && !missing.is_empty();
+    if lacks_coverage {
+        println!("failed: these events never happened: {}", missing.join(", "));
+    }
+    Ok(if summary.has_failures() || lacks_coverage { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// Returns a seed's report, with its simulated and its real duration.
+fn run_seed(cli: &Cli, seed: u64) -> anyhow::Result<(Report, Duration, Duration)> {
+    let launch = Launch { arguments: cli.choices.flags() };
+    let outcome = launch.run(seed).context("cannot start a simulation")?;
+    let mut report = read_report(&outcome);
+    if cli.twice
+        && let Some(part) = outcome.difference(&launch.run(seed)?)?
+    {
+        report.failure = Some(format!("a second run has another {part}"));
+    }
+    if let Some(folder) = &cli.logs {
+        std::fs::write(folder.join(format!("{seed}.log")), &outcome.output).context("cannot write the log")?;
+    }
+    Ok((report, outcome.duration, outcome.real_duration))
+}
+
+/// A simulation that has crashed leaves no report, and its last lines say why.
+fn read_report(outcome: &Outcome) -> Report {
+    let json = std::fs::read(outcome.folder.path().join(REPORT_FILE)).unwrap_or_default();
+    let mut report: Report = serde_json::from_slice(&json).unwrap_or_default();
+    if !outcome.has_passed && report.failure.is_none() {
+        let lines: Vec<&str> = outcome.output.lines().collect();
+        report.failure = Some(lines[lines.len().saturating_sub(TIMELINE_SHOWN)..].join("\n"));
+    }
+    report
+}
+
+/// Names this very program, since a seed replays only on its own build.
+fn replay_command(cli: &Cli, seed: u64) -> String {
+    let program = std::env::args().next().unwrap_or_default();
+    [program, format!("--seed={seed}"), "--logs=target".to_owned()]
+        .into_iter()
+        .chain(cli.choices.flags())
+        .collect::<Vec<_>>()
+        .join(" ")
+}

@@ -1,0 +1,70 @@
+//! Uploads, and a screen that shows the latest. **An acknowledged upload survives, and a device gets the right bytes.**
+
+use std::fmt::Write as _;
+
+use anyhow::ensure;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use twin_client::{ApiPath, Method, Request};
+
+use super::agent::Agent;
+use crate::ledger::{check, retry, settle};
+use crate::office::is_transient;
+use crate::plan::pick;
+use crate::world::World;
+
+/// The largest upload has two chunks of 256 KiB.
+const CONTENT_BYTES_MAX: usize = 300_000;
+
+/// The hashes of the acknowledged uploads.
+static UPLOADED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+fn sha256(bytes: &[u8]) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
+    digest.as_ref().iter().fold(String::new(), |mut hex, byte| {
+        write!(hex, "{byte:02x}").expect("a string takes any text");
+        hex
+    })
+}
+
+fn upload(world: &World) {
+    let bytes = rand::random::<u64>().to_be_bytes().repeat(pick(&[1, 1_000, CONTENT_BYTES_MAX / 8]));
+    let hash = sha256(&bytes);
+    let request =
+        Request::new(Method::PUT, ApiPath::new(&format!("content/{hash}"))).body("application/octet-stream", bytes);
+    match world.office.send(&request) {
+        Ok(_) => {
+            UPLOADED.lock().push(hash.clone());
+            world.office.must("PATCH", "twins/screen", json!({"desired": {"video": format!("content/{hash}")}}));
+        }
+        Err(error) => assert!(is_transient(&error), "an upload was refused: {error:?}"),
+    }
+}
+
+pub(super) fn start(world: &'static World) {
+    let store = pick(&world.stores);
+    world.office.put("twins/screen", json!({ "site": store }));
+    let agent = Agent::start(world, &store, "player");
+    retry("serving a device", || agent.attempt("PUT", "twins/screen", Value::Null));
+    let play = move |hash: &str| {
+        let bytes = agent.attempt("GET", &format!("content/{hash}"), Value::Null)?.body;
+        check("a device gets the right bytes", sha256(&bytes) == hash, || format!("{} bytes for {hash}", bytes.len()));
+        Ok(())
+    };
+    world.repeat(2500, || upload(world));
+    world.repeat(2500, move || {
+        let latest = UPLOADED.lock().last().cloned();
+        drop(latest.map(|hash| play(&hash)));
+    });
+    world.at_end(move || {
+        let uploaded = UPLOADED.lock().clone();
+        for hash in &uploaded {
+            settle("an acknowledged upload survives", || {
+                let bytes = world.office.send(&Request::get(ApiPath::new(&format!("content/{hash}"))))?.body;
+                ensure!(sha256(&bytes) == *hash, "{} other bytes for {hash}", bytes.len());
+                Ok(())
+            });
+        }
+        uploaded.last().inspect(|hash| settle("a content reaches its device", || play(hash)));
+    });
+}

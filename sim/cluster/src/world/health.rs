@@ -1,0 +1,83 @@
+//! The checks of the cluster itself.
+
+use std::collections::BTreeMap;
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use twin_client::{ApiPath, Request};
+
+use super::World;
+use crate::ledger::{add, check, ledger, settle};
+use crate::office::{items, number, text};
+
+/// Compares, throughout the run, whom the nodes take for the leader of each group and term.
+pub(super) fn watch_leaders(world: &'static World) {
+    let mut leaders = BTreeMap::new();
+    world.repeat(1000, move || {
+        let Ok(listed) = world.office.attempt("GET", "nodes?consistency=stale", Value::Null) else { return };
+        for group in items(&listed["nodes"]).iter().flat_map(|node| items(&node["groups"])) {
+            if group["leader"].is_string() {
+                let known = leaders
+                    .entry((group["group"].to_string(), number(&group["term"])))
+                    .or_insert(group["leader"].clone());
+                check("a group has one leader in each term", *known == group["leader"], || {
+                    format!("{known}, and {group}")
+                });
+            }
+        }
+    });
+}
+
+pub(super) fn await_health(world: &World) {
+    settle("the cluster becomes healthy", || {
+        let listed = world.office.attempt("GET", "nodes", Value::Null)?;
+        let nodes = items(&listed["nodes"]);
+        let voters = nodes.iter().filter(|node| node["voter"] == true).count();
+        let lags = nodes.iter().any(|node| node["lagMs"].as_u64().is_none_or(|lag_ms| lag_ms > 1000));
+        ensure!(nodes.len() == world.nodes.len() && voters == nodes.len().min(3) && !lags, "{listed}");
+        for node in 0..nodes.len() {
+            world.office.at(node).send(&Request::get(ApiPath::root("readyz")))?;
+        }
+        for cell in items(&world.office.attempt("GET", "cells", Value::Null)?["cells"]) {
+            ensure!(
+                cell["leader"].is_string() && items(&cell["away"]).is_empty() && items(&cell["nodes"]).len() >= voters,
+                "{cell}"
+            );
+        }
+        for site in items(&world.office.attempt("GET", "sites", Value::Null)?["items"]) {
+            ensure!(site["place"]["moving"].is_null(), "{site}");
+        }
+        Ok(())
+    });
+}
+
+/// Reads each cell's twins from each of its replicas.
+pub(super) fn compare_replicas(world: &World) {
+    for cell in items(&world.office.get("cells")["cells"]) {
+        let holders =
+            (0..world.nodes.len()).filter(|node| items(&cell["nodes"]).contains(&json!(world.node(*node).name())));
+        settle("replicas end with equal twins", || {
+            let mut replicas = Vec::new();
+            for node in holders.clone() {
+                let path = format!("twins?consistency=stale&limit=1000&cell={}", text(&cell["name"]));
+                let listed = world.office.at(node).attempt("GET", &path, Value::Null)?;
+                let rows = |twin: &Value| json!([twin["deviceId"], twin["etag"], twin["tags"], twin["properties"]]);
+                replicas.push(items(&listed["items"]).iter().map(rows).collect::<Vec<_>>());
+            }
+            ensure!(replicas.iter().all(|replica| *replica == replicas[0]), "{}: {}", cell["name"], json!(replicas));
+            Ok(())
+        });
+    }
+    count_duplicates(world);
+}
+
+/// Only the nodes' last runs are counted.
+fn count_duplicates(world: &World) {
+    for node in 0..world.nodes.len() {
+        let Ok(metrics) = world.office.at(node).send(&Request::get(ApiPath::root("metrics"))) else { continue };
+        let metrics = String::from_utf8_lossy(&metrics.body);
+        let count =
+            metrics.lines().find_map(|line| line.strip_prefix("twinmesh_messages_duplicate_total ")?.parse().ok());
+        add(&mut ledger().report.events, "duplicate report", count.unwrap_or(0));
+    }
+}

@@ -1,0 +1,123 @@
+//! A host with one program, which a supervisor keeps running.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use twin_sim_kernel::{Host, Process};
+
+use crate::ledger::{check, note};
+use crate::limits::RESTART_INTERVAL;
+
+/// A program's main function. The token is its stop signal.
+type Program = Arc<dyn Fn(&'static Machine, CancellationToken) -> anyhow::Result<()> + Send + Sync>;
+
+/// A node's server, or a store's box.
+pub struct Machine {
+    /// The machine's host.
+    pub host: Host,
+    program: Program,
+    state: Mutex<State>,
+    /// Whether the disk is failing, full or damaged.
+    has_bad_disk: AtomicBool,
+    /// Whether the running program has met such a disk, or is being removed, and so may end with an error.
+    may_fail: AtomicBool,
+}
+
+#[derive(Default)]
+struct State {
+    process: Option<(Process, CancellationToken)>,
+    /// The faults that keep the program from restarting.
+    holds: usize,
+}
+
+impl Machine {
+    /// Adds a host, and starts `program` on it in a Tokio runtime.
+    pub(crate) fn start(
+        name: &str,
+        cpus: usize,
+        program: impl AsyncFn(&'static Self, CancellationToken) -> anyhow::Result<()> + Send + Sync + 'static,
+    ) -> &'static Self {
+        let host = Host::new(name);
+        host.set_cpus(cpus);
+        let program: Program = Arc::new(move |machine, stop| {
+            let runtime = tokio::runtime::Runtime::new()?;
+            let result = runtime.block_on(program(machine, stop));
+            runtime.shutdown_background();
+            result
+        });
+        let machine =
+            Self { host, program, state: Mutex::default(), has_bad_disk: false.into(), may_fail: false.into() };
+        let machine: &'static Self = Box::leak(Box::new(machine));
+        std::thread::spawn(move || {
+            loop {
+                machine.start_if_due();
+                std::thread::sleep(RESTART_INTERVAL);
+            }
+        });
+        machine
+    }
+
+    /// Returns the host's name.
+    pub fn name(&self) -> &'static str {
+        self.host.name()
+    }
+
+    /// Returns the folder of the program's files.
+    pub fn folder(&self) -> PathBuf {
+        std::env::temp_dir().join(self.name())
+    }
+
+    /// Returns the program's process, if it runs.
+    pub fn process(&self) -> Option<Process> {
+        self.state.lock().process.as_ref().map(|(process, _)| *process).filter(|process| process.is_running())
+    }
+
+    fn start_if_due(&'static self) {
+        if self.state.lock().holds > 0 || self.process().is_some() {
+            return;
+        }
+        self.may_fail.store(self.has_bad_disk.load(Relaxed), Relaxed);
+        let stop = CancellationToken::new();
+        let signal = stop.clone();
+        let process = self.host.spawn(move || {
+            let Err(error) = (self.program)(self, signal) else { return };
+            check("a program ends only for a cause", self.may_fail.load(Relaxed), || format!("{error:#}"));
+            note(format_args!("{} has exited: {error:#}", self.name()));
+        });
+        self.state.lock().process = Some((process, stop));
+    }
+
+    /// Kills the program, and keeps it down until [`Self::restart`].
+    pub fn kill(&self) {
+        self.state.lock().holds += 1;
+        self.process().inspect(|process| process.kill());
+    }
+
+    /// Cuts the power, and keeps the program down until [`Self::restart`].
+    pub fn cut_power(&self) {
+        self.state.lock().holds += 1;
+        self.host.cut_power();
+    }
+
+    /// Asks the program to stop, and keeps it down until [`Self::restart`].
+    pub fn stop(&self) {
+        self.state.lock().holds += 1;
+        let signal = self.state.lock().process.as_ref().map(|(_, signal)| signal.clone());
+        signal.inspect(|signal| signal.cancel());
+    }
+
+    /// Ends one kill, power cut or stop. After the last one the program starts again, once it has ended.
+    pub fn restart(&'static self) {
+        self.state.lock().holds -= 1;
+        self.start_if_due();
+    }
+
+    /// Says whether the machine has a fault for which its program may end with an error.
+    pub(crate) fn excuse_failures(&self, has_fault: bool) {
+        self.has_bad_disk.store(has_fault, Relaxed);
+        self.may_fail.fetch_or(has_fault, Relaxed);
+    }
+}

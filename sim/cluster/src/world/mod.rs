@@ -1,0 +1,13 @@
+//! The machines of a run, and the checks that hold in every one.
+
+mod health;
+mod lines;
+mod machine;
+mod node;
+mod world;
+
+pub(crate) use lines::LinkFault;
+pub use machine::Machine;
+pub(crate) use node::Node;
+pub use world::World;
+pub(crate) use world::{BackupCheck, join_all};

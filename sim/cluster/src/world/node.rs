@@ -1,0 +1,113 @@
+//! A node's program and its options.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde_json::json;
+use twin_cluster::PlantedBug;
+use twin_node::member::MEMBER_FILE;
+use twin_node::{JoinOptions, NodeOptions, PeerOptions, Phase, RunnerCommand};
+use twin_sim_kernel::{Disk, DiskState};
+
+use super::Machine;
+use crate::ledger::retry;
+use crate::office::{Office, text};
+use crate::plan::{Bug, Plan};
+
+const HTTP_PORT: u16 = 8080;
+const QUIC_PORT: u16 = 8443;
+const PEER_PORT: u16 = 9443;
+
+/// A node's machine, and the invitation that its next empty disk uses.
+#[derive(Clone)]
+pub(crate) struct Node {
+    pub(crate) machine: &'static Machine,
+    invitation: Arc<Mutex<Option<JoinOptions>>>,
+}
+
+impl Node {
+    /// Starts a node on the folder of its name. Without an invitation or data, it founds a cluster. Sinks may deliver to `webhook`.
+    pub(crate) fn start(name: &str, plan: &Plan, webhook: SocketAddr, invitation: Option<JoinOptions>) -> Self {
+        let invitation = Arc::new(Mutex::new(invitation));
+        let shared = Arc::clone(&invitation);
+        let own_plan = plan.clone();
+        let machine = Machine::start(name, plan.cpus, async move |machine, stop| {
+            let options = options(machine, &own_plan, webhook, shared.lock().clone())?;
+            let served = twin_node::serve(options, async |phase| match phase {
+                Phase::Stopping { .. } => std::future::pending().await,
+                _ => stop.cancelled().await,
+            });
+            Ok(served.await?)
+        });
+        if plan.bug == Some(Bug::LyingDisk) {
+            machine.host.set_disk(Disk { state: DiskState::Lying, ..Disk::default() });
+        }
+        Self { machine, invitation }
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}:{HTTP_PORT}", self.machine.host.ip())
+    }
+
+    pub(crate) fn gateway_address(&self) -> String {
+        format!("{}:{QUIC_PORT}", self.machine.name())
+    }
+
+    /// Waits for the token of a node that has founded a cluster, or was restored.
+    pub(crate) fn admin_token(&self) -> String {
+        retry("reading the admin token", || std::fs::read_to_string(self.machine.folder().join("admin.token")))
+    }
+
+    /// Invites a node to join through this one, in place of the node `replaced` if that is given.
+    pub(crate) fn invite(&self, office: &Office, replaced: Option<&str>) -> JoinOptions {
+        let body = replaced.map_or(json!({}), |name| json!({ "replace": name }));
+        let token = text(&office.must("POST", "nodes:invite", body)["token"]).to_owned();
+        JoinOptions { at: format!("{}:{PEER_PORT}", self.machine.name()), token }
+    }
+
+    /// Gives the stopped node an empty disk, and an invitation for its next start.
+    pub(crate) fn wipe(&self, invitation: JoinOptions) {
+        std::fs::remove_dir_all(self.machine.folder()).expect("cannot wipe the disk");
+        *self.invitation.lock() = Some(invitation);
+    }
+}
+
+fn options(
+    machine: &Machine,
+    plan: &Plan,
+    webhook: SocketAddr,
+    mut join: Option<JoinOptions>,
+) -> anyhow::Result<NodeOptions> {
+    let address = |port| SocketAddr::from((machine.host.ip(), port));
+    // As in `twind serve`, a member uses no token.
+    if let Some(join) = join.as_mut().filter(|_| machine.folder().join(MEMBER_FILE).exists()) {
+        join.token.clear();
+    }
+    let mut options = NodeOptions {
+        http: address(HTTP_PORT),
+        quic: address(QUIC_PORT),
+        peer: Some(PeerOptions { addr: address(PEER_PORT), advertise: None, join }),
+        sink_hosts: vec![webhook.to_string().parse().map_err(anyhow::Error::msg)?],
+        runner: RunnerCommand::on_thread(),
+        ..NodeOptions::local(machine.folder())
+    };
+    options.cluster.node_name = Some(machine.name().to_owned());
+    if plan.small_budgets {
+        options.state_cache_bytes = 256 << 10;
+        options.cluster.active_grains_max = 16;
+        options.cluster.admitted_bytes_max = 256 << 10;
+        options.cluster.grain_idle_after = Duration::from_millis(200);
+    }
+    options.cluster.planted = match plan.bug {
+        #[cfg(debug_assertions)]
+        Some(Bug::AckBeforeCommit) => Some(PlantedBug::AckBeforeCommit),
+        #[cfg(debug_assertions)]
+        Some(Bug::ReadWithoutProof) => Some(PlantedBug::ReadWithoutProof),
+        #[cfg(not(debug_assertions))]
+        Some(Bug::AckBeforeCommit | Bug::ReadWithoutProof) => anyhow::bail!("this bug needs `--profile simulation`"),
+        Some(Bug::LyingDisk) | None => None::<PlantedBug>,
+    };
+    Ok(options)
+}

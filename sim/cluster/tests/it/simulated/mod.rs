@@ -1,0 +1,4 @@
+mod planted;
+mod program;
+mod replay;
+mod scenarios;
