@@ -192,7 +192,7 @@ pub(crate) struct ServeArgs {
 }
 
 /// Logs and traces.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct TelemetryArgs {
     /// Log filter, such as `info` or `warn,twin_cluster=debug`. Logs go to stderr
     #[arg(long, value_name = "FILTER", env = "RUST_LOG", default_value = FILTER_DEFAULT)]

@@ -1,87 +1,10 @@
-//! `twind`, the Twinmesh server. Runs a node or a demo, checks a node's health, and restores or recovers a data directory.
-
-mod cli;
-mod compact;
-mod demo;
-mod health;
-mod open_files;
-mod recover;
-mod restore;
-mod serve;
-mod state_key;
-mod supervisor;
-
-use std::process::ExitCode;
-
-use clap::{CommandFactory as _, Parser as _};
-
-use cli::{Cli, Command};
-use twin_node::telemetry;
+//! `twind`, the Twinmesh server.
 
 /// Messages are allocated on one thread and freed on another all the time, which the system's allocator pays dearly for: see
 /// docs/decisions.md.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn main() -> ExitCode {
-    let cli = Cli::parse();
-    let without_runtime = match &cli.command {
-        Command::Health(args) => Some(health::run(args)),
-        Command::Restore(args) => Some(restore::run(args)),
-        Command::Compact(args) => Some(compact::run(args)),
-        Command::Completions { shell } => {
-            clap_complete::generate(*shell, &mut Cli::command(), "twind", &mut std::io::stdout());
-            Some(Ok(()))
-        }
-        Command::Manual { folder } => {
-            Some(clap_mangen::generate_to(Cli::command(), folder).map_err(anyhow::Error::from))
-        }
-        Command::BehaviourRunner => return twin_runner::child_main(),
-        Command::WorkbookReader => return twin_price_list::child_main(),
-        Command::Serve(_) | Command::Demo(_) | Command::Recover(_) => None,
-    };
-    if let Some(outcome) = without_runtime {
-        return outcome.map_or_else(|error| failed(&error), |()| ExitCode::SUCCESS);
-    }
-    let files = open_files::raise_limit();
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("twinmesh").build() {
-        Ok(runtime) => runtime,
-        Err(error) => return failed(&anyhow::Error::from(error).context("cannot start the async runtime")),
-    };
-    let outcome = runtime.block_on(async {
-        match cli.command {
-            Command::Serve(args) => serve::run(*args, files).await,
-            Command::Demo(args) => demo::run(args).await,
-            Command::Recover(args) => recover::run(args).await,
-            // Carried out above.
-            Command::Health(_)
-            | Command::Restore(_)
-            | Command::Compact(_)
-            | Command::BehaviourRunner
-            | Command::WorkbookReader
-            | Command::Completions { .. }
-            | Command::Manual { .. } => Ok(()),
-        }
-    });
-    // Nothing that a blocking thread still does may hold up the exit; what must be finished was waited for.
-    runtime.shutdown_background();
-    match outcome {
-        Ok(()) => {
-            telemetry::exit_with(None);
-            ExitCode::SUCCESS
-        }
-        Err(error) => failed(&error),
-    }
-}
-
-fn failed(error: &anyhow::Error) -> ExitCode {
-    // One line, whatever the causes say, and each of them once: many a message has its cause in it already.
-    let mut line = error.to_string();
-    for cause in error.chain().skip(1).map(ToString::to_string) {
-        if !line.contains(&cause) {
-            line = format!("{line}: {cause}");
-        }
-    }
-    telemetry::exit_with(Some(&format!("twind: {line}")));
-    ExitCode::FAILURE
+fn main() -> std::process::ExitCode {
+    twind::main()
 }

@@ -78,9 +78,17 @@ impl StopSignals {
 /// Runs the node. `files`: as many may be open.
 pub(crate) async fn run(args: ServeArgs, files: u64) -> anyhow::Result<()> {
     let mut stop = StopSignals::listen(args.until_stdin_ends).context("failed to install signal handlers")?;
-    let peer = peer(&args)?;
-    let telemetry = telemetry::start(&args.telemetry.into())?;
+    let telemetry = telemetry::start(&args.telemetry.clone().into())?;
+    let options = options(args)?;
     open_files::tell_of_low_limit(files);
+    let supervisor = SystemdNotifier::from_environment();
+    let outcome = serve(options, &mut stop, &supervisor).await;
+    telemetry.shutdown().await;
+    outcome
+}
+
+pub(crate) fn options(args: ServeArgs) -> anyhow::Result<NodeOptions> {
+    let peer = peer(&args)?;
     let mut options = NodeOptions::local(args.data_dir);
     options.peer = peer;
     options.advertise = args.advertise;
@@ -100,10 +108,7 @@ pub(crate) async fn run(args: ServeArgs, files: u64) -> anyhow::Result<()> {
     options.rest_certificate = args.tls_cert.zip(args.tls_key).map(|(chain, key)| CertificateFiles { chain, key });
     options.cluster.node_name = args.node_name;
     options.cluster.zone = args.zone;
-    let supervisor = SystemdNotifier::from_environment();
-    let outcome = serve(options, &mut stop, &supervisor).await;
-    telemetry.shutdown().await;
-    outcome
+    Ok(options)
 }
 
 /// How the node speaks to others, as the command line says. A member's token may be gone.
@@ -195,8 +200,8 @@ async fn reload_on_hangup(hangup: &mut Signal, node: &Node) -> std::convert::Inf
     }
 }
 
-/// The one line on stdout.
-fn announce(node: &Node) {
+/// Returns the one line that a node prints, once it is ready.
+pub fn ready_event(node: &Node) -> serde_json::Value {
     let (http, quic, role) = (node.http_url(), node.quic_addr().to_string(), node.role());
     let mut line = serde_json::json!({ "event": "ready", "http": http, "quic": quic, "role": role });
     if let Some(mqtt) = node.mqtt_addr() {
@@ -205,6 +210,11 @@ fn announce(node: &Node) {
     if let Some(https) = node.mqtt_https_addr() {
         line["mqttHttps"] = https.to_string().into();
     }
+    line
+}
+
+fn announce(node: &Node) {
+    let line = ready_event(node);
     let mut stdout = std::io::stdout().lock();
     if let Err(error) = writeln!(stdout, "{line}").and_then(|()| stdout.flush()) {
         // The program that started us does not listen; the node is of use all the same.

@@ -1,4 +1,5 @@
 //! A node of the demo as a process of its own, which can be killed as any other.
+#![allow(clippy::disallowed_methods, reason = "the demo runs real processes")]
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};

@@ -56,7 +56,7 @@ fn device(name: &str) -> TwinId {
     TwinId::new(name).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn where_udp_is_blocked_a_store_goes_by_tcp_and_returns_to_quic_when_that_is_open() {
     let store = Store::open();
     let shelf = device("shelf");
@@ -77,7 +77,7 @@ async fn where_udp_is_blocked_a_store_goes_by_tcp_and_returns_to_quic_when_that_
     store.until("the site shows no link", |store| store.link().is_null()).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn by_tcp_an_alarm_passes_a_backlog() {
     const REPORTS: usize = 3_000;
     /// More than lies before an alarm, and a small part of the backlog.
@@ -102,7 +102,7 @@ async fn by_tcp_an_alarm_passes_a_backlog() {
     assert!(store.gateway.status().backlog_messages > REPORTS as u64 / 2, "{:?}", store.gateway.status());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_that_is_removed_loses_its_session_by_tcp() {
     let store = Store::open();
     store.until("there is a session", |store| store.gateway.status().connected).await;
@@ -112,7 +112,7 @@ async fn a_gateway_that_is_removed_loses_its_session_by_tcp() {
     store.until("its connection is closed", |store| store.node.metric("twinmesh_tcp_connections_open") == 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_crowd_that_says_nothing_is_bounded_and_keeps_nobody_out() {
     /// The connection slots that one host may take.
     const SHARE: usize = UNAUTHENTICATED_MAX / 4 * 3;
@@ -129,7 +129,7 @@ async fn a_crowd_that_says_nothing_is_bounded_and_keeps_nobody_out() {
     drop(crowd);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn one_port_may_serve_rest_and_gateways() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let port = free_port();

@@ -25,7 +25,7 @@ fn draining(node: &Twind) -> Vec<String> {
     drained.map(|node| node["name"].as_str().unwrap().to_owned()).collect()
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn a_drained_node_leaves_the_lead_to_others_until_it_is_resumed_or_starts_again() {
     let mut three = Three::start();
     let drained = three.active();
@@ -59,7 +59,7 @@ fn a_drained_node_leaves_the_lead_to_others_until_it_is_resumed_or_starts_again(
     assert_eq!(answer(three.any(), "POST", "nodes/n9/drain", None).0, 404);
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn a_drained_node_leads_while_no_other_can() {
     let mut three = Three::start();
     let drained = three.active();
@@ -88,7 +88,7 @@ fn join(first: &Twind, folder: &Path) -> Twind {
     second
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn of_two_nodes_the_one_that_gets_the_lead_gets_the_vote() {
     let folder = tempfile::tempdir().unwrap();
     let first = Twind::start_with(&folder.path().join("n1"), &["--node-name", "n1", "--peer", "127.0.0.1:0"]);

@@ -89,7 +89,7 @@ fn ticks(numbers: impl IntoIterator<Item = u64>) -> Vec<(String, Value)> {
     numbers.into_iter().map(|number| ("event".to_owned(), json!(number))).collect()
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn events_that_had_their_ack_when_the_node_was_killed_are_told_to_those_who_come_back() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());

@@ -52,6 +52,7 @@ mod same_credentials;
 mod sealed;
 mod second_store;
 mod serve_flags;
+mod simulated_node;
 mod simulator;
 mod spans;
 mod stall;

@@ -1,4 +1,4 @@
-//! A `twind serve` process.
+//! A `twind serve` process: a real one, or in a simulated test a simulated one.
 
 use std::ffi::OsStr;
 use std::io::{Read as _, Write as _};
@@ -14,6 +14,8 @@ use twin_node_harness::http::{Endpoint, Request, Response};
 use twin_testkit::blocking::until;
 use twin_testkit::ports::free_local;
 use twin_visible_skip::skipped;
+
+use crate::simulated_node::SimulatedNode;
 
 /// Longest wait for anything.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,8 +60,13 @@ pub fn without_traces(command: &mut Command) {
     }
 }
 
+enum Child {
+    Real(Process),
+    Simulated(SimulatedNode),
+}
+
 pub struct Twind {
-    child: Process,
+    child: Child,
     ca_pem: String,
     pub ready: Value,
     pub token: String,
@@ -75,7 +82,8 @@ impl Twind {
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        let Child::Real(child) = &self.child else { panic!("a simulated node has no process id") };
+        child.id()
     }
 
     /// A client of this node, without retries.
@@ -157,8 +165,14 @@ impl Twind {
 
     /// Runs a node's command, which names this directory, and waits for its ready line.
     pub fn run(mut command: Command, data_dir: &Path) -> Self {
-        let mut child = Process::start(&mut command);
-        let ready = child.ready_line(Duration::MAX).unwrap();
+        let (child, ready) = if twin_sim_kernel::is_simulated() {
+            let (node, ready) = SimulatedNode::start(&command, data_dir);
+            (Child::Simulated(node), ready)
+        } else {
+            let mut child = Process::start(&mut command);
+            let ready = child.ready_line(Duration::MAX).unwrap();
+            (Child::Real(child), ready)
+        };
         // A node that joined another has none.
         let token = std::fs::read_to_string(data_dir.join("admin.token")).unwrap_or_default().trim().to_owned();
         let ca_pem = std::fs::read_to_string(data_dir.join("ca.pem")).unwrap();
@@ -167,12 +181,15 @@ impl Twind {
     }
 
     pub fn signal(&self, signal: &str) {
-        self.child.signal(signal);
+        match &self.child {
+            Child::Real(child) => child.signal(signal),
+            Child::Simulated(node) => node.signal(signal),
+        }
     }
 
     /// Several signals in one go.
     pub fn signals(&self, signals: &[&str]) {
-        let script: Vec<String> = signals.iter().map(|signal| format!("kill {signal} {}", self.child.id())).collect();
+        let script: Vec<String> = signals.iter().map(|signal| format!("kill {signal} {}", self.pid())).collect();
         assert!(Command::new("sh").args(["-c", &script.join(";")]).status().unwrap().success());
     }
 
@@ -197,9 +214,13 @@ impl Twind {
 
     /// Waits for the end. Also: what else stood on stdout.
     pub fn wait(mut self) -> (ExitStatus, String) {
-        let status = until("the process exits", || self.child.try_wait().unwrap());
+        let child = match &mut self.child {
+            Child::Real(child) => child,
+            Child::Simulated(node) => return (until("the node ends", || node.status()), String::new()),
+        };
+        let status = until("the process exits", || child.try_wait().unwrap());
         let mut rest = String::new();
-        self.child.output().read_to_string(&mut rest).unwrap();
+        child.output().read_to_string(&mut rest).unwrap();
         (status, rest)
     }
 
@@ -209,7 +230,10 @@ impl Twind {
 
     /// Kills the process, and waits until its files and ports are free.
     pub fn kill_in_place(&mut self) {
-        self.child.kill_and_wait().unwrap();
+        match &mut self.child {
+            Child::Real(child) => child.kill_and_wait().unwrap(),
+            Child::Simulated(node) => node.kill(),
+        }
     }
 
     /// The value in `/metrics` of a name, labels included.
@@ -218,7 +242,7 @@ impl Twind {
     }
 
     pub fn resident_bytes(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
     }

@@ -36,7 +36,7 @@ async fn by_tcp() -> (Store, WayIn) {
     (store, way)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn where_udp_is_blocked_the_holder_carries_the_others_by_tcp_and_takes_them_along_to_quic() {
     let (store, way) = by_tcp().await;
     store.report(2, 1).await;
@@ -50,7 +50,7 @@ async fn where_udp_is_blocked_the_holder_carries_the_others_by_tcp_and_takes_the
     store.reported(2, 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_alarm_passes_a_backlog_of_its_own_gateway_on_the_way_through_another() {
     const REPORTS: usize = 3_000;
     /// More than lies before an alarm, and less than a stream's window.
@@ -75,7 +75,7 @@ async fn an_alarm_passes_a_backlog_of_its_own_gateway_on_the_way_through_another
     assert!(gateway.status().backlog_messages > REPORTS as u64 / 2, "{:?}", gateway.status());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_proxy_that_changes_drops_or_repeats_bytes_ends_the_session_and_changes_nothing_else() {
     let mut store = Store::open(0);
     let address = free_address("127.0.0.2");
@@ -200,7 +200,7 @@ impl Held {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn who_goes_through_a_gateway_must_be_of_its_site_and_outlives_a_session_that_is_displaced() {
     let held = Held::open().await;
     let stranger = credentials(&held.store.node, "t", "g2");
@@ -216,7 +216,7 @@ async fn who_goes_through_a_gateway_must_be_of_its_site_and_outlives_a_session_t
     held.outlived_by(&link, "replaced").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_proxy_that_carries_as_many_as_it_can_says_so() {
     let held = Held::open().await;
     let (begun, mut carried) = (Instant::now(), Vec::new());
@@ -228,7 +228,7 @@ async fn a_proxy_that_carries_as_many_as_it_can_says_so() {
     assert!(carried.len() >= PASSENGERS_MAX as usize);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn who_goes_through_a_gateway_outlives_a_session_whose_key_has_ended() {
     let held = Held::open().await;
     let link = link_through(held.address, &held.others).await;
@@ -237,7 +237,7 @@ async fn who_goes_through_a_gateway_outlives_a_session_whose_key_has_ended() {
     held.outlived_by(&link, "revoked").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_that_goes_through_the_holder_passes_others_on_and_when_it_stops_carries_them_until_they_have_left() {
     let mut store = Store::open(1);
     store.until("it holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
@@ -271,7 +271,7 @@ async fn a_gateway_that_goes_through_the_holder_passes_others_on_and_when_it_sto
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_audit_log_names_the_gateway_through_which_wrong_credentials_came() {
     let held = Held::open().await;
     let link = link_through(held.address, &held.others).await;

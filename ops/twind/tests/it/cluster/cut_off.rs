@@ -15,7 +15,7 @@ fn put(node: &Twind, value: u64) -> u16 {
     answer(node, "PUT", "twins/t", Some(json!({"desired": {"v": value}}))).0
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_in_any_direction_stops_nobody_and_says_nothing_old() {
     let three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
@@ -46,7 +46,7 @@ async fn a_node_that_is_cut_off_in_any_direction_stops_nobody_and_says_nothing_o
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn writes_go_on_over_wires_that_are_slow_and_lose_packets() {
     let three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
@@ -61,7 +61,7 @@ async fn writes_go_on_over_wires_that_are_slow_and_lose_packets() {
     assert_eq!(twin["properties"]["reported"]["$version"], last + 1);
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn a_learner_that_is_paused_or_cut_off_stops_nobody_and_says_nothing_old() {
     let three = Three::start();
     let (at, file) = three.invitation("n4");

@@ -52,7 +52,7 @@ async fn whichever_node_is_killed_the_store_goes_on_and_nothing_acknowledged_is_
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_active_node_that_is_paused_stops_no_gateway_and_tells_nobody_old_state_as_new() {
     let three = Three::start();
     let reporting = Reporting::start(&three, "shelf");

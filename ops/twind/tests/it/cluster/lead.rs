@@ -5,7 +5,7 @@ use twin_testkit::blocking::wait_for;
 use super::three::{Three, twinctl};
 use crate::process::Twind;
 
-#[test]
+#[twin_sim_kernel::test]
 fn the_lead_goes_where_operators_want_it() {
     let mut three = Three::start();
     let lead = |node: &Twind, name: &str, how: &str| node.request("POST", &format!("nodes/{name}/{how}"), None).0;
@@ -28,7 +28,7 @@ fn the_lead_goes_where_operators_want_it() {
     });
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn the_lead_stays_where_the_preferred_node_is_not_ready_for_it() {
     let three = Three::start();
     // A paused node still counts as present for a moment, like one that has just restarted.

@@ -72,7 +72,7 @@ fn drained<T>(three: &Three, begin: impl FnOnce(&Twind) -> T) -> (T, Instant) {
     (begun, since)
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn what_is_under_way_does_not_wait_for_the_node_that_gave_the_lead_away() {
     let three = Three::start();
     assert!(matches!(answer(three.any(), "PUT", "twins/t", Some(json!({}))).0, 200 | 201));

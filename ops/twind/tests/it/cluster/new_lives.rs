@@ -116,7 +116,7 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
     wait_for("its vote counts", read, |(status, value)| *status == 200 && *value == 49);
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn nodes_that_all_come_back_at_new_addresses_find_each_other_by_one_that_each_is_told() {
     let mut three = Three::start();
     assert!(matches!(answer(three.any(), "PUT", "twins/t", Some(json!({"desired": {"v": 1}}))).0, 200 | 201));

@@ -118,7 +118,7 @@ fn a_node_with_a_copy_of_anothers_data_directory_stops() {
     });
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn a_node_that_is_reached_at_its_old_address_as_well_as_at_a_new_one_is_not_taken_for_a_copy() {
     let mut three = Three::start();
     let standby = (three.active() + 1) % 3;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use serde_json::json;
 use twin_core::ids::TwinId;
@@ -40,6 +41,7 @@ impl Reporting {
                 let receipt = gateway.report(&device, &json!({"n": number})).await.unwrap();
                 receipt.acked().await.unwrap();
                 its_acked.store(number, Ordering::Relaxed);
+                tokio::time::sleep(Duration::from_millis(20)).await;
             }
         });
         Self { acked, stop, task, _state: state }

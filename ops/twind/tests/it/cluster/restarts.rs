@@ -65,7 +65,7 @@ impl BackOffice {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_paused_standby_stops_nobody_and_a_rolling_restart_costs_retries_only() {
     let mut three = Three::start();
     let (reporting, office) = (Reporting::start(&three, "shelf"), BackOffice::start(&three));

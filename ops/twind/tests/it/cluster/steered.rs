@@ -14,7 +14,7 @@ use super::three::{Three, answer};
 /// Longer than anything takes here.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn desired_changes_and_method_calls_reach_the_gateway_through_a_change_of_the_lead() {
     let mut three = Three::start();
     let (credentials, state) = (three.admit_gateway("g"), tempfile::tempdir().unwrap());

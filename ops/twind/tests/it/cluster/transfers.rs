@@ -20,7 +20,7 @@ fn add(client: &Client, id: &str, added: i64) -> (i64, Update) {
     (units, Update { if_match: Some(twin.etag), ..Update::desired(json!({ "units": units + added })) })
 }
 
-#[test]
+#[twin_sim_kernel::test]
 fn transfers_among_twins_keep_their_sum_when_the_leader_is_killed() {
     let mut three = Three::start();
     let urls: Vec<_> = three.members.iter().map(|member| member.process().ready["http"].as_str().unwrap()).collect();

@@ -8,7 +8,7 @@ use twin_wires::PartitionKind;
 use super::wired::Wired;
 use crate::tcp_proxy::WayIn;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_holder_that_is_cut_off_from_the_lan_is_replaced_and_keeps_its_own_link() {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
@@ -18,7 +18,7 @@ async fn a_holder_that_is_cut_off_from_the_lan_is_replaced_and_keeps_its_own_lin
     wired.calm(&[], None).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_holder_that_the_node_reaches_and_its_neighbours_do_not_goes_through_another() {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
@@ -36,22 +36,22 @@ async fn cut_off_from_the_node(how: PartitionKind) {
     wired.calm(&[], None).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_holder_that_is_cut_off_from_the_node_goes_through_the_next_one() {
     cut_off_from_the_node(PartitionKind::BothWays).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn so_does_one_that_the_node_no_longer_hears() {
     cut_off_from_the_node(PartitionKind::Deaf).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn so_does_one_that_no_longer_hears_the_node() {
     cut_off_from_the_node(PartitionKind::Mute).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn in_a_lan_of_two_halves_one_of_the_larger_half_holds_the_uplink() {
     let mut wired = Wired::open(5).await;
     let holder = wired.calm(&[], None).await;
@@ -62,7 +62,7 @@ async fn in_a_lan_of_two_halves_one_of_the_larger_half_holds_the_uplink() {
     wired.calm(&[], None).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn after_a_power_cut_of_all_boxes_one_carries_the_others_again() {
     let mut wired = Wired::open(3).await;
     wired.calm(&[], None).await;
@@ -78,7 +78,7 @@ async fn after_a_power_cut_of_all_boxes_one_carries_the_others_again() {
     wired.calm(&[], None).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_holder_may_lose_its_link_while_the_node_starts_again() {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
@@ -87,7 +87,7 @@ async fn a_holder_may_lose_its_link_while_the_node_starts_again() {
     wired.calm(&[], Some(holder)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn in_a_slow_lan_a_holder_that_is_cut_off_from_the_node_is_replaced_and_then_it_is_calm() {
     let mut wired = Wired::open(3).await;
     let holder = wired.store.one_carries_all(3).await;

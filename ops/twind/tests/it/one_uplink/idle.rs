@@ -4,7 +4,7 @@ use super::store::{Store, lan};
 use crate::raw_gateway::quic_addr;
 use crate::tcp_proxy::WayIn;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_gateways_of_an_idle_store_share_the_packets_that_say_they_are_there() {
     const GATEWAYS: usize = 8;
     let mut store = Store::open(0);

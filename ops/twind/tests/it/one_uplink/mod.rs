@@ -29,7 +29,7 @@ use crate::process::Twind;
 use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::{self, Simulator};
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_store_has_one_connection_and_another_gateway_takes_it_over_when_its_holder_stops() {
     let store = Store::open(3);
     let holder = store.one_carries_all(3).await;
@@ -88,7 +88,7 @@ async fn a_holder_that_is_killed_or_hangs_is_replaced_and_goes_through_the_next_
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_without_a_way_out_goes_through_its_neighbour() {
     let mut store = Store::open(0);
     let address = free_address("127.0.0.2");
@@ -100,7 +100,7 @@ async fn a_gateway_without_a_way_out_goes_through_its_neighbour() {
     store.reported(2, 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn those_who_take_all_places_of_a_proxy_and_say_nothing_lose_them() {
     let mut store = Store::open(0);
     let address = free_address("127.0.0.2");
@@ -120,7 +120,7 @@ async fn those_who_take_all_places_of_a_proxy_and_say_nothing_lose_them() {
     assert_eq!(store.node.metric("twinmesh_carried_links_total"), 1, "the others never spoke to the node");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn where_the_holder_is_removed_the_others_take_another_way() {
     let store = Store::open(3);
     let holder = store.one_carries_all(3).await;
@@ -132,7 +132,7 @@ async fn where_the_holder_is_removed_the_others_take_another_way() {
     assert!(rest.contains(&store.one_carries_all(2).await));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_lan_address_that_others_cannot_use_is_refused() {
     let store = Store::open(0);
     let dir = tempfile::tempdir().unwrap();
@@ -149,7 +149,7 @@ async fn a_lan_address_that_others_cannot_use_is_refused() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_whose_lan_address_is_not_there_yet_works_and_takes_part_once_it_is() {
     let mut store = Store::open(0);
     let taken = TcpListener::bind("127.0.0.2:0").unwrap();
@@ -171,7 +171,7 @@ async fn a_gateway_whose_lan_address_is_not_there_yet_works_and_takes_part_once_
     store.reported(1, 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_uplink_that_cannot_be_is_refused_by_what_is_wrong() {
     let store = Store::open(0);
     for (uplink, status, pointer) in [

@@ -9,7 +9,7 @@ use super::store::{Store, device, lan};
 use super::wired::Wired;
 use crate::tcp_proxy::WayIn;
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn one_that_does_not_reach_the_holder_goes_through_a_neighbour_that_does_and_through_the_next_one_when_that_stops()
  {
     let mut wired = Wired::open(4).await;
@@ -31,7 +31,7 @@ async fn one_that_does_not_reach_the_holder_goes_through_a_neighbour_that_does_a
     wired.store.reported(alone, wired.reports + 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn one_that_a_neighbour_passes_on_moves_with_it_when_that_takes_another_way() {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
@@ -50,7 +50,7 @@ async fn one_that_a_neighbour_passes_on_moves_with_it_when_that_takes_another_wa
     wired.store.reported(alone, wired.reports + 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn where_the_only_one_with_a_way_out_starts_again_the_others_are_back() {
     let mut store = Store::open(0);
     let address = free_address("127.0.0.2").to_string();
@@ -66,7 +66,7 @@ async fn where_the_only_one_with_a_way_out_starts_again_the_others_are_back() {
     store.reported(2, 3);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_whole_store_without_a_way_out_elects_nobody_and_all_that_it_kept_takes_effect_once_when_it_is_back() {
     /// Reports of each gateway meanwhile.
     const KEPT: u64 = 20;

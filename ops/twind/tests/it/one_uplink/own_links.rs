@@ -6,7 +6,7 @@ use twin_gateway::Lan;
 
 use super::store::{PATIENCE, Store};
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn in_a_site_that_is_set_back_all_gateways_return_to_links_of_their_own_and_nothing_is_lost() {
     let store = Store::open(3);
     store.one_carries_all(3).await;
@@ -30,7 +30,7 @@ async fn in_a_site_that_is_set_back_all_gateways_return_to_links_of_their_own_an
     (1..=3).for_each(|gateway| store.reported(gateway, reports));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_without_lan_settings_keeps_its_own_link_and_never_holds_the_uplink() {
     let mut store = Store::open(2);
     let holder = store.one_carries_all(2).await;

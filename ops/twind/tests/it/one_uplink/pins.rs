@@ -13,7 +13,7 @@ fn pin(store: &Store, gateway: usize) {
     assert_eq!(store.node.request("PUT", "sites/s", Some(body)).0, 200);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_that_is_pinned_takes_the_uplink_over_however_often_the_operator_changes_his_mind() {
     /// The pause before the last one would be longer than the test waits, were they counted.
     const TIMES: u64 = 13;
@@ -35,7 +35,7 @@ async fn a_gateway_that_is_pinned_takes_the_uplink_over_however_often_the_operat
     (1..=3).for_each(|gateway| store.reported(gateway, TIMES));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_site_shows_what_keeps_its_pinned_gateway_from_holding_the_uplink() {
     let mut store = Store::open(1);
     // An address that no machine has.
@@ -51,7 +51,7 @@ async fn a_site_shows_what_keeps_its_pinned_gateway_from_holding_the_uplink() {
     assert_eq!(lacks(&store), json!(null));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_site_says_that_fewer_neighbours_reach_its_pinned_gateway_than_the_holder() {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
