@@ -137,6 +137,7 @@ impl Process {
 
 type Spawned = (Option<Child>, ChildStdin, ChildStdout);
 
+#[allow(clippy::disallowed_methods, reason = "the simulation uses `spawn_thread`")]
 fn spawn_child(command: &RunnerCommand) -> io::Result<Spawned> {
     let mut child = Command::new(&command.program)
         .arg(SUBCOMMAND)

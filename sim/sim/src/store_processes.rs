@@ -1,4 +1,5 @@
 //! A store whose gateways are processes.
+#![allow(clippy::disallowed_methods, reason = "runs real processes")]
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};

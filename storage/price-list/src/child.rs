@@ -4,6 +4,7 @@
 //!
 //! The parent writes a [`ChildRequest`] and the file to the child's standard input, and reads one result from its standard output. Both are
 //! MessagePack, and have no version because the child is the same program.
+#![allow(clippy::disallowed_methods, reason = "workbooks are parsed in a child process, and are not simulated")]
 
 use std::io::{self, BufWriter, Read as _, Write as _};
 use std::os::unix::process::ExitStatusExt as _;

@@ -142,6 +142,7 @@ fn kind_of(file_type: FileType) -> &'static str {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "runs mkfifo")]
 mod tests {
     use super::*;
 

@@ -1,4 +1,5 @@
 //! A child process that does not outlive its test or benchmark.
+#![allow(clippy::disallowed_methods, reason = "runs real processes")]
 
 use std::io::{self, BufRead as _, BufReader};
 use std::ops::{Deref, DerefMut};

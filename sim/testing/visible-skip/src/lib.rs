@@ -31,6 +31,7 @@ fn append(file: &OsStr, line: &str) -> io::Result<()> {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "runs a test in a process of its own")]
 mod tests {
     use std::process::Command;
 

@@ -76,6 +76,7 @@ impl Credentials {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "runs mkfifo")]
 pub(super) mod tests {
     use twin_core::ids::{GatewayName, SiteId};
 
