@@ -29,8 +29,8 @@ const LAN_PORT: u16 = 7443;
 pub(super) struct Device {
     pub(super) id: String,
     /// The last number that is durable in the outbox. A restart continues with the next, and repeating a number changes nothing.
-    promised: AtomicU64,
-    acknowledged: AtomicU64,
+    pub(super) promised: AtomicU64,
+    pub(super) acknowledged: AtomicU64,
     /// The number of events that were begun. Unlike a report, an event that takes effect twice in a row shows.
     events: AtomicU64,
     /// The numbers of the events that are durable in the outbox.
@@ -38,6 +38,10 @@ pub(super) struct Device {
 }
 
 impl Device {
+    pub(super) fn new(id: String) -> Self {
+        Self { id, ..Self::default() }
+    }
+
     pub(super) fn path(&self) -> String {
         format!("twins/{}", self.id)
     }
@@ -62,7 +66,7 @@ pub(super) fn start(world: &'static World) {
     for (index, store) in world.stores.iter().enumerate() {
         for letter in ["a", "b"].iter().take(if world.plan.shared_uplink { 2 } else { 1 }) {
             let name = format!("gateway-{}{letter}", index + 1);
-            let device = |number| Device { id: format!("counter-{name}-{number}"), ..Device::default() };
+            let device = |number| Device::new(format!("counter-{name}-{number}"));
             let devices: &'static [Device] = (0..DEVICES_PER_GATEWAY).map(device).collect::<Vec<_>>().leak();
             for device in devices {
                 world.office.put(&device.path(), json!({"site": store, "tags": {"kind": "counter"}}));
@@ -82,6 +86,15 @@ pub(super) fn start(world: &'static World) {
     }
     let all: &'static [&Device] = all.leak();
     observers::start(world);
+    check_all(world, all);
+    world.at_end(move || {
+        await_reports(world, all);
+        alarms::compare(world, all);
+    });
+}
+
+/// Checks the devices' twins during the run, in its backups, and at its end.
+pub(super) fn check_all(world: &'static World, all: &'static [&Device]) {
     world.repeat(300, move || {
         let device = pick(all);
         let known = device.acknowledged.load(Relaxed);
@@ -93,7 +106,10 @@ pub(super) fn start(world: &'static World) {
             all.iter().zip(known).for_each(|(device, known)| _ = device.check(&restored.get(&device.path()), known))
         }
     });
-    world.at_end(move || {
+    world.at_end(move || await_reports(world, all));
+}
+
+fn await_reports(world: &World, all: &[&Device]) {
         for device in all {
             settle("each report in an outbox arrives", || {
                 let known = device.acknowledged.load(Relaxed);
@@ -103,8 +119,6 @@ pub(super) fn start(world: &'static World) {
                 Ok(())
             });
         }
-        alarms::compare(world, all);
-    });
 }
 
 async fn run_gateway(

@@ -7,6 +7,7 @@ mod changes;
 mod contents;
 mod counters;
 mod messages;
+mod mqtt;
 mod observers;
 mod offline;
 mod register;

@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 
-use super::{backups, changes, contents, counters, messages, offline, register, swaps, transfers};
+use super::{backups, changes, contents, counters, messages, mqtt, offline, register, swaps, transfers};
 use crate::world::World;
 
 /// A kind of load, with its checks.
@@ -10,6 +10,8 @@ use crate::world::World;
 pub enum Workload {
     /// Devices count through the SDK, while rules send alarms to a webhook and an observer follows the reports.
     Counters,
+    /// A device counts through MQTT.
+    Mqtt,
     /// Writers and readers share a twin, through every node.
     Register,
     /// Transactions move money between twins.
@@ -32,6 +34,7 @@ impl Workload {
     pub(crate) fn start(self, world: &'static World) {
         match self {
             Self::Counters => counters::start(world),
+            Self::Mqtt => mqtt::start(world),
             Self::Register => register::start(world),
             Self::Transfers => transfers::start(world),
             Self::Messages => messages::start(world),

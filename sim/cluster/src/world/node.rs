@@ -18,6 +18,7 @@ use crate::plan::{Bug, Plan};
 
 const HTTP_PORT: u16 = 8080;
 const QUIC_PORT: u16 = 8443;
+const MQTT_PORT: u16 = 8883;
 const PEER_PORT: u16 = 9443;
 
 /// A node's machine, and the invitation that its next empty disk uses.
@@ -55,6 +56,10 @@ impl Node {
         format!("{}:{QUIC_PORT}", self.machine.name())
     }
 
+    pub(crate) fn mqtt_address(&self) -> SocketAddr {
+        (self.machine.host.ip(), MQTT_PORT).into()
+    }
+
     /// Waits for the token of a node that has founded a cluster, or was restored.
     pub(crate) fn admin_token(&self) -> String {
         retry("reading the admin token", || std::fs::read_to_string(self.machine.folder().join("admin.token")))
@@ -88,6 +93,7 @@ fn options(
     let mut options = NodeOptions {
         http: address(HTTP_PORT),
         quic: address(QUIC_PORT),
+        mqtt: Some(address(MQTT_PORT)),
         peer: Some(PeerOptions { addr: address(PEER_PORT), advertise: None, join }),
         sink_hosts: vec![webhook.to_string().parse().map_err(anyhow::Error::msg)?],
         runner: RunnerCommand::on_thread(),
