@@ -5,11 +5,13 @@
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use parking_lot::Mutex;
 use twin_gateway::redb::{
-    Database, DatabaseError, ReadableDatabase as _, ReadableTable as _, StorageError, TableDefinition,
+    Database, DatabaseError, ReadableDatabase as _, ReadableTable as _, StorageError, TableDefinition, WriteTransaction,
 };
 use twin_gateway::{Credentials, DirectoryDisk, OutboxDisk as _, SystemEntropy, TwinId};
 use twin_runner::Code;
@@ -24,7 +26,11 @@ const CODE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("code");
 /// The twins are in memory, so the file is read only at the start.
 const CACHE_BYTES: usize = 256 << 10;
 
-pub(crate) struct TwinFile(Database);
+pub(crate) struct TwinFile {
+    path: PathBuf,
+    /// `None` after an error.
+    database: Mutex<Option<Arc<Database>>>,
+}
 
 fn owner(credentials: &Credentials) -> String {
     format!("{} {} {}", credentials.product_key, credentials.site, credentials.name)
@@ -50,10 +56,28 @@ impl TwinFile {
             Err(DatabaseError::Storage(StorageError::Io(error))) if error.kind() == ErrorKind::PermissionDenied => {
                 bail!("cannot open {}: {error}; run the agent as the owner of the state directory", path.display())
             }
-            opened => Self(opened.with_context(failed)?),
+            opened => Self { path: path.clone(), database: Mutex::new(Some(Arc::new(opened.with_context(failed)?))) },
         };
         file.check_owner(state_dir, credentials)?;
         Self::load(file, owner(credentials).as_bytes()).with_context(failed)
+    }
+
+    fn database(&self) -> anyhow::Result<Arc<Database>> {
+        let mut open = self.database.lock();
+        if open.is_none() {
+            *open = Some(Arc::new(Database::builder().set_cache_size(CACHE_BYTES).open(&self.path)?));
+        }
+        Ok(Arc::clone(open.as_ref().expect("the file is open")))
+    }
+
+    /// Commits a change. After an I/O error, such as a full disk, redb refuses all further use, so the next call opens the file again.
+    fn write(&self, change: impl FnOnce(&WriteTransaction) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let commit = || {
+            let write = self.database()?.begin_write()?;
+            change(&write)?;
+            Ok(write.commit()?)
+        };
+        commit().inspect_err(|_| *self.database.lock() = None)
     }
 
     /// Refuses the state directory of a gateway with another site or name, whose backlog would become dead letters.
@@ -73,19 +97,20 @@ impl TwinFile {
         let format = file.meta("format")?;
         ensure!(format.as_deref().is_none_or(|format| format == FORMAT), "the file was written by a newer release");
         if file.meta("owner")?.as_deref() != Some(owner) {
-            let write = file.0.begin_write()?;
-            write.delete_table(TWINS)?;
-            write.delete_table(META)?;
-            write.delete_table(CODE)?;
-            write.open_table(TWINS)?;
-            for (key, value) in [("format", FORMAT), ("owner", owner)] {
-                write.open_table(META)?.insert(key, value)?;
-            }
-            write.commit()?;
+            file.write(|write| {
+                write.delete_table(TWINS)?;
+                write.delete_table(META)?;
+                write.delete_table(CODE)?;
+                write.open_table(TWINS)?;
+                for (key, value) in [("format", FORMAT), ("owner", owner)] {
+                    write.open_table(META)?.insert(key, value)?;
+                }
+                Ok(())
+            })?;
         }
         let mut twins = LocalTwins::default();
         let has_drivers = !file.maps()?.is_empty();
-        for row in file.0.begin_read()?.open_table(TWINS)?.iter()? {
+        for row in file.database()?.begin_read()?.open_table(TWINS)?.iter()? {
             let (id, twin) = row?;
             let mut twin: Box<LocalTwin> = serde_json::from_slice(twin.value())?;
             twin.resume(has_drivers);
@@ -104,20 +129,20 @@ impl TwinFile {
         site: Option<&[u8]>,
         is_revoked: bool,
     ) -> anyhow::Result<()> {
-        let write = self.0.begin_write()?;
-        if let Some(site) = site {
-            write.open_table(META)?.insert("site", site)?;
-            write.open_table(META)?.insert("revoked", [u8::from(is_revoked)].as_slice())?;
-        }
-        let mut table = write.open_table(TWINS)?;
-        for (id, twin) in twins {
-            match twin {
-                Some(twin) => table.insert(id.as_str(), &twin[..])?,
-                None => table.remove(id.as_str())?,
-            };
-        }
-        drop(table);
-        Ok(write.commit()?)
+        self.write(|write| {
+            if let Some(site) = site {
+                write.open_table(META)?.insert("site", site)?;
+                write.open_table(META)?.insert("revoked", [u8::from(is_revoked)].as_slice())?;
+            }
+            let mut table = write.open_table(TWINS)?;
+            for (id, twin) in twins {
+                match twin {
+                    Some(twin) => table.insert(id.as_str(), &twin[..])?,
+                    None => table.remove(id.as_str())?,
+                };
+            }
+            Ok(())
+        })
     }
 
     /// The last maps that were accepted.
@@ -127,14 +152,15 @@ impl TwinFile {
 
     /// Blocks.
     pub(crate) fn save_maps(&self, maps: &Object) -> anyhow::Result<()> {
-        let write = self.0.begin_write()?;
-        write.open_table(META)?.insert("maps", &serde_json::to_vec(maps)?[..])?;
-        Ok(write.commit()?)
+        self.write(|write| {
+            write.open_table(META)?.insert("maps", &serde_json::to_vec(maps)?[..])?;
+            Ok(())
+        })
     }
 
     /// The code of behaviours, by key.
     pub(crate) fn code(&self) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
-        let (read, mut all) = (self.0.begin_read()?, Vec::new());
+        let (read, mut all) = (self.database()?.begin_read()?, Vec::new());
         let table = match read.open_table(CODE) {
             Err(twin_gateway::redb::TableError::TableDoesNotExist(_)) => return Ok(all),
             table => table?,
@@ -148,18 +174,41 @@ impl TwinFile {
 
     /// Replaces all code. Blocks.
     pub(crate) fn save_code(&self, all: &HashMap<String, Code>) -> anyhow::Result<()> {
-        let write = self.0.begin_write()?;
-        write.delete_table(CODE)?;
-        for (key, code) in all {
-            write.open_table(CODE)?.insert(key.as_str(), &code.bytes()[..])?;
-        }
-        Ok(write.commit()?)
+        self.write(|write| {
+            write.delete_table(CODE)?;
+            for (key, code) in all {
+                write.open_table(CODE)?.insert(key.as_str(), &code.bytes()[..])?;
+            }
+            Ok(())
+        })
     }
 
     fn meta(&self, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
-        match self.0.begin_read()?.open_table(META) {
+        match self.database()?.begin_read()?.open_table(META) {
             Err(twin_gateway::redb::TableError::TableDoesNotExist(_)) => Ok(None),
             table => Ok(table?.get(key)?.map(|value| value.value().to_vec())),
+        }
+    }
+}
+
+#[cfg(all(test, target_env = "gnu", target_pointer_width = "64"))]
+mod tests {
+    use serde_json::json;
+    use twin_sim_kernel::{Disk, DiskState, Host};
+
+    use super::*;
+
+    #[twin_sim_kernel::test]
+    fn the_file_takes_writes_again_after_a_full_or_failing_disk() {
+        let path = std::env::temp_dir().join("twins.redb");
+        let file = TwinFile { database: Mutex::new(Some(Arc::new(Database::create(&path).unwrap()))), path };
+        for (state, bytes) in [(DiskState::Full, 2 << 20), (DiskState::Failing, 1)] {
+            let maps = Object::from_iter([("text".to_owned(), json!("x".repeat(bytes)))]);
+            Host::MAIN.set_disk(Disk { state, ..Disk::default() });
+            assert!(file.save_maps(&maps).is_err() && file.save_maps(&maps).is_err());
+            Host::MAIN.set_disk(Disk::default());
+            file.save_maps(&maps).unwrap();
+            assert!(file.maps().unwrap() == maps);
         }
     }
 }
