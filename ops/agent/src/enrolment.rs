@@ -113,7 +113,7 @@ impl KeptMaps {
 
     fn begin(&self, version: u64) {
         if !self.0.exists()
-            && let Err(error) = std::fs::write(&self.0, version.to_string())
+            && let Err(error) = twin_transports::private_file::write_public(&self.0, version.to_string().as_bytes())
         {
             tracing::error!(
                 %error,

@@ -1,7 +1,7 @@
 //! A node among others: its own key, and how it joins.
 
 use std::fs;
-use std::io::{self, Write as _};
+use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
@@ -175,7 +175,7 @@ pub(crate) async fn joined(
         let path = options.data_dir.join(&name);
         let failed = |cause| MemberError::File { path: path.clone(), cause };
         match name.as_str() {
-            CA_FILE => fs::write(&path, content).map_err(failed)?,
+            CA_FILE => private_file::write_public(&path, content.as_bytes()).map_err(failed)?,
             CA_KEY_FILE => {
                 let content = seal.map_or(Ok(content.clone()), |seal| seal.seal(&content)).map_err(TlsError::from)?;
                 private_file::write(&path, content.as_bytes()).map_err(failed)?;
@@ -184,7 +184,8 @@ pub(crate) async fn joined(
             _ => {}
         }
     }
-    write_durably(&options.data_dir, &path, &joined).map_err(failed)?;
+    let json = serde_json::to_vec(&joined).map_err(io::Error::from);
+    json.and_then(|json| private_file::write_public(&path, &json)).map_err(failed)?;
     Ok(Some(joined))
 }
 
@@ -194,15 +195,6 @@ pub(crate) fn replica_of(key: &NodeKey) -> u64 {
     let drawn = key.sha256().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
     // Zero and one are taken: nobody, and the founder.
     drawn | 2
-}
-
-fn write_durably(dir: &Path, path: &Path, joined: &JoinedCluster) -> io::Result<()> {
-    let beside = path.with_extension("json.new");
-    let mut file = fs::File::create(&beside)?;
-    file.write_all(&serde_json::to_vec(joined)?)?;
-    file.sync_all()?;
-    fs::rename(&beside, path)?;
-    fs::File::open(dir)?.sync_all()
 }
 
 /// How the node speaks to others. `is_sealed`: all that it stores.

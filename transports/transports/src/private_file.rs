@@ -1,4 +1,4 @@
-//! Files that only their owner may read.
+//! Small files that are written durably, most of them for their owner alone.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -15,6 +15,15 @@ pub(crate) fn exposed(path: &Path) -> Option<u32> {
 
 /// Writes the file whole or not at all: to a new file of mode 0600 beside it, synced, then renamed.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace(path, bytes, 0o600)
+}
+
+/// Like [`write()`], for a file without secrets, whose mode the umask decides.
+pub fn write_public(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace(path, bytes, 0o666)
+}
+
+fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
     name.push(".new");
     let new = path.with_file_name(name);
@@ -26,7 +35,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
     #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
     let mut file = options.open(&new)?;
     file.write_all(bytes)?;
     file.sync_all()?;

@@ -202,7 +202,8 @@ fn write_key(path: &Path, key: &KeyPair, seal: Option<&CaKeyCipher>) -> Result<(
 
 fn write_pem(path: &Path, key: &KeyPair) -> Result<String, TlsError> {
     let pem = ca_params().self_signed(key)?.pem();
-    fs::write(path, &pem).map_err(|source| TlsError::File { path: path.to_owned(), source })?;
+    private_file::write_public(path, pem.as_bytes())
+        .map_err(|source| TlsError::File { path: path.to_owned(), source })?;
     Ok(pem)
 }
 
