@@ -110,15 +110,15 @@ pub(super) fn check_all(world: &'static World, all: &'static [&Device]) {
 }
 
 fn await_reports(world: &World, all: &[&Device]) {
-        for device in all {
-            settle("each report in an outbox arrives", || {
-                let known = device.acknowledged.load(Relaxed);
-                let counter = device.check(&world.office.get(&device.path()), known);
-                let promised = device.promised.load(Relaxed);
-                ensure!(counter >= promised && promised > 0, "{}: {counter} of {promised}", device.id);
-                Ok(())
-            });
-        }
+    for device in all {
+        settle("each report in an outbox arrives", || {
+            let known = device.acknowledged.load(Relaxed);
+            let counter = device.check(&world.office.get(&device.path()), known);
+            let promised = device.promised.load(Relaxed);
+            ensure!(counter >= promised && promised > 0, "{}: {counter} of {promised}", device.id);
+            Ok(())
+        });
+    }
 }
 
 async fn run_gateway(

@@ -22,7 +22,8 @@ const REPORT_PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) fn start(world: &'static World) {
     let device: &'static Device = Box::leak(Box::new(Device::new(ID.to_owned())));
-    let registered = world.office.must("POST", &format!("sites/{}/mqtt-devices", pick(&world.stores)), json!({ "id": ID }));
+    let registered =
+        world.office.must("POST", &format!("sites/{}/mqtt-devices", pick(&world.stores)), json!({ "id": ID }));
     let key = text(&registered["key"]).to_owned();
     let ca = std::fs::read_to_string(world.node(0).folder().join("ca.pem")).expect("a node has its CA");
     let mut config = client_config(&ca).expect("the CA is valid");
@@ -43,7 +44,8 @@ async fn report(world: &World, device: &Device, tls: &TlsConnector, key: &str) -
         let stream = TcpStream::connect(pick(&world.nodes).mqtt_address()).await?;
         let stream = tls.connect(SERVER_NAME.try_into()?, stream).await?;
         let password = Some(key.as_bytes());
-        let login = Login { version: Version::V3, client_id: ID, is_clean: true, keep_alive_s: 0, user: Some(ID), password };
+        let login =
+            Login { version: Version::V3, client_id: ID, is_clean: true, keep_alive_s: 0, user: Some(ID), password };
         anyhow::Ok(Client::connect(Box::new(stream), login).await?)
     };
     let mut client = timeout(CONNECT_TIMEOUT, connect).await??;

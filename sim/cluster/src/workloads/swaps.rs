@@ -31,7 +31,12 @@ pub(super) fn start(world: &'static World) {
             );
             event("device moved");
         } else {
-            office.must("POST", &format!("twins/cart-{cart}/replace"), json!({"by": format!("cart-{}", cart + 1)}));
+            // No change selects the cart, but one that has not found its twins yet would refuse the replacement.
+            office.must(
+                "POST",
+                &format!("twins/cart-{cart}/replace"),
+                json!({"by": format!("cart-{}", cart + 1), "force": true}),
+            );
             CART.store(cart + 1, Relaxed);
             event("device replaced");
         }

@@ -10,19 +10,16 @@ use super::World;
 use crate::ledger::{add, check, ledger, settle};
 use crate::office::{items, number, text};
 
-/// Compares, throughout the run, whom the nodes take for the leader of each group and term.
+/// Compares, throughout the run, which node says that it leads each group and term.
 pub(super) fn watch_leaders(world: &'static World) {
     let mut leaders = BTreeMap::new();
     world.repeat(1000, move || {
         let Ok(listed) = world.office.attempt("GET", "nodes?consistency=stale", Value::Null) else { return };
-        for group in items(&listed["nodes"]).iter().flat_map(|node| items(&node["groups"])) {
-            if group["leader"].is_string() {
-                let known = leaders
-                    .entry((group["group"].to_string(), number(&group["term"])))
-                    .or_insert(group["leader"].clone());
-                check("a group has one leader in each term", *known == group["leader"], || {
-                    format!("{known}, and {group}")
-                });
+        for node in items(&listed["nodes"]) {
+            for group in items(&node["groups"]).iter().filter(|group| group["leader"] == true) {
+                let known =
+                    leaders.entry((number(&group["group"]), number(&group["term"]))).or_insert(node["name"].clone());
+                check("a group has one leader in each term", *known == node["name"], || format!("{known}, and {node}"));
             }
         }
     });
@@ -34,7 +31,11 @@ pub(super) fn await_health(world: &World) {
         let nodes = items(&listed["nodes"]);
         let voters = nodes.iter().filter(|node| node["voter"] == true).count();
         let lags = nodes.iter().any(|node| node["lagMs"].as_u64().is_none_or(|lag_ms| lag_ms > 1000));
-        ensure!(nodes.len() == world.nodes.len() && voters == nodes.len().min(3) && !lags, "{listed}");
+        let survives_a_loss = nodes.len() < 3 || nodes.iter().all(|node| node["needed"] == false);
+        ensure!(
+            survives_a_loss && nodes.len() == world.nodes.len() && voters == nodes.len().min(3) && !lags,
+            "{listed}"
+        );
         for node in 0..nodes.len() {
             world.office.at(node).send(&Request::get(ApiPath::root("readyz")))?;
         }

@@ -68,7 +68,9 @@ impl Node {
     /// Invites a node to join through this one, in place of the node `replaced` if that is given.
     pub(crate) fn invite(&self, office: &Office, replaced: Option<&str>) -> JoinOptions {
         let body = replaced.map_or(json!({}), |name| json!({ "replace": name }));
-        let token = text(&office.must("POST", "nodes:invite", body)["token"]).to_owned();
+        // A node counts as lost only after some seconds of silence.
+        let token = text(&retry("inviting a node", || office.attempt("POST", "nodes:invite", body.clone()))["token"])
+            .to_owned();
         JoinOptions { at: format!("{}:{PEER_PORT}", self.machine.name()), token }
     }
 
