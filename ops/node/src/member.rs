@@ -1,6 +1,5 @@
 //! A node among others: its own key, and how it joins.
 
-use std::fs;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;

@@ -13,6 +13,9 @@ use crate::limits::{RETRY_PAUSE, SETTLE_TIMEOUT, TIMELINE_SHOWN};
 /// The file in a simulation's folder that holds its [`Report`].
 pub(crate) const REPORT_FILE: &str = "report.json";
 
+/// The event of a node losing its files, which checks of those files must allow for.
+pub(crate) const DISK_WIPED: &str = "disk wiped";
+
 /// No thread waits while it holds this, so no killed process can.
 static LEDGER: Mutex<Ledger> = Mutex::new(Ledger { report: Report::new(), deadline: None, last_event: None });
 

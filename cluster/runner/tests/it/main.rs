@@ -1,4 +1,5 @@
 //! The runner with its real child process.
+#![allow(clippy::disallowed_methods, reason = "tests")]
 
 mod examples;
 mod javascript;

@@ -1,4 +1,5 @@
 //! The agent as a process, with a real node, broker and Modbus server.
+#![allow(clippy::disallowed_methods, reason = "tests")]
 
 mod api;
 mod content;

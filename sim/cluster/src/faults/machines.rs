@@ -13,9 +13,13 @@ fn take_down(injection: &Injection, machines: &[&'static Machine], how: fn(&Mach
     if injection.may_kill(machines.len()) {
         injection
             .begin(format_args!("of {}", machines.iter().map(|machine| machine.name()).collect::<Vec<_>>().join(", ")));
-        machines.iter().for_each(|machine| how(machine));
+        for machine in machines {
+            how(machine);
+        }
         injection.hold();
-        machines.iter().for_each(|machine| machine.restart());
+        for machine in machines {
+            machine.restart();
+        }
     }
 }
 

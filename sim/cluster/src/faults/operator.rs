@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::machines::claim_disk;
 use super::schedule::Injection;
-use crate::ledger::{event, note, retry};
+use crate::ledger::{DISK_WIPED, event, note, retry};
 use crate::office::{items, text};
 use crate::plan::pick;
 use crate::world::{Node, World};
@@ -40,10 +40,22 @@ pub(super) fn move_site(injection: &Injection) {
         let store = pick(&world.stores);
         let cell = pick(&world.cells);
         injection.begin(format_args!("{store} to {cell}"));
-        drop(request_move(world, &store, &cell));
-        if random_bool(0.3) {
-            std::thread::sleep(Duration::from_millis(random_range(0..30)));
-            drop(request_move(world, &store, &pick(&world.cells)));
+        let read_site = || world.office.attempt("GET", &format!("sites/{store}"), Value::Null);
+        let Ok(before) = read_site() else { return };
+        let home = text(&before["place"]["cell"]);
+        std::thread::scope(|scope| {
+            if random_bool(0.3) && home != cell {
+                // A move to the site's current cell cancels one that is still copying.
+                scope.spawn(|| {
+                    std::thread::sleep(Duration::from_millis(random_range(0..20)));
+                    drop(request_move(world, &store, home));
+                });
+            }
+            drop(request_move(world, &store, &cell));
+        });
+        let has_stayed = |site: &Value| text(&site["place"]["reason"]).starts_with("stayed: ");
+        if !has_stayed(&before) && read_site().is_ok_and(|after| has_stayed(&after)) {
+            event("site move cancelled");
         }
     }
 }
@@ -116,7 +128,8 @@ pub(super) fn join_node(injection: &Injection) {
 /// Runs `damage` on one node, and then replaces it. Only one disk is lost at a time: the cluster is healthy before the next.
 fn lose_disk(injection: &Injection, damage: impl FnOnce(&Node)) {
     maintain(injection, |world| {
-        let lost = random_range(0..world.nodes.len());
+        let aimed = world.nodes.iter().position(|node| node.machine.host == injection.target.host);
+        let lost = aimed.unwrap_or_else(|| random_range(0..world.nodes.len()));
         let node = &world.nodes[lost];
         claim_disk(injection, node.machine, || {
             if !injection.may_kill(2) {
@@ -127,7 +140,9 @@ fn lose_disk(injection: &Injection, damage: impl FnOnce(&Node)) {
             damage(node);
             node.machine.cut_power();
             let other = &world.nodes[(lost + 1) % world.nodes.len()];
-            node.wipe(other.invite(&world.office, Some(node.machine.name())));
+            let invitation = other.invite(&world.office, Some(node.machine.name()));
+            event(DISK_WIPED);
+            node.wipe(invitation);
             note(format_args!("{} starts with an empty disk", node.machine.name()));
             node.machine.restart();
             await_member(world, node, world.nodes.len());

@@ -39,7 +39,9 @@ impl Summary {
         for (sums, counts) in
             [(&mut self.faults, &report.faults), (&mut self.checks, &report.checks), (&mut self.events, &report.events)]
         {
-            counts.iter().for_each(|(name, count)| add(sums, name, *count));
+            for (name, count) in counts {
+                add(sums, name, *count);
+            }
         }
     }
 

@@ -34,7 +34,9 @@ pub(super) fn start(world: &'static World) {
             let node = restore_as(world, &format!("restored-{index}"), &backup);
             let office = Office::new(&[node.url()], &node.admin_token());
             retry("starting a restored node", || office.attempt("GET", "sites", Value::Null));
-            checks.into_iter().for_each(|check| check(&office));
+            for check in checks {
+                check(&office);
+            }
             node.machine.stop();
         }
     });

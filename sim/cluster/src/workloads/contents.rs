@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use twin_client::{ApiPath, Method, Request};
 
 use super::agent::Agent;
-use crate::ledger::{check, retry, settle};
+use crate::ledger::{DISK_WIPED, check, ledger, retry, settle};
 use crate::office::is_transient;
 use crate::plan::pick;
 use crate::world::World;
@@ -32,8 +32,15 @@ fn upload(world: &World) {
     let hash = sha256(&bytes);
     let request =
         Request::new(Method::PUT, ApiPath::new(&format!("content/{hash}"))).body("application/octet-stream", bytes);
+    let wipes = || ledger().report.events.get(DISK_WIPED).copied();
+    let wipes_before = wipes();
     match world.office.send(&request) {
         Ok(_) => {
+            // Repair soon makes up for a missing copy, so losing a disk would rarely show it.
+            let folders = std::fs::read_dir(std::env::temp_dir()).expect("cannot list the hosts' folders").flatten();
+            let copies = folders.filter(|folder| folder.path().join("content").join(&hash).is_file()).count();
+            let is_safe = copies >= world.nodes.len().min(2) || wipes() != wipes_before;
+            check("an acknowledged upload is on a majority", is_safe, || format!("{copies} copies of {hash}"));
             UPLOADED.lock().push(hash.clone());
             world.office.must("PATCH", "twins/screen", json!({"desired": {"video": format!("content/{hash}")}}));
         }

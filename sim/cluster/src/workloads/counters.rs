@@ -103,7 +103,9 @@ pub(super) fn check_all(world: &'static World, all: &'static [&Device]) {
     world.in_backups(move || {
         let known: Vec<u64> = all.iter().map(|device| device.acknowledged.load(Relaxed)).collect();
         move |restored| {
-            all.iter().zip(known).for_each(|(device, known)| _ = device.check(&restored.get(&device.path()), known))
+            for (device, known) in all.iter().zip(known) {
+                device.check(&restored.get(&device.path()), known);
+            }
         }
     });
     world.at_end(move || await_reports(world, all));

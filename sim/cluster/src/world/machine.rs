@@ -106,7 +106,7 @@ impl Machine {
     pub fn stop(&self) {
         self.state.lock().holds += 1;
         let signal = self.state.lock().process.as_ref().map(|(_, signal)| signal.clone());
-        signal.inspect(|signal| signal.cancel());
+        signal.inspect(CancellationToken::cancel);
     }
 
     /// Ends one kill, power cut or stop. After the last one the program starts again, once it has ended.

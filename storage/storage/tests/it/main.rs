@@ -1,4 +1,5 @@
 //! The storage from outside: against openraft's own suite, against a model, across restarts.
+#![allow(clippy::disallowed_methods, reason = "tests")]
 
 mod at_rest;
 mod backups;

@@ -30,7 +30,7 @@ fn a_read_without_proof_is_found() {
 #[test]
 fn a_disk_that_ignores_syncs_is_found() {
     let failure = failure("a_disk_that_ignores_syncs_is_found", || {
-        run(Plan { nodes: 1, ..plan(Bug::LyingDisk, Fault::PowerCut) })
+        run(Plan { nodes: 1, ..plan(Bug::LyingDisk, Fault::PowerCut) });
     });
     assert!(failure.contains("violated: "), "{failure}");
 }

@@ -1,4 +1,5 @@
 //! The framing of requests and responses, on which the other suites' assertions rest.
+#![allow(clippy::disallowed_methods, reason = "tests")]
 
 use std::io::{ErrorKind, Write as _};
 use std::process::Command;

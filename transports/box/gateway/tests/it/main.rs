@@ -1,5 +1,5 @@
 //! The gateway against the real server of the transports, with twins in memory behind it.
-#![allow(missing_docs, unreachable_pub)]
+#![allow(missing_docs, unreachable_pub, clippy::disallowed_methods, reason = "tests")]
 
 mod corpus;
 mod crashes;
