@@ -12,14 +12,14 @@ pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which programs that have ended are restarted, as by systemd.
 pub(crate) const RESTART_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The default duration of the faults. With [`FAULT_PAUSE_MAX`] that gives some 40 of them.
+/// The default duration of the faults. With [`FAULT_PAUSE_MAX`] that gives some 30 of them.
 pub(crate) const FAULT_SECONDS: u64 = 40;
 /// The longest pause between the starts of two faults.
 pub(crate) const FAULT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The longest fault. It outlasts an election, and the 5 s after which a store's gateways choose another proxy.
 pub(crate) const FAULT_DURATION_MAX: Duration = Duration::from_secs(6);
-/// One fault in this many lasts four times as long, which outlasts the timeouts of sessions, moves and hanging disks.
-pub(crate) const LONG_FAULT_ONE_IN: u32 = 10;
+/// One fault in this many may last four times as long, which outlasts the timeouts of sessions, moves and hanging disks.
+pub(crate) const LONG_FAULT_ONE_IN: u32 = 15;
 /// One fault in this many waits for an event such as an election, and at most this long.
 pub(crate) const AIMED_ONE_IN: u32 = 3;
 pub(crate) const AIM_TIMEOUT: Duration = Duration::from_secs(2);

@@ -57,6 +57,8 @@ impl Injection {
 pub(crate) fn inject_randomly(world: &'static World) {
     let shared: &'static Shared = Box::leak(Box::default());
     let end = now() + Duration::from_secs(world.plan.seconds);
+    // Short faults leave the cluster time to work between them, and long ones overlap.
+    let usual_max = FAULT_DURATION_MAX / pick(&[1, 2, 4]);
     let mut running = Vec::new();
     expect_progress(false);
     loop {
@@ -69,7 +71,7 @@ pub(crate) fn inject_randomly(world: &'static World) {
             continue;
         }
         let fault = pick(&world.plan.faults);
-        let longest = FAULT_DURATION_MAX * if random_ratio(1, LONG_FAULT_ONE_IN) { 4 } else { 1 };
+        let longest = if random_ratio(1, LONG_FAULT_ONE_IN) { 4 * FAULT_DURATION_MAX } else { usual_max };
         let duration = random_range(Duration::ZERO..longest).min(end.saturating_sub(now()));
         let injection = Injection { world, shared, target: choose_target(world, aimed), fault, duration };
         running.push(std::thread::spawn(move || fault.inject(&injection)));

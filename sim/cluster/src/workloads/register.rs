@@ -51,11 +51,14 @@ pub(super) fn start(world: &'static World) {
         Box::leak(Box::new(Mutex::new(History { sent: vec![0], ..History::default() })));
     world.office.put(PATH, json!({"site": pick(&world.stores), "desired": {"value": 0}}));
     for node in 0..world.nodes.len() {
-        // A reader of its own keeps asking while the node's writer hangs.
         let office = world.office.at(node);
         world.repeat(300, move || {
+            let office = office.clone();
             let floor = history.lock().completed;
-            office.try_once("GET", PATH, Value::Null).inspect(|twin| history.lock().observe(twin, floor));
+            // No read waits for the one before, so a paused leader wakes to reads that are newer than its successor's writes.
+            std::thread::spawn(move || {
+                office.try_once("GET", PATH, Value::Null).map(|twin| history.lock().observe(&twin, floor))
+            });
         });
         let office = world.office.at(node);
         world.repeat(400, move || {
