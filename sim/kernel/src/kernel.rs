@@ -27,6 +27,8 @@ pub(crate) struct Kernel {
     pub(crate) now: u64,
     pub(crate) steps: u64,
     steps_when_idle: u64,
+    /// How often the running thread has read a clock in this turn.
+    pub(crate) clock_reads: u32,
     /// The thread that has the turn.
     pub(crate) running: ThreadId,
     /// A thread that has handed over its last turn, and that the next one must reap.
@@ -84,6 +86,7 @@ impl Kernel {
             now: 0,
             steps: 0,
             steps_when_idle: 0,
+            clock_reads: 0,
             running: 0,
             ended: None,
             spawning: None,
@@ -124,6 +127,7 @@ impl Kernel {
     /// Chooses the next thread. If none can run, time jumps to the next timer or packet.
     pub(crate) fn step(&mut self) -> ThreadId {
         self.steps += 1;
+        self.clock_reads = 0;
         self.now += if self.steps - self.steps_when_idle > BUSY_STEPS { BUSY_STEP } else { STEP };
         loop {
             self.scheduler.expire(self.now);

@@ -191,7 +191,6 @@ async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
             break;
         }
         assert!(begun.elapsed() < PATIENCE, "the log keeps its beginning");
-        tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let (second, told_second) = first.join("n2", &wires).await;
     let (third, told_third) = first.join("n3", &wires).await;
@@ -257,6 +256,7 @@ async fn a_node_that_was_alone_until_now_can_be_joined_at_once() {
         };
         alone.call(&twin("t"), command, 10).await.unwrap();
         assert!(begun.elapsed() < PATIENCE, "the log keeps its beginning");
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
     alone.node().shutdown().await;
     drop(alone);

@@ -33,6 +33,7 @@ async fn an_active_node_whose_disk_is_slow_gives_the_lead_to_one_whose_disk_is_q
             break;
         }
         assert!(begun.elapsed() < PATIENCE, "the lead stays on the slow disk");
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
     disk.be_slow(Duration::ZERO);
     second.cluster.node().shutdown().await;

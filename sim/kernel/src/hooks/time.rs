@@ -1,13 +1,13 @@
-//! Clocks and sleeps. Reading a clock does not advance it.
+//! Clocks and sleeps. Reading a clock does not advance it, unless a thread does so very often without waiting.
 
 use libc::{c_int, c_void, clockid_t, timespec, timeval};
 use twin_sim_kernel_macros::intercept;
 
 use super::memory::nanos;
 use crate::kernel::with;
-use crate::limits::{MICROSECOND, SECOND};
+use crate::limits::{CLOCK_READS_PER_TURN, LONG_TURN, MICROSECOND, SECOND};
 use crate::scheduler::Wait;
-use crate::turn::block;
+use crate::turn::{block, yield_now};
 
 pub(super) fn read_clock(clock: clockid_t) -> u64 {
     with(|kernel| {
@@ -28,6 +28,14 @@ fn sleep(timeout: Option<u64>) -> c_int {
 
 #[intercept]
 fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
+    let is_long_turn = with(|kernel| {
+        kernel.clock_reads += 1;
+        kernel.clock_reads >= CLOCK_READS_PER_TURN
+    });
+    if is_long_turn {
+        with(|kernel| kernel.now += LONG_TURN);
+        yield_now();
+    }
     let now = read_clock(clock);
     // SAFETY: the caller provides room for the time.
     unsafe { time.write(timespec { tv_sec: (now / SECOND) as _, tv_nsec: (now % SECOND) as _ }) };

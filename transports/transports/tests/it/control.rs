@@ -167,7 +167,7 @@ async fn heartbeats_arrive_and_late_ones_are_ignored() {
 }
 
 /// The last heartbeat says how the gateway left, and nothing comes after it.
-#[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_last_heartbeat_counts_though_the_connection_was_closed_before_it_was_read() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");

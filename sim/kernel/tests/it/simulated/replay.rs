@@ -42,6 +42,15 @@ fn time_jumps_to_the_next_timer() {
     assert_eq!(started.elapsed().as_secs(), 3000);
 }
 
+#[twin_sim_kernel::test]
+fn a_thread_that_spins_on_the_clock_lets_others_run() {
+    let started = Instant::now();
+    let sleeper = std::thread::spawn(|| std::thread::sleep(Duration::from_secs(1)));
+    while !sleeper.is_finished() {
+        assert!(started.elapsed() < Duration::from_secs(2));
+    }
+}
+
 /// Runs `main` as the simulation of the test `name`, and returns the output of its failure.
 fn failure(name: &str, main: fn()) -> String {
     first_failure(&format!("{}::{name}", module_path!()), [1], main).expect("the simulation fails")
