@@ -6,6 +6,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use rand::{random_bool, random_range};
 use serde_json::{Value, json};
+use twin_node::JoinOptions;
+use twin_node::member::MEMBER_FILE;
 
 use super::machines::claim_disk;
 use super::schedule::Injection;
@@ -85,14 +87,15 @@ pub(super) fn add_cell(injection: &Injection) {
     });
 }
 
-/// Waits until a node has joined since it was given an empty disk, and all nodes have the replicas that they should.
-fn await_member(world: &World, node: &Node, count: usize) {
+/// Waits until a node with an empty disk has joined and caught up, and the cluster has `count` nodes.
+fn await_member(world: &World, node: &Node, count: usize, invite: impl Fn() -> JoinOptions) {
     retry("joining", || {
-        ensure!(
-            node.machine.folder().join(twin_node::member::MEMBER_FILE).exists(),
-            "{} is no member",
-            node.machine.name()
-        );
+        let is_member = node.machine.folder().join(MEMBER_FILE).exists();
+        // The cluster has refused the node: a jump of a node's clock expires an invitation.
+        if !is_member && node.machine.has_failed() {
+            node.set_invitation(invite());
+        }
+        ensure!(is_member, "{} is no member", node.machine.name());
         let listed = world.office.attempt("GET", "nodes", Value::Null)?;
         let nodes = items(&listed["nodes"]);
         let has_caught_up = |listed: &Value| text(&listed["name"]) == node.machine.name() && listed["lagMs"].is_u64();
@@ -108,11 +111,11 @@ pub(super) fn join_node(injection: &Injection) {
         }
         let name = format!("extra-{}", random_range(0..1_000));
         injection.begin(&name);
-        let node =
-            Node::start(&name, &world.plan, world.webhook.addr, Some(pick(&world.nodes).invite(&world.office, None)));
+        let invite = || pick(&world.nodes).invite(&world.office, None);
+        let node = Node::start(&name, &world.plan, world.webhook.addr, Some(invite()));
         // A join may be refused during faults, and a removed node stops with an error.
         node.machine.excuse_failures(true);
-        await_member(world, &node, world.nodes.len() + 1);
+        await_member(world, &node, world.nodes.len() + 1, invite);
         injection.hold();
         retry("removing a node", || {
             drop(world.office.attempt("POST", &format!("nodes/{name}/drain"), Value::Null));
@@ -140,12 +143,13 @@ fn lose_disk(injection: &Injection, damage: impl FnOnce(&Node)) {
             damage(node);
             node.machine.cut_power();
             let other = &world.nodes[(lost + 1) % world.nodes.len()];
-            let invitation = other.invite(&world.office, Some(node.machine.name()));
+            let invite = || other.invite(&world.office, Some(node.machine.name()));
+            let invitation = invite();
             event(DISK_WIPED);
             node.wipe(invitation);
             note(format_args!("{} starts with an empty disk", node.machine.name()));
             node.machine.restart();
-            await_member(world, node, world.nodes.len());
+            await_member(world, node, world.nodes.len(), invite);
             node.machine.excuse_failures(false);
         });
         world.await_health();

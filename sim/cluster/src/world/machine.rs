@@ -75,6 +75,11 @@ impl Machine {
         self.state.lock().process.as_ref().map(|(process, _)| *process).filter(|process| process.is_running())
     }
 
+    /// Returns whether the program has ended by itself, and waits for its supervisor.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.state.lock().holds == 0 && self.process().is_none()
+    }
+
     fn start_if_due(&'static self) {
         if self.state.lock().holds > 0 || self.process().is_some() {
             return;

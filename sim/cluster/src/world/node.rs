@@ -77,6 +77,10 @@ impl Node {
     /// Gives the stopped node an empty disk, and an invitation for its next start.
     pub(crate) fn wipe(&self, invitation: JoinOptions) {
         std::fs::remove_dir_all(self.machine.folder()).expect("cannot wipe the disk");
+        self.set_invitation(invitation);
+    }
+
+    pub(crate) fn set_invitation(&self, invitation: JoinOptions) {
         *self.invitation.lock() = Some(invitation);
     }
 }
