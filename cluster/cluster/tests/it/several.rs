@@ -12,7 +12,7 @@ use twin_core::clock::SystemClock;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_storage::{Storage, StorageOptions};
+use twin_storage::{DirectoryDisk, Storage, StorageOptions};
 use twin_testkit::until;
 use twin_transports::server::SessionBackend as _;
 use twin_wires::{NetworkImpairment, PartitionKind, TestNetwork};
@@ -330,4 +330,34 @@ async fn two_nodes_at_new_addresses_find_each_other_through_the_third() {
     three.whole().await;
     assert_eq!(three.read("t").await, Some(1.into()));
     three.stop().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_replaced_node_is_removed_although_its_replacement_leads_first() {
+    let mut three = Three::start().await;
+    three.prefer(0).await;
+    three.nodes.remove(2).cluster.node().shutdown().await;
+    let first = &three.nodes[0];
+    let ca = std::fs::read_to_string(first.directory.path().join("ca.pem")).unwrap();
+    let invite =
+        async || first.cluster.registry().invite_node(ca.clone(), Some("n3".to_owned())).await.ok().map(|made| made.0);
+    let token = loop {
+        // Refused until the node has been silent for long enough.
+        match invite().await {
+            Some(token) => break token,
+            None => tokio::time::sleep(Duration::from_millis(200)).await,
+        }
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let disk = Arc::new(DirectoryDisk::new(directory.path()));
+    let (new, _) = first.join_with(&token, Arc::new(SystemClock::new()), disk, directory, "n4", &three.wires).await;
+    while new.cluster.role() != NodeRole::Active {
+        // Refused until the node votes.
+        drop(first.cluster.registry().prefer_node("n4").await);
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    // A leader writes its new addresses into its own row.
+    new.cluster.node().reached_at("http://moved".to_owned(), "moved:8443".to_owned());
+    until("n3 is removed", || new.cluster.overview().is_ok_and(|view| view.nodes.iter().all(|node| node.name != "n3")))
+        .await;
 }

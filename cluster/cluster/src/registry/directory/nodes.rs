@@ -160,7 +160,8 @@ impl NodeTable<'_> {
             peer: me.peer.clone(),
             http: or_before(&me.http, &own.http),
             quic: or_before(&me.quic, &own.quic),
-            replaces: None,
+            // A replacement may lead before the node that it replaces is removed.
+            replaces: own.replaces.filter(|_| !is_new_life),
             state_format: FORMAT_READ,
             zone: own.zone.clone(),
             features: features.to_vec(),
