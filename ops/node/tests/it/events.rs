@@ -57,7 +57,7 @@ async fn observers_are_bounded() {
     world.node.shutdown().await;
 }
 
-#[twin_sim_kernel::test(flavor = "multi_thread")]
+#[tokio::test(flavor = "multi_thread")]
 async fn two_thousand_observers_hear_of_a_change_and_other_clients_are_served() {
     // Both ends of each connection are in this process, beside those of other tests.
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
