@@ -45,7 +45,7 @@ pub(super) fn await_health(world: &World) {
                 "{cell}"
             );
         }
-        for site in items(&world.office.attempt("GET", "sites", Value::Null)?["items"]) {
+        for site in items(&world.office.attempt("GET", "sites", Value::Null)?["sites"]) {
             ensure!(site["place"]["moving"].is_null(), "{site}");
         }
         Ok(())
@@ -63,7 +63,7 @@ pub(super) fn compare_replicas(world: &World) {
                 let path = format!("twins?consistency=stale&limit=1000&cell={}", text(&cell["name"]));
                 let listed = world.office.at(node).attempt("GET", &path, Value::Null)?;
                 let rows = |twin: &Value| json!([twin["deviceId"], twin["etag"], twin["tags"], twin["properties"]]);
-                replicas.push(items(&listed["items"]).iter().map(rows).collect::<Vec<_>>());
+                replicas.push(items(&listed["twins"]).iter().map(rows).collect::<Vec<_>>());
             }
             ensure!(replicas.iter().all(|replica| *replica == replicas[0]), "{}: {}", cell["name"], json!(replicas));
             Ok(())
