@@ -297,9 +297,15 @@ impl EventObserver {
             None => {}
         }
         let arrival = page.arrival.map(ObserverEvent::Arrival).filter(|arrival| self.filter.passes(arrival));
+        let has_arrival = arrival.is_some();
         for event in page.events.into_iter().map(ObserverEvent::Twin).chain(arrival) {
             self.at = at_kept(self.at, event.kept_no().unwrap_or_default());
             self.write_passed(chunk, &EventWithId { id: self.at, event });
+        }
+        if has_arrival && self.is_part {
+            // The merged stream puts the site's events from its old cell before this mark, and so after the first reset. The site's changes
+            // in this cell are not replayed, which leaves a second gap here.
+            write_reset(chunk, self.at, StreamResetReason::TooOld, true);
         }
         if page.more {
             self.at = at_kept(self.at, up_to);
