@@ -1,15 +1,13 @@
-//! `twin-agent` in a process of its own, and its local API. The program must be built beside this one.
+//! `twin-agent` in a process of its own. The program must be built beside this one.
 
 use std::fs::OpenOptions;
-use std::io::BufRead as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use serde_json::Value;
 use twin_node_harness::Process;
-use twin_node_harness::http::{Request, unix};
+use twin_workloads::Agent;
 
 use crate::peers::process::ending_with_us;
 use crate::rest::NodeRestClient;
@@ -18,8 +16,6 @@ use crate::rest::NodeRestClient;
 const WAIT_MAX: Duration = Duration::from_secs(90);
 /// Pause between two attempts of a wait.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
-/// Timeout of a request. An edit waits up to 5 s for the cluster.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Repeats an attempt until it succeeds. At the deadline, the error names `what` and the last failure.
 pub(crate) fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
@@ -55,8 +51,8 @@ impl AgentSpec {
     }
 
     /// The agent's API, which stays valid across restarts.
-    pub(crate) fn api(&self) -> AgentApi {
-        AgentApi { socket: self.state_dir.join("agent.sock") }
+    pub(crate) fn api(&self) -> Agent {
+        Agent { socket: self.state_dir.join("agent.sock") }
     }
 
     /// Starts the agent with these environment variables, and waits until it answers. It is killed when the calling thread ends.
@@ -105,76 +101,5 @@ impl AgentProcess {
     /// The process id.
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
-    }
-}
-
-/// A response of the local API.
-#[derive(Debug)]
-pub(crate) struct AgentResponse {
-    pub(crate) status: u16,
-    /// The status line and the headers.
-    pub(crate) head: String,
-    /// Null if there is none.
-    pub(crate) body: Value,
-}
-
-/// A client of an agent's Unix socket.
-#[derive(Clone)]
-pub(crate) struct AgentApi {
-    socket: PathBuf,
-}
-
-impl AgentApi {
-    /// Sends a request such as `PUT /v1/twins/a`, and returns the response whatever its status. `key`: sent as `Idempotency-Key`.
-    pub(crate) fn send(&self, request: &str, body: Option<&Value>, key: Option<&str>) -> anyhow::Result<AgentResponse> {
-        let stream = unix(&self.socket, REQUEST_TIMEOUT).with_context(|| self.socket.display().to_string())?;
-        let mut message = Request::http_1_0(request).body(body.map(Value::to_string).unwrap_or_default());
-        if let Some(key) = key {
-            message = message.header("Idempotency-Key", key);
-        }
-        let response = message.send(stream).with_context(|| format!("the response to {request}"))?;
-        let body = if response.body.is_empty() { Value::Null } else { serde_json::from_slice(&response.body)? };
-        Ok(AgentResponse { status: response.status, head: response.head, body })
-    }
-
-    /// Sends a request that must succeed, and returns the response's body.
-    pub(crate) fn call(&self, request: &str, body: Option<&Value>) -> anyhow::Result<Value> {
-        let response = self.send(request, body, None)?;
-        ensure!(response.status < 300, "{request}: {} {}", response.status, response.body);
-        Ok(response.body)
-    }
-
-    /// Reads a resource.
-    pub(crate) fn get(&self, path: &str) -> anyhow::Result<Value> {
-        self.call(&format!("GET {path}"), None)
-    }
-
-    /// Reads a local twin.
-    pub(crate) fn twin(&self, id: &str) -> anyhow::Result<Value> {
-        self.get(&format!("/v1/twins/{id}"))
-    }
-
-    /// Reads the event stream until it has sent `desired` this many times.
-    pub(crate) fn read_desired(&self, twins: usize) -> anyhow::Result<()> {
-        let events = Request::http_1_0("GET /v1/events").open(unix(&self.socket, REQUEST_TIMEOUT)?)?;
-        // The agent sends a comment once it has nothing else to send.
-        let lines = events.lines().map_while(Result::ok).take_while(|line| line != ":");
-        let sent = lines.filter(|line| line.starts_with("data: ")).take(twins).count();
-        ensure!(sent == twins, "the agent sent {sent} of {twins} twins");
-        Ok(())
-    }
-
-    /// Serves a device. Returns once all local twins are saved.
-    pub(crate) fn serve(&self, id: &str) -> anyhow::Result<()> {
-        self.call(&format!("PUT /v1/twins/{id}"), None).map(drop)
-    }
-
-    /// Waits until the cluster has all edits and reports of the agent.
-    pub(crate) fn wait_until_drained(&self) -> anyhow::Result<()> {
-        wait_for("a box to reconnect and send its edits and reports", || {
-            let status = self.get("/v1/status")?;
-            ensure!(status["connected"] == true && status["pendingEdits"] == 0 && status["backlog"] == 0, "{status}");
-            Ok(())
-        })
     }
 }

@@ -7,11 +7,11 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use twin_cluster::PlantedBug;
 
 use crate::audit::GatewayProcessConfig;
+use crate::audit::behaviours::BehaviourAuditArgs;
 use crate::audit::store::StoreAuditArgs;
 use crate::cluster::NodeFault;
 use crate::cluster::args::{DrainArgs, FailoverArgs, JoinArgs, ReturningNodeArgs, StoreArgs};
 use crate::cluster::cells::args::{CellLoadArgs, NearestCellArgs, RepeatedRunArgs};
-use crate::cluster::cells::behaviour_audit::BehaviourAuditArgs;
 use crate::content::{ContentArgs, ContentGatewayArgs};
 use crate::links::args::{LinkComparisonArgs, LinksArgs};
 use crate::member::ClusterMemberArgs;
@@ -185,7 +185,7 @@ pub(crate) struct AuditArgs {
 impl AuditArgs {
     /// The configuration of each gateway.
     pub(crate) fn kind(&self) -> GatewayProcessConfig {
-        GatewayProcessConfig { devices: self.devices, ..GatewayProcessConfig::default() }
+        GatewayProcessConfig { devices: self.devices, can_be_cut: self.nodes > 1, ..GatewayProcessConfig::default() }
     }
 }
 

@@ -58,7 +58,7 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     let outcome = match cli.command {
         Command::Audit(args) => audit::run(&args),
-        Command::BehaviourAudit(args) => cluster::cells::behaviour_audit::run(&args),
+        Command::BehaviourAudit(args) => audit::behaviours::run(&args),
         Command::StoreAudit(args) => audit::store::run(&args),
         Command::Failover(args) => cluster::failover::run(&args),
         Command::SiteMove(args) => cluster::cells::site_move::run(&args),
@@ -75,7 +75,7 @@ fn main() -> ExitCode {
         Command::Ways(args) => links::ways::run(&args),
         Command::Backlog(args) => links::backlog::run(&args),
         Command::Content(args) => content::run(&args),
-        Command::MqttAudit(args) => mqtt::audit::run(&args),
+        Command::MqttAudit(args) => audit::mqtt::run(&args),
         Command::Mqtt(args) => mqtt::crowd::run(&args),
         Command::All(args) => all::run(&args),
         Command::Siege(args) => siege::run(&args),

@@ -1,14 +1,14 @@
 //! The little of the admin REST that measuring needs, over [`twin_client`] without its retries: a refusal is counted, not hidden.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use http::Method;
 use serde_json::Value;
-use twin_client::{ApiPath, Cause, Client, Error, EventConnection, EventFilter, Key, Options, Request};
+use twin_client::{ApiPath, Cause, Client, Error, Key, Options, Request};
 
 /// A node that is being killed answers late or not at all.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,33 +28,6 @@ pub(crate) struct NodeRestClient {
     /// Of the same node, without a timeout.
     patient: Client,
     token: String,
-}
-
-/// The id of the last event that an observer heard, over all its connections.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LastEventId(Arc<Mutex<Option<String>>>);
-
-impl LastEventId {
-    fn read(&self) -> Option<String> {
-        self.0.lock().ok()?.clone()
-    }
-
-    fn write(&self, id: Option<&str>) {
-        if let Ok(mut last) = self.0.lock() {
-            *last = id.map(str::to_owned);
-        }
-    }
-}
-
-/// The fields of a twin that the audit checks.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AuditedTwinFields {
-    /// The twin's id.
-    pub(crate) device: String,
-    /// `reported.$version`
-    pub(crate) version: u64,
-    /// `reported.counter`; 0 before the first report.
-    pub(crate) counter: u64,
 }
 
 /// A request for a whole path, from its first slash on.
@@ -154,20 +127,17 @@ impl NodeRestClient {
         std::fs::write(file, credentials.to_string()).with_context(|| format!("credentials {}", file.display()))
     }
 
-    /// The reported state of all twins of a site.
-    pub(crate) fn reported(&self, site: &str) -> anyhow::Result<Vec<AuditedTwinFields>> {
-        let mut all = Vec::new();
+    /// The version of `reported` of each twin of a site.
+    pub(crate) fn reported_versions(&self, site: &str) -> anyhow::Result<HashMap<String, u64>> {
+        let mut all = HashMap::new();
         let mut cursor = String::new();
         loop {
             let path = format!("/api/v1/twins?site={site}&limit={PAGE_TWINS}{cursor}");
             let page = self.insist(&Method::GET, &path, |_| None)?;
             for twin in page["twins"].as_array().context("no twins in a page")? {
-                let reported = &twin["properties"]["reported"];
-                all.push(AuditedTwinFields {
-                    device: twin["deviceId"].as_str().context("a twin without deviceId")?.to_owned(),
-                    version: reported["$version"].as_u64().context("a twin without reported.$version")?,
-                    counter: reported["counter"].as_u64().unwrap_or(0),
-                });
+                let id = twin["deviceId"].as_str().context("a twin without deviceId")?;
+                let version = twin["properties"]["reported"]["$version"].as_u64();
+                all.insert(id.to_owned(), version.context("a twin without reported.$version")?);
             }
             let Some(next) = page["next"].as_str() else { return Ok(all) };
             cursor = format!("&cursor={next}");
@@ -233,24 +203,6 @@ impl NodeRestClient {
         let bytes = std::io::copy(&mut answer.body, &mut std::io::sink())
             .with_context(|| format!("the answer to {method} {path}"))?;
         Ok((answer.status.as_u16(), bytes))
-    }
-
-    /// The data of a site's events of this kind, until the stream breaks. All that are committed after the call are there; of devices' events
-    /// and alarms also those after the `last` that was heard, which is noted once its successor is asked for.
-    pub(crate) fn events(
-        &self,
-        site: &str,
-        kind: &'static str,
-        last: &LastEventId,
-    ) -> anyhow::Result<impl Iterator<Item = Value> + use<>> {
-        let mut connection =
-            EventConnection::open(&self.patient, EventFilter::site(site).route(), last.read().as_deref())?;
-        let last = last.clone();
-        let events = std::iter::from_fn(move || {
-            last.write(connection.last_id());
-            connection.next_event().inspect_err(|_| last.write(connection.last_id())).ok()
-        });
-        Ok(events.filter(move |event| event.name == kind).filter_map(|event| event.json().ok()))
     }
 
     /// The sum of a metric's samples, or 0 if it has none.

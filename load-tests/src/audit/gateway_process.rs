@@ -2,18 +2,17 @@
 
 use std::fs::OpenOptions;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use rustix::process::{Pid, Signal, kill_process};
+use twin_workloads::Device;
 
-use crate::audit::SITE;
 use crate::audit::journal::AckJournalReader;
-use crate::audit::worker::{WorkerDrainReport, device_id};
-use crate::rest::NodeRestClient;
+use crate::audit::worker::WorkerDrainReport;
 
 /// The configuration of each gateway.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,45 +23,41 @@ pub(crate) struct GatewayProcessConfig {
     pub(crate) every: Duration,
     /// The gateway takes part in a LAN.
     pub(crate) on_lan: bool,
+    /// The gateway reaches the nodes over links that can be cut.
+    pub(crate) can_be_cut: bool,
 }
 
 /// A gateway of the audit, running or killed.
 pub(crate) struct GatewayProcess {
-    name: String,
+    /// The beginning of its devices' ids.
+    prefix: String,
+    devices: &'static [Device],
     dir: PathBuf,
     node: String,
     kind: GatewayProcessConfig,
     child: Option<Child>,
     said: Option<mpsc::Receiver<String>>,
-    pub(crate) journal: AckJournalReader,
+    journal: AckJournalReader,
 }
 
 impl GatewayProcess {
-    /// Registers a gateway and makes its folder.
+    /// Describes a gateway whose `credentials.json` is in `dir`. `node` has the nodes' addresses, separated by commas.
     pub(crate) fn new(
-        rest: &NodeRestClient,
-        dir: &Path,
-        name: &str,
+        dir: PathBuf,
+        prefix: String,
+        devices: &'static [Device],
         node: String,
         kind: GatewayProcessConfig,
-    ) -> anyhow::Result<Self> {
-        let dir = dir.join(name);
-        std::fs::create_dir_all(&dir)?;
-        rest.add_gateway(SITE, name, &dir.join("credentials.json"))?;
-        let journal = AckJournalReader::new(dir.join("journal"), kind.devices);
-        Ok(Self { name: name.to_owned(), dir, node, kind, child: None, said: None, journal })
-    }
-
-    /// Ids of its devices, in the journal's order.
-    pub(crate) fn device_ids(&self) -> impl Iterator<Item = String> {
-        (0..self.kind.devices).map(|device| device_id(&self.name, device))
+    ) -> Self {
+        let journal = AckJournalReader::new(dir.join("journal"));
+        Self { prefix, devices, dir, node, kind, child: None, said: None, journal }
     }
 
     pub(crate) fn start(&mut self) -> anyhow::Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(self.dir.join("log"))?;
         let mut command = Command::new(std::env::current_exe()?);
         command
-            .args(["gateway-worker", "--node", &self.node, "--prefix", &self.name])
+            .args(["gateway-worker", "--node", &self.node, "--prefix", &self.prefix])
             .args(["--devices", &self.kind.devices.to_string()])
             .args(["--every-ms", &self.kind.every.as_millis().to_string()])
             .arg("--credentials")
@@ -106,18 +101,18 @@ impl GatewayProcess {
         Ok(())
     }
 
-    /// An error if it ended by itself.
-    pub(crate) fn check(&mut self) -> anyhow::Result<()> {
+    /// Reads the journal. Fails if the gateway has ended by itself.
+    pub(crate) fn catch_up(&mut self) -> anyhow::Result<()> {
         if let Some(child) = &mut self.child
             && let Some(status) = child.try_wait()?
         {
-            return Err(anyhow!(
-                "gateway {} ended by itself ({status}); see {}",
-                self.name,
-                self.dir.join("log").display()
-            ));
+            return Err(anyhow!("a gateway ended by itself ({status}); see {}", self.dir.join("log").display()));
         }
-        Ok(())
+        self.read_journal()
+    }
+
+    fn read_journal(&mut self) -> anyhow::Result<()> {
+        self.journal.catch_up(|device, step| _ = self.devices.get(device).inspect(|device| device.record(step)))
     }
 
     /// Asks it to report nothing more.
@@ -131,9 +126,9 @@ impl GatewayProcess {
     pub(crate) fn drained(&mut self, timeout: Duration) -> anyhow::Result<WorkerDrainReport> {
         let said = self.said.as_ref().context("a gateway that does not run")?;
         let line = said.recv_timeout(timeout).map_err(|_| {
-            anyhow!("gateway {} is not drained after {timeout:?}; see {}", self.name, self.dir.join("log").display())
+            anyhow!("a gateway is not drained after {timeout:?}; see {}", self.dir.join("log").display())
         })?;
-        self.journal.catch_up()?;
+        self.read_journal()?;
         serde_json::from_str(&line).with_context(|| format!("not what a worker says: {line}"))
     }
 }

@@ -1,148 +1,99 @@
-//! The gateways of an audit: started, killed, waited for, and in the end compared with the twins.
+//! The gateways of an audit, and their faults.
 
-use std::collections::HashMap;
-use std::net::SocketAddr;
-use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use rustix::process::Signal;
+use twin_workloads::counters::NOT_REFUSED;
+use twin_workloads::ledger::{check_count, report};
 
-use crate::audit::gateway_process::{GatewayProcess, GatewayProcessConfig};
+use crate::audit::gateway_process::GatewayProcess;
 use crate::audit::network_paths::GatewayNodeLinks;
-use crate::audit::verdict::AuditVerdict;
 use crate::cluster::NodeFault;
-use crate::rest::{AuditedTwinFields, NodeRestClient};
 
+/// The law against reports that a node asks for after their gateway has removed them.
+pub(super) const NO_NUMBER_LOST: &str = "no number is declared lost";
 /// The outboxes must be empty this long after the last report.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// All gateways of an audit.
-pub(crate) struct GatewayProcesses {
+#[derive(Default)]
+pub(super) struct GatewayProcesses {
     processes: Vec<GatewayProcess>,
-    /// Of each; empty: they reach the nodes directly.
-    ways: Vec<GatewayNodeLinks>,
+    /// Those of each gateway; `None` if it reaches the nodes directly.
+    links: Vec<Option<GatewayNodeLinks>>,
+    /// A gateway's fault that ends by itself, with the gateway's index and the time.
+    timed: Option<(usize, NodeFault, Instant)>,
 }
 
 impl GatewayProcesses {
-    /// Starts them. `nodes`: where they connect, `host:port` with commas between.
-    pub(crate) fn start(
-        rest: &NodeRestClient,
-        dir: &Path,
-        nodes: &str,
-        count: u32,
-        kind: GatewayProcessConfig,
-    ) -> anyhow::Result<Self> {
-        let start = |number| start(rest, dir, number, nodes.to_owned(), kind);
-        Ok(Self { processes: (0..count).map(start).collect::<anyhow::Result<_>>()?, ways: Vec::new() })
+    pub(super) fn add(&mut self, process: GatewayProcess, links: Option<GatewayNodeLinks>) {
+        self.processes.push(process);
+        self.links.push(links);
     }
 
-    /// Starts gateways whose paths to the nodes can be cut.
-    pub(crate) fn start_apart(
-        rest: &NodeRestClient,
-        dir: &Path,
-        nodes: &[SocketAddr],
-        count: u32,
-        kind: GatewayProcessConfig,
-    ) -> anyhow::Result<Self> {
-        let ways: Vec<GatewayNodeLinks> =
-            (0..count).map(|_| GatewayNodeLinks::to(nodes)).collect::<std::io::Result<_>>()?;
-        let start = |(number, ways): (u32, &GatewayNodeLinks)| start(rest, dir, number, ways.addresses(), kind);
-        let processes = (0..).zip(&ways).map(start).collect::<anyhow::Result<_>>()?;
-        Ok(Self { processes, ways })
+    pub(super) fn start(&mut self) -> anyhow::Result<()> {
+        self.processes.iter_mut().try_for_each(GatewayProcess::start)
     }
 
-    pub(crate) fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.processes.len()
     }
 
-    /// Lets something happen to one.
-    pub(crate) fn strike(&mut self, at: usize, fault: NodeFault) -> anyhow::Result<()> {
+    fn links(&self, at: usize) -> anyhow::Result<&GatewayNodeLinks> {
+        self.links[at].as_ref().context("the gateway has no links that can be cut")
+    }
+
+    /// Injects a fault, which lasts until [`Self::restore`].
+    pub(super) fn strike(&mut self, at: usize, fault: NodeFault) -> anyhow::Result<()> {
         match fault {
-            NodeFault::Kill => self.kill(at),
-            NodeFault::Pause => self.pause(at),
-            NodeFault::Cut(how) => {
-                self.ways.get(at).context("a gateway without ways of its own")?.cut(how);
-                Ok(())
-            }
+            NodeFault::Kill => self.processes[at].kill(),
+            NodeFault::Pause => self.processes[at].signal(Signal::STOP),
+            NodeFault::Cut(how) => self.links(at).map(|links| links.cut(how)),
             _ => bail!("gateways are not {fault}"),
         }
     }
 
-    /// Takes it back.
-    pub(crate) fn restore(&mut self, at: usize, fault: NodeFault) -> anyhow::Result<()> {
+    /// Injects a fault that [`Self::catch_up`] ends after this time. There is one at a time.
+    pub(super) fn strike_for(&mut self, at: usize, fault: NodeFault, lasts: Duration) -> anyhow::Result<()> {
+        self.timed = Some((at, fault, Instant::now() + lasts));
+        self.strike(at, fault)
+    }
+
+    pub(super) fn has_timed_fault(&self) -> bool {
+        self.timed.is_some()
+    }
+
+    /// Ends a fault.
+    pub(super) fn restore(&mut self, at: usize, fault: NodeFault) -> anyhow::Result<()> {
         match fault {
-            NodeFault::Kill => self.start_again(at),
-            NodeFault::Pause => self.resume(at),
-            NodeFault::Cut(_) => {
-                self.ways.get(at).context("a gateway without ways of its own")?.heal();
-                Ok(())
-            }
+            NodeFault::Kill => self.processes[at].start(),
+            NodeFault::Pause => self.processes[at].signal(Signal::CONT),
+            NodeFault::Cut(_) => self.links(at).map(GatewayNodeLinks::heal),
             _ => bail!("gateways are not {fault}"),
         }
     }
 
-    /// Kills one.
-    pub(crate) fn kill(&mut self, at: usize) -> anyhow::Result<()> {
-        self.processes[at].kill()
-    }
-
-    /// Pauses one.
-    pub(crate) fn pause(&self, at: usize) -> anyhow::Result<()> {
-        self.processes[at].signal(Signal::STOP)
-    }
-
-    /// Lets it go on.
-    pub(crate) fn resume(&self, at: usize) -> anyhow::Result<()> {
-        self.processes[at].signal(Signal::CONT)
-    }
-
-    /// Starts it again.
-    pub(crate) fn start_again(&mut self, at: usize) -> anyhow::Result<()> {
-        self.processes[at].start()
-    }
-
-    /// Reads what is new in the journals: acknowledged reports of each gateway. An error if one ended by itself.
-    pub(crate) fn acks(&mut self) -> anyhow::Result<Vec<u64>> {
-        let acks = |gateway: &mut GatewayProcess| {
-            gateway.check()?;
-            gateway.journal.catch_up()?;
-            Ok(gateway.journal.acks())
-        };
-        self.processes.iter_mut().map(acks).collect()
-    }
-
-    /// Lets them report nothing more, and waits until their outboxes are empty.
-    pub(crate) fn drain(&mut self, verdict: &mut AuditVerdict) -> anyhow::Result<()> {
-        for gateway in &mut self.processes {
-            gateway.begin_drain()?;
+    /// Ends a fault whose time is over, and reads the journals. Fails if a gateway has ended by itself.
+    pub(super) fn catch_up(&mut self) -> anyhow::Result<()> {
+        if let Some((at, fault, _)) = self.timed.take_if(|(_, _, until)| Instant::now() >= *until) {
+            self.restore(at, fault)?;
         }
-        for gateway in &mut self.processes {
+        self.processes.iter_mut().try_for_each(GatewayProcess::catch_up)
+    }
+
+    /// Ends the reports, waits until the outboxes are empty, and lets the gateways end.
+    pub(super) fn drain(&mut self) -> anyhow::Result<()> {
+        self.processes.iter_mut().try_for_each(GatewayProcess::begin_drain)?;
+        let mut dead_letters = 0_u64;
+        for mut gateway in self.processes.drain(..) {
             let drained = gateway.drained(DRAIN_TIMEOUT)?;
-            verdict.numbers_lost += drained.numbers_lost;
-            verdict.refused += drained.dead_letters.max(gateway.journal.refused());
+            check_count(NO_NUMBER_LOST, drained.numbers_lost, || format!("{drained:?}"));
+            dead_letters += drained.dead_letters;
         }
+        // A journal lacks the refusals that came just before a kill.
+        let unnoted = dead_letters.saturating_sub(report().violations.get(NOT_REFUSED));
+        check_count(NOT_REFUSED, unnoted, || format!("the gateways have {dead_letters} dead letters"));
         Ok(())
     }
-
-    /// Compares what they noted with the twins as they are in the end.
-    pub(crate) fn compare(&self, end: &HashMap<String, AuditedTwinFields>, verdict: &mut AuditVerdict) {
-        for gateway in &self.processes {
-            for (device, noted) in gateway.device_ids().zip(gateway.journal.devices()) {
-                verdict.device(&device, *noted, end.get(&device));
-            }
-        }
-    }
-}
-
-fn start(
-    rest: &NodeRestClient,
-    dir: &Path,
-    number: u32,
-    nodes: String,
-    kind: GatewayProcessConfig,
-) -> anyhow::Result<GatewayProcess> {
-    let mut gateway = GatewayProcess::new(rest, dir, &format!("gateway-{number}"), nodes, kind)?;
-    gateway.start()?;
-    Ok(gateway)
 }

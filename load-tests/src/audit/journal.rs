@@ -1,18 +1,18 @@
 //! Promises and acks that a gateway process got, written down so that they outlive its kill.
 //!
 //! A line is one `write` to the page cache, which a killed process cannot take back. `p DEVICE N`: report N is durable in the
-//! outbox. `a DEVICE N`: report N was acked. `r DEVICE N`: refused for good, which the audit does not expect.
+//! outbox. `a DEVICE N`: report N was acked. `r DEVICE N`: refused for good, which the audit does not expect. `e DEVICE N`: event N is durable.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 use anyhow::Context as _;
+use twin_workloads::Step;
 
 /// The writing side.
 pub(crate) struct AckJournalWriter {
-    file: Mutex<File>,
+    file: File,
 }
 
 impl AckJournalWriter {
@@ -21,34 +21,19 @@ impl AckJournalWriter {
         let mut file = OpenOptions::new().create(true).append(true).open(path).context("the journal")?;
         // Ends a line that a kill may have torn.
         file.write_all(b"\n")?;
-        Ok(Self { file: Mutex::new(file) })
+        Ok(Self { file })
     }
 
-    pub(crate) fn promised(&self, device: u32, number: u64) -> anyhow::Result<()> {
-        self.write(&format!("p {device} {number}\n"))
+    /// Appends a step of the device with this index.
+    pub(crate) fn record(&self, device: usize, step: Step) -> anyhow::Result<()> {
+        let (kind, number) = match step {
+            Step::Promised(number) => ('p', number),
+            Step::Acknowledged(number) => ('a', number),
+            Step::Refused(number) => ('r', number),
+            Step::EventPromised(number) => ('e', number),
+        };
+        (&self.file).write_all(format!("{kind} {device} {number}\n").as_bytes()).context("the journal")
     }
-
-    pub(crate) fn acked(&self, device: u32, number: u64) -> anyhow::Result<()> {
-        self.write(&format!("a {device} {number}\n"))
-    }
-
-    pub(crate) fn refused(&self, device: u32, number: u64) -> anyhow::Result<()> {
-        self.write(&format!("r {device} {number}\n"))
-    }
-
-    fn write(&self, line: &str) -> anyhow::Result<()> {
-        let mut file = self.file.lock().map_err(|_| anyhow::anyhow!("a writer of the journal panicked"))?;
-        file.write_all(line.as_bytes()).context("the journal")
-    }
-}
-
-/// How far one device is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DeviceAckProgress {
-    /// The last report that is durable in the outbox.
-    pub(crate) promised: u64,
-    /// The last report that was acked.
-    pub(crate) acked: u64,
 }
 
 /// The reading side: takes in what was added since it last looked.
@@ -57,20 +42,15 @@ pub(crate) struct AckJournalReader {
     path: PathBuf,
     offset: u64,
     torn: String,
-    devices: Vec<DeviceAckProgress>,
-    /// Acks read so far; those that a kill kept from being written are not among them.
-    acks: u64,
-    refused: u64,
 }
 
 impl AckJournalReader {
-    pub(crate) fn new(path: PathBuf, devices: u32) -> Self {
-        let devices = vec![DeviceAckProgress::default(); devices as usize];
-        Self { path, offset: 0, torn: String::new(), devices, acks: 0, refused: 0 }
+    pub(crate) fn new(path: PathBuf) -> Self {
+        Self { path, offset: 0, torn: String::new() }
     }
 
-    /// Reads what is new. A journal that does not exist yet is empty.
-    pub(crate) fn catch_up(&mut self) -> anyhow::Result<()> {
+    /// Passes each new step to `take`, with its device's index. A journal that does not exist yet is empty.
+    pub(crate) fn catch_up(&mut self, mut take: impl FnMut(usize, Step)) -> anyhow::Result<()> {
         let mut file = match File::open(&self.path) {
             Ok(file) => file,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -81,40 +61,22 @@ impl AckJournalReader {
         self.offset += file.read_to_string(&mut text)? as u64;
         let whole = text.rfind('\n').map_or(0, |at| at + 1);
         self.torn = text.split_off(whole);
-        for line in text.lines() {
-            self.take(line);
-        }
+        text.lines().filter_map(parse).for_each(|(device, step)| take(device, step));
         Ok(())
     }
+}
 
-    /// A line that a kill tore says nothing.
-    fn take(&mut self, line: &str) {
-        let mut fields = line.split(' ');
-        let (Some(kind), Some(device), Some(number)) = (fields.next(), fields.next(), fields.next()) else { return };
-        let (Ok(device), Ok(number)) = (device.parse::<usize>(), number.parse::<u64>()) else { return };
-        let Some(progress) = self.devices.get_mut(device) else { return };
-        match kind {
-            "p" => progress.promised = progress.promised.max(number),
-            "a" => {
-                self.acks += 1;
-                progress.acked = progress.acked.max(number);
-            }
-            "r" => self.refused += 1,
-            _ => {}
-        }
-    }
-
-    pub(crate) fn devices(&self) -> &[DeviceAckProgress] {
-        &self.devices
-    }
-
-    pub(crate) fn acks(&self) -> u64 {
-        self.acks
-    }
-
-    pub(crate) fn refused(&self) -> u64 {
-        self.refused
-    }
+/// Returns `None` for a line that a kill has torn.
+fn parse(line: &str) -> Option<(usize, Step)> {
+    let mut fields = line.split(' ');
+    let step = match fields.next()? {
+        "p" => Step::Promised,
+        "a" => Step::Acknowledged,
+        "r" => Step::Refused,
+        "e" => Step::EventPromised,
+        _ => return None,
+    };
+    Some((fields.next()?.parse().ok()?, step(fields.next()?.parse().ok()?)))
 }
 
 #[cfg(test)]
@@ -125,23 +87,22 @@ mod tests {
     fn what_is_written_is_read_in_pieces_and_a_torn_line_harms_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
-        let mut reader = AckJournalReader::new(path.clone(), 2);
-        reader.catch_up().unwrap();
+        let mut reader = AckJournalReader::new(path.clone());
+        let mut read = || {
+            let mut steps = Vec::new();
+            reader.catch_up(|device, step| steps.push((device, step))).unwrap();
+            steps
+        };
+        assert_eq!(read(), []);
         let journal = AckJournalWriter::open(&path).unwrap();
-        journal.promised(1, 7).unwrap();
-        journal.write("a 1").unwrap();
-        reader.catch_up().unwrap();
-        assert_eq!(reader.devices(), [DeviceAckProgress::default(), DeviceAckProgress { promised: 7, acked: 0 }]);
-        drop(journal);
+        journal.record(1, Step::Promised(7)).unwrap();
+        (&journal.file).write_all(b"a 1").unwrap();
+        assert_eq!(read(), [(1, Step::Promised(7))]);
         let journal = AckJournalWriter::open(&path).unwrap();
-        journal.acked(0, 3).unwrap();
-        journal.acked(9, 3).unwrap();
-        journal.refused(1, 7).unwrap();
-        reader.catch_up().unwrap();
-        assert_eq!(
-            reader.devices(),
-            [DeviceAckProgress { promised: 0, acked: 3 }, DeviceAckProgress { promised: 7, acked: 0 }]
-        );
-        assert_eq!((reader.acks(), reader.refused()), (1, 1));
+        let steps = [(0, Step::Acknowledged(3)), (1, Step::Refused(7)), (2, Step::EventPromised(4))];
+        for (device, step) in steps {
+            journal.record(device, step).unwrap();
+        }
+        assert_eq!(read(), steps);
     }
 }

@@ -1,35 +1,34 @@
-//! The auditor: kills node and gateways with SIGKILL at random moments under load, and counts what became of each report.
+//! The audits: the workloads of `twin-workloads` on real processes, which are killed, paused and cut off.
 //!
-//! The law that makes counting easy: each device reports `{"counter": n}` for n = 1, 2, 3 ..., and `reported.$version` is 1
-//! when a twin is created and rises by exactly 1 per effective change. So whenever and however a twin is looked at,
-//! `version - 1` is the number of reports that took effect, and
+//! The [`driver`] runs every audit. A command only chooses its workloads, injects its faults, and prints the report in its own format:
 //!
-//! - `version - 1 == counter`: less means that reports before this one are missing, more that some took effect twice;
-//! - at the end `counter` is the last number that was promised, and all of them were acked;
-//! - versions that one observer sees never go back.
+//! | command | workloads | faults |
+//! |---|---|---|
+//! | `audit` ([`run()`]) | counters; in a cluster also the register and alarms | [`single_node`] or [`cluster`] |
+//! | `mqtt-audit` ([`mqtt`]) | counters over MQTT | [`single_node`] |
+//! | `behaviour-audit` ([`behaviours`]) | counters with behaviours, and transfers | kills of leaders and runners, and moves |
+//! | `store-audit` ([`store`]) | a store's edits and rules | kills and cuts of agents, and moves |
+//! | [`uplink`] | counters | kills and pauses of the uplink's holder |
 //!
-//! With `--nodes 3` a [`cluster`] is audited. Its nodes and gateways are also paused and cut off, and it must tell nobody old state as new.
-//!
-//! [`worker`] is a gateway process, which writes each promise and each ack to its [`journal`] at once; [`watch`] looks at the
-//! twins over REST while nodes die; [`verdict`] compares; [`run()`] is the run itself.
+//! A [`worker`] is a gateway process, which tells the driver of its progress through a [`journal`].
 
+pub(crate) mod behaviours;
 mod cluster;
-mod counts;
+mod driver;
 mod gateway_process;
 mod gateways;
 mod journal;
+pub(crate) mod mqtt;
 mod network_paths;
-mod progress;
 mod run;
+mod single_node;
 pub(crate) mod store;
 pub(crate) mod uplink;
 mod verdict;
-mod watch;
 pub(crate) mod worker;
 
 pub(crate) use gateway_process::GatewayProcessConfig;
 pub(crate) use network_paths::{BlackholePorts, ELSEWHERE, GatewayNodeLinks};
-pub(crate) use progress::progress_bar;
 pub(crate) use run::run;
 
 /// The site of the audit.

@@ -2,33 +2,31 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
-use http::Method;
+use anyhow::Context as _;
 use serde_json::{Value, json};
+use twin_workloads::counters::{ACKNOWLEDGED, ARRIVES, NOT_LOST, NOT_REFUSED, ONCE};
+use twin_workloads::ledger::Report;
 
-use crate::audit::SITE;
-use crate::audit::gateway_process::GatewayProcessConfig;
-use crate::audit::gateways::GatewayProcesses;
-use crate::audit::run::LOOK_INTERVAL;
-use crate::audit::verdict::AuditVerdict;
+use super::SITE;
+use super::driver::{Audit, LOOK_INTERVAL};
+use super::gateway_process::GatewayProcessConfig;
 use crate::bench::BenchmarkContext;
 use crate::cli::UplinkArgs;
+use crate::cluster::{ClusterNodes, NodeFault};
 use crate::output::{FigureTarget, MeasuredFigure, check_files, print_table, say};
 use crate::plan::BenchmarkPlan;
-use crate::rest::NodeRestClient;
 
 /// Name of the command, and of its figures.
 const COMMAND: &str = "uplink";
 /// The last of the others may wait so long, in seconds.
 const LAST_S_MAX: f64 = 2.5;
 /// Each gateway has some devices that report this often.
-const KIND: GatewayProcessConfig = GatewayProcessConfig { devices: 5, every: Duration::from_millis(50), on_lan: true };
+const KIND: GatewayProcessConfig =
+    GatewayProcessConfig { devices: 5, every: Duration::from_millis(50), on_lan: true, can_be_cut: false };
 /// Acks that were not yet noted when the holder ends are noted within this time.
 const NOTED_WITHIN: Duration = Duration::from_millis(20);
 /// Pause between two ends: gateways whose sessions are shorter wait longer before they connect again.
 const CALM: Duration = Duration::from_secs(11);
-/// How long the gateways may take to settle, or to be acked. Generous: a debug build on a machine that compiles.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Measures, prints and writes; `false`: a target is missed.
 pub(crate) fn run(args: &UplinkArgs) -> anyhow::Result<bool> {
@@ -36,46 +34,25 @@ pub(crate) fn run(args: &UplinkArgs) -> anyhow::Result<bool> {
     let mut bench = BenchmarkContext::new(BenchmarkPlan::quick(), false, args.dir.as_deref())?;
     say(&bench.machine);
     bench.enter(COMMAND);
-    let mut spec = bench.node()?;
-    let node = spec.start()?;
-    let rest = spec.rest()?;
-    let site = json!({ "enrolment": "open", "uplink": { "mode": "one" } });
-    rest.insist(&Method::PUT, &format!("/api/v1/sites/{SITE}"), |_| Some(site.clone()))?;
-    let dir = bench.directory("gateways")?;
-    let mut store = SharedUplinkStore {
-        gateways: GatewayProcesses::start(&rest, &dir, &spec.quic.to_string(), args.gateways, KIND)?,
-        rest,
-        count: args.gateways as usize,
-    };
-    let [mut killed_s, mut paused_s] = [Vec::new(), Vec::new()];
-    for time in 1..=args.times {
-        let is_killed = time % 2 == 1;
-        store.settled()?;
-        if time > 1 {
-            std::thread::sleep(CALM);
+    let nodes = ClusterNodes::alone(bench.node()?)?;
+    let mut killed_s = Vec::new();
+    let mut paused_s = Vec::new();
+    let ((), report) = Audit::new(nodes, &bench.directory("gateways")?, 0)?.run(|audit| {
+        audit.testbed.office.put(&format!("sites/{SITE}"), json!({"enrolment": "open", "uplink": {"mode": "one"}}));
+        audit.add_gateways(args.gateways, KIND)?;
+        audit.gateways.start()?;
+        for time in 1..=args.times {
+            await_holder(audit)?;
+            if time > 1 {
+                std::thread::sleep(CALM);
+            }
+            let (fault, waits_s) =
+                if time % 2 == 1 { (NodeFault::Kill, &mut killed_s) } else { (NodeFault::Pause, &mut paused_s) };
+            bench.doing(format!("{time} of {}: the holder of the uplink is {fault}", args.times));
+            waits_s.push(fail_over(audit, fault)?.as_secs_f64());
         }
-        let holder = store.settled()?;
-        let what = if is_killed { "killed" } else { "paused" };
-        bench.doing(format!("{time} of {}: the holder of the uplink is {what}", args.times));
-        let ended = Instant::now();
-        if is_killed {
-            store.gateways.kill(holder)?;
-        } else {
-            store.gateways.pause(holder)?;
-        }
-        std::thread::sleep(NOTED_WITHIN);
-        let waited = store.others_acked(holder)?.duration_since(ended).as_secs_f64();
-        if is_killed {
-            store.gateways.start_again(holder)?;
-            killed_s.push(waited);
-        } else {
-            store.gateways.resume(holder)?;
-            paused_s.push(waited);
-        }
-    }
-    store.settled()?;
-    let wrong = store.wrong()?;
-    drop(node);
+        await_holder(audit).map(drop)
+    })?;
     let mut all = killed_s.clone();
     all.extend(&paused_s);
     let name = format!("from the holder's end until each of the {} others is acked again", args.gateways - 1);
@@ -86,64 +63,46 @@ pub(crate) fn run(args: &UplinkArgs) -> anyhow::Result<bool> {
             bench.figures.push(MeasuredFigure::new(COMMAND, name, "s", each).varying());
         }
     }
-    bench.figures.push(wrong);
+    bench.figures.push(wrong(&report));
     bench.show(|bench| print_table(&bench.figures));
-    bench.conclude(args.json.as_deref())
+    Ok(bench.conclude(args.json.as_deref())? && report.violations.sum() == 0)
 }
 
-struct SharedUplinkStore {
-    gateways: GatewayProcesses,
-    rest: NodeRestClient,
-    count: usize,
+/// Waits until all gateways go through one, and returns its index.
+fn await_holder(audit: &mut Audit) -> anyhow::Result<usize> {
+    let mut holder = None;
+    audit.wait("one gateway carries all others", |audit, _| {
+        std::thread::sleep(10 * LOOK_INTERVAL);
+        holder = carries_all(&audit.testbed.office.get(&format!("sites/{SITE}")), audit.gateways.count());
+        Ok(holder.is_some())
+    })?;
+    holder.and_then(|name| name.rsplit('-').next()?.parse().ok()).context("a gateway's number")
 }
 
-impl SharedUplinkStore {
-    /// Waits until all gateways go through one. Gives its place.
-    fn settled(&mut self) -> anyhow::Result<usize> {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let site = self.rest.insist(&Method::GET, &format!("/api/v1/sites/{SITE}"), |_| None)?;
-            if let Some(holder) = carries_all(&site, self.count) {
-                let number = holder.rsplit('-').next().context("a gateway's number")?;
-                return Ok(number.parse()?);
-            }
-            self.gateways.acks()?;
-            if Instant::now() > deadline {
-                bail!("no gateway carries all others within {TIMEOUT:?}: {site:#}");
-            }
-            std::thread::sleep(LOOK_INTERVAL * 10);
-        }
-    }
+/// Injects a fault into the holder, and returns the time until each other gateway has a new acknowledgement.
+fn fail_over(audit: &mut Audit, fault: NodeFault) -> anyhow::Result<Duration> {
+    let holder = await_holder(audit)?;
+    let ended = Instant::now();
+    audit.gateways.strike(holder, fault)?;
+    std::thread::sleep(NOTED_WITHIN);
+    let before = audit.acks()?;
+    audit.wait("the other gateways have new acks", |_, acks| {
+        Ok((0..acks.len()).all(|at| at == holder || acks[at] > before[at]))
+    })?;
+    let waited = ended.elapsed();
+    audit.gateways.restore(holder, fault)?;
+    Ok(waited)
+}
 
-    /// Waits until each gateway but this one is acked something new, and says when.
-    fn others_acked(&mut self, holder: usize) -> anyhow::Result<Instant> {
-        let before = self.gateways.acks()?;
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let now = self.gateways.acks()?;
-            let waits = |(at, (now, before)): (usize, (&u64, &u64))| at != holder && now <= before;
-            if !now.iter().zip(&before).enumerate().any(waits) {
-                return Ok(Instant::now());
-            }
-            ensure!(Instant::now() < deadline, "no acks within {TIMEOUT:?}: {before:?}, {now:?}");
-            std::thread::sleep(LOOK_INTERVAL);
-        }
-    }
-
-    /// Counts what became of all reports.
-    fn wrong(&mut self) -> anyhow::Result<MeasuredFigure> {
-        let mut verdict = AuditVerdict::default();
-        self.gateways.drain(&mut verdict)?;
-        let twins = self.rest.reported(SITE)?;
-        let end = twins.into_iter().map(|twin| (twin.device.clone(), twin)).collect();
-        self.gateways.compare(&end, &mut verdict);
-        let AuditVerdict { acked, missing, promised_missing, doubled, refused, .. } = verdict;
-        let missing = missing.max(promised_missing);
-        let name = format!("lost, taken twice or refused, of {acked} reports");
-        let figure = MeasuredFigure::once(COMMAND, name, "", (missing + doubled + refused) as f64)
-            .target(FigureTarget::AtMost(0.0));
-        Ok(figure.note(format!("{missing} lost, {doubled} taken twice, {refused} refused for good")))
-    }
+/// Counts what became of all reports.
+fn wrong(Report { totals, violations, .. }: &Report) -> MeasuredFigure {
+    let missing = violations.get(NOT_LOST).max(violations.get(ARRIVES));
+    let [doubled, refused] = [ONCE, NOT_REFUSED].map(|law| violations.get(law));
+    let name = format!("lost, taken twice or refused, of {} reports", totals.get(ACKNOWLEDGED));
+    let figure = MeasuredFigure::once(COMMAND, name, "", (missing + doubled + refused) as f64);
+    figure
+        .target(FigureTarget::AtMost(0.0))
+        .note(format!("{missing} lost, {doubled} taken twice, {refused} refused for good"))
 }
 
 /// The gateway that carries all others, if one does.

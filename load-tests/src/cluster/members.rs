@@ -59,6 +59,12 @@ impl ClusterNodes {
         Ok(members)
     }
 
+    /// Starts a node that is no member of a cluster.
+    pub(crate) fn alone(mut spec: NodeSpec) -> anyhow::Result<Self> {
+        let processes = vec![Some(spec.start()?)];
+        Ok(Self { processes, rests: vec![spec.rest()?], specs: vec![spec], wires: None })
+    }
+
     /// Starts another node, which joins them. It is ready, and may still be without a copy.
     pub(crate) fn add(&mut self) -> anyhow::Result<()> {
         let (founder, rest) = (self.specs.first()).zip(self.rests.first()).context("a cluster without a node")?;
@@ -333,6 +339,6 @@ impl ClusterNodes {
         for at in 0..self.specs.len() {
             self.restore(at, NodeFault::Kill)?;
         }
-        self.wait_until_whole()
+        if self.specs.len() > 1 { self.wait_until_whole() } else { Ok(()) }
     }
 }

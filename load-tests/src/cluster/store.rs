@@ -77,7 +77,7 @@ impl ReportingStore {
         let (calls, reports) = self.load.end()?;
         bench.runtime.block_on(self.fleet.drained())?;
         let refused: u64 = self.fleet.members.iter().map(|member| member.gateway.status().dead_letters_ever).sum();
-        let versions = rest.reported(&self.site)?.into_iter().map(|twin| (twin.device, twin.version)).collect();
+        let versions = rest.reported_versions(&self.site)?;
         let (mut lost, mut doubled) = (0, 0);
         for (member, reports) in self.fleet.members.iter().zip(reports.iter().copied()) {
             let effects = effects(member.devices.iter().map(TwinId::as_str), reports, &versions);

@@ -1,11 +1,14 @@
 //! G2: the start of `twin-agent` after SIGKILL, with a full outbox and no node, until it serves its twins.
 
-use std::time::Instant;
+use std::io::BufRead as _;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use serde_json::{Value, json};
+use twin_node_harness::http::{Request, unix};
+use twin_workloads::Agent;
 
-use crate::agent_process::{AgentApi, AgentSpec, wait_for};
+use crate::agent_process::{AgentSpec, wait_for};
 use crate::bench::BenchmarkContext;
 use crate::ndjson::batch;
 use crate::output::{FigureTarget, MeasuredFigure};
@@ -46,7 +49,7 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     for _ in 0..bench.plan.starts {
         let begun = Instant::now();
         let _process = agent.start_until(&[], "/v1/twins/t0")?;
-        api.read_desired(TWINS as usize)?;
+        read_desired(&api)?;
         starts_ms.push(begun.elapsed().as_secs_f64() * 1e3);
         api.get("/v1/status")?;
         loads_ms.push(begun.elapsed().as_secs_f64() * 1e3);
@@ -57,12 +60,22 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn report_all(api: &AgentApi, round: u64) -> anyhow::Result<()> {
+/// Reads the event stream until it has sent every twin's `desired`.
+fn read_desired(api: &Agent) -> anyhow::Result<()> {
+    let events = Request::http_1_0("GET /v1/events").open(unix(&api.socket, Duration::from_secs(20))?)?;
+    // The agent sends a comment once it has nothing else to send.
+    let lines = events.lines().map_while(Result::ok).take_while(|line| line != ":");
+    let sent = lines.filter(|line| line.starts_with("data: ")).take(TWINS as usize).count();
+    ensure!(sent as u64 == TWINS, "the agent sent {sent} of {TWINS} twins");
+    Ok(())
+}
+
+fn report_all(api: &Agent, round: u64) -> anyhow::Result<()> {
     let report = |n| json!({"twin": format!("t{n}"), "reported": {"text": format!("{round:0290}")}});
     api.call("POST /v1/reports", Some(&(0..TWINS).map(report).collect::<Value>())).map(drop)
 }
 
-fn ensure_served(api: &AgentApi, n: u64) -> anyhow::Result<()> {
+fn ensure_served(api: &Agent, n: u64) -> anyhow::Result<()> {
     let twin = api.twin(&format!("t{n}"))?;
     ensure!(twin["desired"]["text"].is_string(), "no desired properties in {twin}");
     Ok(())

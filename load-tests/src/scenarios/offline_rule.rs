@@ -54,12 +54,12 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
             unlink_shared_memory(offline.pid());
         }
         let begun = Instant::now();
-        fridge::report(&api, id, true)?;
+        api.report(id, &serde_json::json!({"temperature": 9}))?;
         wait_for(&format!("the fan of {id} to start"), || fridge::ensure_fan(&api, id, true))?;
         let taken = begun.elapsed();
         ensure!(taken + ROUNDING >= HOLDS_FOR, "the fan started after {taken:?}, before the rule's {HOLDS_FOR:?}");
         let status = api.send("GET /v1/status", None, None)?;
-        ensure!(status.body["connected"] == false, "the line is not cut: {}", status.body);
+        ensure!(status.json()["connected"] == false, "the line is not cut: {}", status.text());
         ensure!(status.head.contains(" Jan 1970 ") == is_in_1970, "the agent has the wrong date: {}", status.head);
         seconds.push(taken.as_secs_f64());
     }

@@ -1,33 +1,5 @@
-//! Command-line client for the Twinmesh admin REST API.
-//!
-//! Exit codes: 0 success, 1 refused by the server, 2 usage error, 3 node unreachable.
+//! The program `twinctl`. It is a library too, so that simulations can run it.
 
-mod cli;
-mod client;
-mod commands;
-mod failure;
-mod input;
-mod limits;
-mod output;
-mod pretty;
-mod probes;
-mod signals;
-mod store;
-mod table;
-
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    match commands::run(cli::parse()) {
-        Ok(()) => ExitCode::SUCCESS,
-        // The reader of our output has seen enough, as in `twinctl twin list | head`.
-        Err(failure) if failure.is_broken_pipe() => ExitCode::SUCCESS,
-        Err(failure) => {
-            eprintln!("twinctl: {failure}");
-            if let Some(hint) = failure.hint() {
-                eprintln!("twinctl: {hint}");
-            }
-            ExitCode::from(failure.exit_code())
-        }
-    }
+fn main() -> std::process::ExitCode {
+    twinctl::run(std::env::args_os().collect())
 }

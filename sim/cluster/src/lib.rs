@@ -5,14 +5,12 @@
 //! - [`scenario`] builds a world for a test that injects its own faults.
 //! - [`search`] is the program `twin-simulate`, which runs many seeds.
 //!
-//! A check that fails panics, and any panic ends the run.
+//! The clients and their checks are those of `twin-workloads`. A check that fails panics, and any panic ends the run.
 #![allow(clippy::disallowed_methods, reason = "the kernel simulates the clocks and the randomness")]
 
 mod faults;
-mod ledger;
 mod limits;
 mod logging;
-mod office;
 mod plan;
 mod run;
 pub mod search;
@@ -20,8 +18,6 @@ mod workloads;
 mod world;
 
 pub use faults::Fault;
-pub use ledger::{check, settle};
-pub use office::Office;
 pub use plan::{Bug, Plan};
 pub use run::{run, scenario};
 pub use workloads::Workload;

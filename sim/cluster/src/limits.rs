@@ -6,9 +6,6 @@ use std::time::Duration;
 pub(crate) const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two attempts of a request or a probe.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// A client gives up on a connection, and on a response, after these times.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which programs that have ended are restarted, as by systemd.
 pub(crate) const RESTART_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -28,7 +25,5 @@ pub(crate) const KILLS_MAX: u32 = 15;
 /// The backups that a run restores. Each needs a node of its own.
 pub(crate) const BACKUPS_MAX: usize = 2;
 
-/// The last entries of the timeline, which a failure prints.
-pub(crate) const TIMELINE_SHOWN: usize = 15;
 /// A search of this many seeds with all workloads and faults fails if a rare event has never happened.
 pub(crate) const COVERAGE_SEEDS: u64 = 100;

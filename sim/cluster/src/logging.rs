@@ -12,8 +12,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer};
 use twin_node::telemetry::FILTER_DEFAULT;
 use twin_sim_kernel::{Host, now};
-
-use crate::ledger::event;
+use twin_workloads::ledger::event;
 
 /// The beginnings of log messages, and the events that they stand for. A long search fails if one is missing, as after a rewording.
 pub(crate) const LOGGED_EVENTS: &[(&str, &str)] = &[

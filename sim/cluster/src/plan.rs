@@ -3,8 +3,8 @@
 use std::fmt;
 
 use clap::ValueEnum;
-use rand::seq::IndexedRandom as _;
 use rand::{random_bool, random_range};
+use twin_workloads::pick;
 
 use crate::faults::Fault;
 use crate::limits::FAULT_SECONDS;
@@ -80,11 +80,6 @@ impl Plan {
             ..Self::default()
         }
     }
-}
-
-/// Returns a random item.
-pub(crate) fn pick<T: Clone>(items: &[T]) -> T {
-    items.choose(&mut rand::rng()).expect("there is an item").clone()
 }
 
 /// Returns at least one variant, and each of the others with this probability.

@@ -2,10 +2,20 @@
 
 use std::sync::mpsc;
 
-use crate::ledger::{REPORT_FILE, expect_progress, ledger, note, timestamped};
+use twin_workloads::ledger::{self, Deadline, Settings, note, now, report, timestamped};
+
+use crate::limits::{RETRY_PAUSE, SETTLE_TIMEOUT};
 use crate::plan::Plan;
 use crate::world::World;
-use crate::{faults, logging};
+use crate::{faults, logging, workloads};
+
+/// The file in a simulation's folder that holds its report.
+pub(crate) const REPORT_FILE: &str = "report.json";
+
+/// Gives the world 60 simulated seconds from now to settle.
+pub(crate) fn expect_progress() {
+    ledger::set_deadline(Deadline::At(now() + SETTLE_TIMEOUT));
+}
 
 /// Runs a plan with random faults. Call it once, in a simulation. Panics if a check fails.
 pub fn run(plan: Plan) {
@@ -14,10 +24,17 @@ pub fn run(plan: Plan) {
 
 /// Like [`run`], but `script` injects the faults, and must end them. It has 60 simulated seconds for its waits.
 pub fn scenario(plan: Plan, script: impl FnOnce(&'static World) + Send + 'static) {
+    let on_event = faults::note_event;
+    ledger::open(Settings {
+        clock: twin_sim_kernel::now,
+        retry_pause: RETRY_PAUSE,
+        stops_at_violation: true,
+        on_event,
+    });
     logging::start();
     // Tokio's first runtime creates a global socket for signals, which must not belong to a process that can be killed.
     drop(tokio::runtime::Runtime::new());
-    ledger().report.plan = plan.to_string();
+    report().plan = plan.to_string();
     let (finish, finished) = mpsc::channel();
     let abort = finish.clone();
     std::panic::set_hook(Box::new(move |panic| {
@@ -25,24 +42,27 @@ pub fn scenario(plan: Plan, script: impl FnOnce(&'static World) + Send + 'static
         let failure = timestamped(format_args!("on {host}, {}", panic.to_string().replace('\n', " ")));
         // Printed at once, since some panics abort the process.
         println!("{failure}");
-        ledger().report.failure.get_or_insert(failure);
+        report().failure.get_or_insert(failure);
         // Only the first message is received.
         let _ = abort.send(());
     }));
     std::thread::spawn(move || {
-        expect_progress(true);
+        expect_progress();
         let world = World::build(plan);
-        world.plan.workloads.iter().for_each(|workload| workload.start(world));
+        for workload in &world.plan.workloads {
+            workload.start(world);
+        }
         note("workloads started");
-        expect_progress(true);
+        expect_progress();
         script(world);
         note("faults ended");
         world.finish();
+        workloads::restore_in_place(world);
         finish.send(())
     });
     finished.recv().expect("the panic hook keeps a sender");
 
-    let report = ledger().report.clone();
+    let report = report().clone();
     let json = serde_json::to_vec(&report).expect("a report is plain data");
     std::fs::write(std::env::temp_dir().join(REPORT_FILE), json).expect("cannot write the report");
     if report.failure.is_some() {

@@ -1,16 +1,14 @@
-//! The audit of nodes that act as one.
+//! The faults of a cluster's audit.
 //!
-//! [`run()`] is the run; [`plan`] draws what happens to the nodes; [`doctor`] compares what an operator is told with that; [`register`] looks for stale reads, and [`takeover`] at how long the store
-//! waits. With several cells the [`mover`] keeps sites on their way, and with `--rules` [`alarms`] checks what a webhook receives.
+//! [`faults`] injects what [`plan`] draws. [`doctor`] compares what an operator is told with that, and [`takeover`] measures how long the store
+//! waits. With several cells the [`mover`] keeps sites moving.
 
-mod alarms;
 mod doctor;
+mod faults;
 mod mover;
 mod plan;
-mod register;
-mod run;
 mod takeover;
 mod verdict;
 
-pub(crate) use run::run;
-pub(crate) use verdict::ClusterVerdict;
+pub(super) use faults::inject;
+pub(super) use verdict::ClusterVerdict;

@@ -1,4 +1,4 @@
-//! Moves the audit's store, and the site of the rising number, from cell to cell for as long as the audit runs.
+//! Moves the audit's store, and the site of the register, from cell to cell for as long as the audit runs.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,11 +13,12 @@ use serde_json::{Value, json};
 use twin_wires::{NetworkImpairment, TestNetwork};
 
 use crate::audit::SITE;
-use crate::audit::cluster::register::NUMBER_SITE;
 use crate::audit::network_paths::ELSEWHERE;
 use crate::cluster::name;
 use crate::rest::NodeRestClient;
 
+/// The site of the register. Not `default`, which never moves.
+pub(super) const NUMBER_SITE: &str = "number";
 /// Longest rest of a site between two moves, in milliseconds.
 const REST_MS_MAX: u64 = 1000;
 /// Longest rest of the store where its gateways cannot reach the address that they are sent on to, in milliseconds. They try one node after the
@@ -37,7 +38,7 @@ pub(crate) struct SiteMoveCounts {
     pub(crate) asked: u32,
     /// Moves of the store that the rule of nearness made.
     pub(crate) automatic: u32,
-    /// Moves of the site of the rising number.
+    /// Moves of the site of the register.
     pub(crate) of_number: u32,
 }
 

@@ -3,11 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::alarms::AlarmCounts;
 use crate::audit::cluster::doctor::DoctorChecker;
 use crate::audit::cluster::mover::SiteMoveCounts;
-use crate::audit::cluster::register::StaleReadCounts;
 use crate::audit::cluster::takeover::TakeoverDurations;
+use crate::audit::verdict::mark;
 use crate::cluster::NodeFault;
 
 /// Goal for the time from a fault of the active node to the next acked write.
@@ -15,10 +14,9 @@ const TAKEOVER_GOAL: Duration = Duration::from_secs(3);
 /// That goal behind a disk that hangs, which is given ten seconds.
 const HANGING_GOAL: Duration = Duration::from_secs(12);
 
-/// Reads, and takeovers by what had happened to the active node.
+/// Takeovers by what had happened to the active node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterVerdict {
-    pub(crate) reads: StaleReadCounts,
     pub(crate) killed: TakeoverDurations,
     pub(crate) paused: TakeoverDurations,
     pub(crate) cut_off: TakeoverDurations,
@@ -32,8 +30,6 @@ pub(crate) struct ClusterVerdict {
     pub(crate) gateways: [u32; 3],
     /// Moves of sites; `None` with one cell.
     pub(crate) moves: Option<SiteMoveCounts>,
-    /// `None` without `--rules`.
-    pub(crate) alarms: Option<AlarmCounts>,
 }
 
 impl ClusterVerdict {
@@ -46,11 +42,6 @@ impl ClusterVerdict {
             _ => 2,
         };
         self.gateways[at] += 1;
-    }
-
-    /// A node that never answered has not shown that it answers right.
-    pub(crate) fn read_everywhere(&self) -> bool {
-        !self.reads.answered.is_empty() && self.reads.answered.iter().all(|count| *count > 0)
     }
 }
 
@@ -83,18 +74,10 @@ impl fmt::Display for ClusterVerdict {
                 "the store moved {asked} times as asked and {automatic} times by itself, the number {of_number} times"
             )?;
         }
-        if let Some(AlarmCounts { messages, repeated, findings }) = &self.alarms {
-            let (wrong, mark) = (findings.len(), if findings.is_empty() { "" } else { "  <-- VIOLATED" });
-            writeln!(
-                f,
-                "the webhook received {messages} alarm messages and {repeated} repeats; {wrong} twins were wrong{mark}"
-            )?;
-            findings.iter().take(3).try_for_each(|finding| writeln!(f, "  {finding}"))?;
-        }
         let DoctorChecker { asked, wrong, findings, .. } = &self.doctor;
-        let mark = if *wrong == 0 { "" } else { "  <-- VIOLATED" };
+        let mark = mark((*wrong).into());
         writeln!(f, "the doctor was asked {asked} times, and was wrong {wrong} times{mark}")?;
-        for finding in self.reads.findings.iter().chain(findings) {
+        for finding in findings {
             writeln!(f, "  {finding}")?;
         }
         Ok(())

@@ -1,35 +1,33 @@
 //! A box of the audited store: its agent, and its own line to the nodes.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::model::LineCut;
+use twin_workloads::ledger::now;
+use twin_workloads::store::{LineCut, StoreBox};
+
 use super::plan::BoxAction;
-use crate::agent_process::{AgentApi, AgentProcess, AgentSpec};
+use crate::agent_process::{AgentProcess, AgentSpec};
 use crate::audit::SITE;
 use crate::audit::network_paths::GatewayNodeLinks;
 use crate::cluster::ClusterNodes;
 
-pub(super) struct StoreBox {
+pub(super) struct BoxProcess {
     spec: AgentSpec,
     line: GatewayNodeLinks,
     /// `None` between a kill and the next start.
     process: Option<AgentProcess>,
-    /// The cuts of the current round.
-    pub(super) cuts: Vec<LineCut>,
+    /// The box as the workload sees it.
+    pub(super) shared: &'static StoreBox,
 }
 
-impl StoreBox {
+impl BoxProcess {
     /// Registers a box and starts its agent.
     pub(super) fn start(members: &ClusterNodes, dir: &Path, index: usize) -> anyhow::Result<Self> {
         let (line, name) = (GatewayNodeLinks::to(&members.quic_addrs())?, format!("box-{index}"));
         let spec = AgentSpec::register(&members.rests()[0], (SITE, name.as_str()), dir, line.addresses())?;
         let process = Some(spec.start(&[])?);
-        Ok(Self { spec, line, process, cuts: Vec::new() })
-    }
-
-    pub(super) fn api(&self) -> AgentApi {
-        self.spec.api()
+        Ok(Self { shared: StoreBox::new(spec.api()), spec, line, process })
     }
 
     /// Fails if the agent has ended by itself.
@@ -38,18 +36,18 @@ impl StoreBox {
     }
 
     /// Carries out an action. A cut is recorded slightly shorter than it was, so that the line was certainly down throughout.
-    pub(super) fn apply(&mut self, action: BoxAction, begun: Instant) -> anyhow::Result<()> {
+    pub(super) fn apply(&mut self, action: BoxAction) -> anyhow::Result<()> {
         self.check()?;
         match action {
             BoxAction::Kill => self.process = None,
             BoxAction::Start => self.process = Some(self.spec.start(&[])?),
             BoxAction::Cut(kind) => {
                 self.line.cut(kind);
-                self.cuts.push(LineCut { kind, during: begun.elapsed()..Duration::MAX });
+                self.shared.cuts.lock().push(LineCut { kind, during: now()..Duration::MAX });
             }
             BoxAction::Heal => {
-                if let Some(cut) = self.cuts.last_mut() {
-                    cut.during.end = begun.elapsed();
+                if let Some(cut) = self.shared.cuts.lock().last_mut() {
+                    cut.during.end = now();
                 }
                 self.line.heal();
             }

@@ -1,8 +1,7 @@
 //! Measurements of clusters with several cells. Each command has a file: [`site_move`], [`failover`], [`load`], [`idle`], [`distance`], [`nearest`].
-//! `operator` makes cells and places sites, and `lines` delay a store's packets. [`behaviour_audit`] checks behaviours and transactions under faults.
+//! `operator` makes cells and places sites, and `lines` delay a store's packets.
 
 pub(crate) mod args;
-pub(crate) mod behaviour_audit;
 pub(crate) mod distance;
 pub(crate) mod failover;
 pub(crate) mod idle;

@@ -11,9 +11,9 @@ use super::Cli;
 const VERBS: [(&str, &[&str]); 5] =
     [("list", &["ls"]), ("get", &["show"]), ("add", &["create"]), ("put", &["set"]), ("delete", &["rm", "remove"])];
 
-/// Parses the process's arguments, and exits on a usage error.
-pub(crate) fn parse() -> Cli {
-    Cli::from_arg_matches(&command().get_matches()).unwrap_or_else(|error| error.exit())
+/// Parses a command line, and exits on a usage error.
+pub(crate) fn parse(arguments: Vec<std::ffi::OsString>) -> Cli {
+    Cli::from_arg_matches(&command().get_matches_from(arguments)).unwrap_or_else(|error| error.exit())
 }
 
 /// Is the word a shared verb, or a synonym of one?

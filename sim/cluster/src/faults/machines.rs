@@ -4,9 +4,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rand::random_range;
 use twin_sim_kernel::{Disk, DiskState};
+use twin_workloads::pick;
 
 use super::schedule::Injection;
-use crate::plan::{Bug, pick};
+use crate::plan::Bug;
 use crate::world::Machine;
 
 fn take_down(injection: &Injection, machines: &[&'static Machine], how: fn(&Machine)) {

@@ -7,4 +7,5 @@ mod operator;
 mod schedule;
 
 pub use fault::Fault;
-pub(crate) use schedule::inject_randomly;
+pub(crate) use operator::DISK_WIPED;
+pub(crate) use schedule::{inject_randomly, note_event};

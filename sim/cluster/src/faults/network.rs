@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use rand::{random_bool, random_range};
 use twin_sim_kernel::{Host, Link};
+use twin_workloads::pick;
 
 use super::schedule::Injection;
-use crate::plan::pick;
 use crate::world::{LinkFault, Machine};
 
 /// Changes the links between a machine and all others, in both directions.

@@ -8,13 +8,16 @@ use rand::{random_bool, random_range};
 use serde_json::{Value, json};
 use twin_node::JoinOptions;
 use twin_node::member::MEMBER_FILE;
+use twin_workloads::json::{items, text};
+use twin_workloads::ledger::{event, note, retry};
+use twin_workloads::pick;
 
 use super::machines::claim_disk;
 use super::schedule::Injection;
-use crate::ledger::{DISK_WIPED, event, note, retry};
-use crate::office::{items, text};
-use crate::plan::pick;
 use crate::world::{Node, World};
+
+/// The event of a node losing its files, which checks of those files must allow for.
+pub(crate) const DISK_WIPED: &str = "disk wiped";
 
 pub(super) fn prefer(injection: &Injection) {
     let name = pick(&injection.world.nodes).machine.name();
@@ -39,7 +42,7 @@ fn request_move(world: &World, store: &str, cell: &str) -> Result<Value, twin_cl
 pub(super) fn move_site(injection: &Injection) {
     let world = injection.world;
     if world.cells.len() > 1 {
-        let store = pick(&world.stores);
+        let store = pick(&world.testbed.stores);
         let cell = pick(&world.cells);
         injection.begin(format_args!("{store} to {cell}"));
         let read_site = || world.office.attempt("GET", &format!("sites/{store}"), Value::Null);
@@ -55,7 +58,7 @@ pub(super) fn move_site(injection: &Injection) {
             }
             drop(request_move(world, &store, &cell));
         });
-        let has_stayed = |site: &Value| text(&site["place"]["reason"]).starts_with("stayed: ");
+        let has_stayed = |site: &Value| site["place"]["reason"].as_str().is_some_and(|why| why.starts_with("stayed: "));
         if !has_stayed(&before) && read_site().is_ok_and(|after| has_stayed(&after)) {
             event("site move cancelled");
         }
@@ -72,7 +75,7 @@ fn maintain(injection: &Injection, work: impl FnOnce(&'static World)) {
 pub(super) fn add_cell(injection: &Injection) {
     maintain(injection, |world| {
         let cell = format!("extra-{}", random_range(0..1_000_000));
-        let store = pick(&world.stores);
+        let store = pick(&world.testbed.stores);
         injection.begin(format_args!("{cell} for {store}"));
         let added = world.office.attempt("POST", "cells", json!({ "name": cell }));
         if added.is_ok() {
@@ -92,8 +95,8 @@ fn await_member(world: &World, node: &Node, count: usize, invite: impl Fn() -> J
     retry("joining", || {
         let is_member = node.machine.folder().join(MEMBER_FILE).exists();
         // The cluster has refused the node: a jump of a node's clock expires an invitation.
-        if !is_member && node.machine.has_failed() {
-            node.set_invitation(invite());
+        if !is_member && node.machine.take_failure() {
+            node.set_invitation(Some(invite()));
         }
         ensure!(is_member, "{} is no member", node.machine.name());
         let listed = world.office.attempt("GET", "nodes", Value::Null)?;
@@ -146,8 +149,10 @@ fn lose_disk(injection: &Injection, damage: impl FnOnce(&Node)) {
             let invite = || other.invite(&world.office, Some(node.machine.name()));
             let invitation = invite();
             event(DISK_WIPED);
-            node.wipe(invitation);
+            node.wipe(Some(invitation));
             note(format_args!("{} starts with an empty disk", node.machine.name()));
+            // The damage may have ended an earlier run.
+            node.machine.take_failure();
             node.machine.restart();
             await_member(world, node, world.nodes.len(), invite);
             node.machine.excuse_failures(false);

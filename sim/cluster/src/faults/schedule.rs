@@ -8,12 +8,22 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rand::{random_bool, random_range, random_ratio};
 use twin_sim_kernel::{Host, now};
+use twin_workloads::ledger::{Deadline, note, report, set_deadline};
+use twin_workloads::{join_all, pick};
 
 use super::Fault;
-use crate::ledger::{add, expect_progress, ledger, note};
 use crate::limits::{AIM_TIMEOUT, AIMED_ONE_IN, FAULT_DURATION_MAX, FAULT_PAUSE_MAX, KILLS_MAX, LONG_FAULT_ONE_IN};
-use crate::plan::{name, pick};
-use crate::world::{Machine, World, join_all};
+use crate::plan::name;
+use crate::run::expect_progress;
+use crate::world::{Machine, World};
+
+/// The time and the host of the latest rare event.
+static LAST_EVENT: Mutex<Option<(Duration, Host)>> = Mutex::new(None);
+
+/// Notes a rare event on the calling thread's host, at which a fault may be aimed.
+pub(crate) fn note_event() {
+    *LAST_EVENT.lock() = Some((now(), Host::current()));
+}
 
 /// What the faults of a run share.
 #[derive(Default)]
@@ -38,7 +48,7 @@ impl Injection {
     /// Counts the fault. One that does not apply to this world returns without calling this.
     pub(super) fn begin(&self, detail: impl Display) {
         let name = name(&self.fault);
-        add(&mut ledger().report.faults, &name, 1);
+        report().faults.add(&name, 1);
         note(format_args!("{name} {detail}, for {:.1} s", self.duration.as_secs_f64()));
     }
 
@@ -60,7 +70,7 @@ pub(crate) fn inject_randomly(world: &'static World) {
     // Short faults leave the cluster time to work between them, and long ones overlap.
     let usual_max = FAULT_DURATION_MAX / pick(&[1, 2, 4]);
     let mut running = Vec::new();
-    expect_progress(false);
+    set_deadline(Deadline::Never);
     loop {
         let aimed = if random_ratio(1, AIMED_ONE_IN) { await_event() } else { None };
         sleep(random_range(Duration::ZERO..if aimed.is_some() { FAULT_PAUSE_MAX / 100 } else { FAULT_PAUSE_MAX }));
@@ -77,7 +87,7 @@ pub(crate) fn inject_randomly(world: &'static World) {
         running.push(std::thread::spawn(move || fault.inject(&injection)));
     }
     // From here on only the operator's work remains, which must finish.
-    expect_progress(true);
+    expect_progress();
     join_all(running);
 }
 
@@ -86,7 +96,7 @@ fn await_event() -> Option<Host> {
     let began = now();
     while now() < began + AIM_TIMEOUT {
         sleep(Duration::from_millis(2));
-        if let Some((_, host)) = ledger().last_event.filter(|(at, _)| *at > began) {
+        if let Some((_, host)) = LAST_EVENT.lock().filter(|(at, _)| *at > began) {
             return Some(host);
         }
     }

@@ -10,11 +10,12 @@ use clap::Parser as _;
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use twin_sim_kernel::{Launch, Outcome};
+use twin_workloads::ledger::{Report, TIMELINE_SHOWN};
 
 use super::cli::Cli;
 use super::summary::Summary;
-use crate::ledger::{REPORT_FILE, Report};
-use crate::limits::{COVERAGE_SEEDS, TIMELINE_SHOWN};
+use crate::limits::COVERAGE_SEEDS;
+use crate::run::REPORT_FILE;
 
 /// The program's main function.
 pub fn main() -> anyhow::Result<ExitCode> {

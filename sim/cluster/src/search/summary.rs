@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::ledger::{Counts, Report, add};
+use twin_workloads::ledger::{Counts, Report};
+
 use crate::logging::LOGGED_EVENTS;
 
 pub(super) struct Summary {
@@ -13,6 +14,7 @@ pub(super) struct Summary {
     simulated: Duration,
     real: Duration,
     faults: Counts,
+    totals: Counts,
     checks: Counts,
     events: Counts,
 }
@@ -25,9 +27,10 @@ impl Summary {
             failed: Vec::new(),
             simulated: Duration::ZERO,
             real: Duration::ZERO,
-            faults: Counts::new(),
-            checks: Counts::new(),
-            events: LOGGED_EVENTS.iter().map(|(_, name)| ((*name).to_owned(), 0)).collect(),
+            faults: Counts::default(),
+            totals: Counts::default(),
+            checks: Counts::default(),
+            events: Counts(LOGGED_EVENTS.iter().map(|(_, name)| ((*name).to_owned(), 0)).collect()),
         }
     }
 
@@ -36,11 +39,14 @@ impl Summary {
         self.failed.extend(report.failure.as_ref().map(|_| seed));
         self.simulated += simulated;
         self.real += real;
-        for (sums, counts) in
-            [(&mut self.faults, &report.faults), (&mut self.checks, &report.checks), (&mut self.events, &report.events)]
-        {
-            for (name, count) in counts {
-                add(sums, name, *count);
+        for (sums, counts) in [
+            (&mut self.faults, &report.faults),
+            (&mut self.totals, &report.totals),
+            (&mut self.checks, &report.checks),
+            (&mut self.events, &report.events),
+        ] {
+            for (name, count) in &counts.0 {
+                sums.add(name, *count);
             }
         }
     }
@@ -50,19 +56,21 @@ impl Summary {
     }
 
     pub(super) fn missing_events(&self) -> Vec<&str> {
-        self.events.iter().filter(|(_, count)| **count == 0).map(|(name, _)| name.as_str()).collect()
+        self.events.0.iter().filter(|(_, count)| **count == 0).map(|(name, _)| name.as_str()).collect()
     }
 
     pub(super) fn progress(&self) -> String {
-        format!("{} seeds, {} faults, {} failed", self.seeds, self.faults.values().sum::<u64>(), self.failed.len())
+        format!("{} seeds, {} faults, {} failed", self.seeds, self.faults.sum(), self.failed.len())
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (title, counts) in [("FAULT", &self.faults), ("CHECK", &self.checks), ("RARE EVENT", &self.events)] {
-            writeln!(f, "{title:<46}{:>9}", "COUNT")?;
-            counts.iter().try_for_each(|(name, count)| writeln!(f, "{name:<46}{count:>9}"))?;
+        for (title, counts) in
+            [("FAULT", &self.faults), ("WORK", &self.totals), ("CHECK", &self.checks), ("RARE EVENT", &self.events)]
+        {
+            writeln!(f, "{title:<56}{:>9}", "COUNT")?;
+            counts.0.iter().try_for_each(|(name, count)| writeln!(f, "{name:<56}{count:>9}"))?;
             writeln!(f)?;
         }
         let speed = self.simulated.as_secs_f64() / self.real.as_secs_f64();

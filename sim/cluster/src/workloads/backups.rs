@@ -1,24 +1,24 @@
-//! Backups under load. **A restored backup is whole**, and passes the checks that the other workloads have added.
-
-use std::path::PathBuf;
+//! Backups under load. **A restored backup is whole**, and passes the checks that the other workloads have added. The last one is
+//! restored in the cluster's place, where **devices and boxes continue with it**.
 
 use parking_lot::Mutex;
 use serde_json::Value;
 use twin_backup::BackupReader;
 use twin_client::{ApiPath, Method, Request};
 use twin_node::restore::{RestoreOptions, restore};
+use twin_workloads::ledger::{check, event, note, retry};
+use twin_workloads::{Office, RestoreCheck};
 
-use crate::ledger::{check, event, note, retry};
 use crate::limits::BACKUPS_MAX;
-use crate::office::Office;
-use crate::world::{BackupCheck, Node, World};
+use crate::run::expect_progress;
+use crate::world::{Node, World};
 
-static BACKUPS: Mutex<Vec<(Vec<u8>, Vec<BackupCheck>)>> = Mutex::new(Vec::new());
+static BACKUPS: Mutex<Vec<(Vec<u8>, Vec<RestoreCheck>)>> = Mutex::new(Vec::new());
 
 pub(super) fn start(world: &'static World) {
-    world.repeat(5000, || {
+    world.testbed.repeat(5000, || {
         event("backup started");
-        let checks = world.prepare_backup_checks();
+        let checks = world.testbed.prepare_backup_checks();
         // A fault may break a backup off, which its reader notices.
         let Ok(backup) = download(&world.office) else { return };
         note("a backup is complete");
@@ -28,18 +28,46 @@ pub(super) fn start(world: &'static World) {
             drop(backups.swap_remove(rand::random_range(0..BACKUPS_MAX)));
         }
     });
-    world.at_end(|| {
-        let backups = std::mem::take(&mut *BACKUPS.lock());
-        for (index, (backup, checks)) in backups.into_iter().enumerate() {
-            let node = restore_as(world, &format!("restored-{index}"), &backup);
-            let office = Office::new(&[node.url()], &node.admin_token());
-            retry("starting a restored node", || office.attempt("GET", "sites", Value::Null));
-            for check in checks {
-                check(&office);
-            }
+    world.testbed.at_end(|| {
+        let earlier: Vec<_> = std::iter::from_fn(|| {
+            let mut backups = BACKUPS.lock();
+            (backups.len() > 1).then(|| backups.swap_remove(0))
+        })
+        .collect();
+        for (index, (backup, checks)) in earlier.into_iter().enumerate() {
+            let name = format!("restored-{index}");
+            restore_as(&name, &backup);
+            let node = Node::start(&name, &world.plan, world.webhook.addr, None);
+            check_restored(&node, checks);
             node.machine.stop();
         }
     });
+}
+
+/// Loses all nodes, restores the remaining backup as `n1`, and lets the boxes reach it. Does nothing without a backup.
+pub(crate) fn restore_in_place(world: &World) {
+    let Some((backup, checks)) = BACKUPS.lock().pop() else { return };
+    note("all nodes are lost, and n1 is restored");
+    event("cluster restored");
+    for node in &world.nodes {
+        node.machine.kill();
+    }
+    let node = &world.nodes[0];
+    node.wipe(None);
+    restore_as(node.machine.name(), &backup);
+    node.machine.restart();
+    expect_progress();
+    let office = check_restored(node, checks);
+    world.testbed.run_restore_checks(&office);
+}
+
+fn check_restored(node: &Node, checks: Vec<RestoreCheck>) -> Office {
+    let office = Office::new(&[node.url()], &node.admin_token());
+    retry("starting a restored node", || office.attempt("GET", "sites", Value::Null));
+    for check in checks {
+        check(&office);
+    }
+    office
 }
 
 fn download(office: &Office) -> anyhow::Result<Vec<u8>> {
@@ -49,13 +77,12 @@ fn download(office: &Office) -> anyhow::Result<Vec<u8>> {
     Ok(backup)
 }
 
-fn restore_as(world: &World, name: &str, backup: &[u8]) -> Node {
-    let data_dir: PathBuf = std::env::temp_dir().join(name);
+fn restore_as(name: &str, backup: &[u8]) {
+    let data_dir = std::env::temp_dir().join(name);
     let from = data_dir.with_extension("twinbackup");
     std::fs::write(&from, backup).expect("cannot write the backup");
     let options = RestoreOptions { from, data_dir, lineage: None, key: None, encrypt_state: false };
     let warnings = restore(&options, |_, _| {}).expect("a complete backup can be restored").warnings;
     let is_whole = warnings.iter().all(|warning| warning.contains("is unfinished"));
     check("every twin in a backup is whole", is_whole, || format!("{warnings:?}"));
-    Node::start(name, &world.plan, world.webhook.addr, None)
 }

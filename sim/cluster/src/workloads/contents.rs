@@ -4,13 +4,13 @@ use std::fmt::Write as _;
 
 use anyhow::ensure;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::json;
 use twin_client::{ApiPath, Method, Request};
+use twin_workloads::ledger::{check, report, retry, settle};
+use twin_workloads::{is_transient, pick};
 
-use super::agent::Agent;
-use crate::ledger::{DISK_WIPED, check, ledger, retry, settle};
-use crate::office::is_transient;
-use crate::plan::pick;
+use super::boxes::start_agent;
+use crate::faults::DISK_WIPED;
 use crate::world::World;
 
 /// The largest upload has two chunks of 256 KiB.
@@ -32,7 +32,7 @@ fn upload(world: &World) {
     let hash = sha256(&bytes);
     let request =
         Request::new(Method::PUT, ApiPath::new(&format!("content/{hash}"))).body("application/octet-stream", bytes);
-    let wipes = || ledger().report.events.get(DISK_WIPED).copied();
+    let wipes = || report().events.get(DISK_WIPED);
     let wipes_before = wipes();
     match world.office.send(&request) {
         Ok(_) => {
@@ -49,21 +49,23 @@ fn upload(world: &World) {
 }
 
 pub(super) fn start(world: &'static World) {
-    let store = pick(&world.stores);
+    let store = pick(&world.testbed.stores);
     world.office.put("twins/screen", json!({ "site": store }));
-    let agent = Agent::start(world, &store, "player");
-    retry("serving a device", || agent.attempt("PUT", "twins/screen", Value::Null));
+    let agent = &*Box::leak(Box::new(start_agent(world, &store, "player")));
+    retry("serving a device", || agent.serve("screen"));
     let play = move |hash: &str| {
-        let bytes = agent.attempt("GET", &format!("content/{hash}"), Value::Null)?.body;
+        let response = agent.send(&format!("GET /v1/content/{hash}"), None, None)?;
+        ensure!(response.status == 200, "{}", response.text());
+        let bytes = response.body;
         check("a device gets the right bytes", sha256(&bytes) == hash, || format!("{} bytes for {hash}", bytes.len()));
         Ok(())
     };
-    world.repeat(2500, || upload(world));
-    world.repeat(2500, move || {
+    world.testbed.repeat(2500, || upload(world));
+    world.testbed.repeat(2500, move || {
         let latest = UPLOADED.lock().last().cloned();
         drop(latest.map(|hash| play(&hash)));
     });
-    world.at_end(move || {
+    world.testbed.at_end(move || {
         let uploaded = UPLOADED.lock().clone();
         for hash in &uploaded {
             settle("an acknowledged upload survives", || {

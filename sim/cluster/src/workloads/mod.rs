@@ -1,18 +1,9 @@
-//! The workloads. Each file starts its clients, and states the laws that it checks.
+//! The workloads of a simulation: the sizes and the boxes for those of `twin-workloads`, and two that need the simulated disks.
 
-mod agent;
-mod alarms;
 mod backups;
-mod changes;
+mod boxes;
 mod contents;
-mod counters;
-mod messages;
-mod mqtt;
-mod observers;
-mod offline;
-mod register;
-mod swaps;
-mod transfers;
 mod workload;
 
+pub(crate) use backups::restore_in_place;
 pub use workload::Workload;

@@ -1,14 +1,23 @@
-//! The kinds of workload.
+//! The kinds of workload, and their sizes.
+
+use std::time::Duration;
 
 use clap::ValueEnum;
+use rand::random_range;
+use twin_workloads::alarms::{self, Rules};
+use twin_workloads::mqtt::{self, Fleet};
+use twin_workloads::register::Register;
+use twin_workloads::store::{Store, StoreBox};
+use twin_workloads::{Device, changes, counters, messages, pick, reporter, sensor, swaps, transfers, turns};
 
-use super::{backups, changes, contents, counters, messages, mqtt, offline, register, swaps, transfers};
-use crate::world::World;
+use super::{backups, boxes, contents};
+use crate::faults::Fault;
+use crate::world::{Machine, Node, World};
 
 /// A kind of load, with its checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Workload {
-    /// Devices count through the SDK, while rules send alarms to a webhook and an observer follows the reports.
+    /// Devices count through the SDK, for an observer, rules with a webhook, and behaviours.
     Counters,
     /// A device counts through MQTT.
     Mqtt,
@@ -18,7 +27,7 @@ pub enum Workload {
     Transfers,
     /// Behaviours send numbered messages within and between sites.
     Messages,
-    /// An agent takes edits, runs a store rule, and watches a device that dies.
+    /// An agent takes edits, runs a store rule, and serves a counting device and one that dies.
     Offline,
     /// Devices are replaced and moved, and one id is created in two sites at once.
     Swaps,
@@ -32,17 +41,74 @@ pub enum Workload {
 
 impl Workload {
     pub(crate) fn start(self, world: &'static World) {
+        let testbed = world.testbed;
         match self {
-            Self::Counters => counters::start(world),
-            Self::Mqtt => mqtt::start(world),
-            Self::Register => register::start(world),
-            Self::Transfers => transfers::start(world),
-            Self::Messages => messages::start(world),
-            Self::Offline => offline::start(world),
-            Self::Swaps => swaps::start(world),
-            Self::Changes => changes::start(world),
+            Self::Counters => start_counters(world),
+            Self::Mqtt => start_mqtt(world),
+            Self::Register => _ = Register::start(testbed, &pick(&testbed.stores), 400),
+            Self::Transfers => {
+                // A jump of the clock expires idempotency keys.
+                let has_keys = !world.plan.faults.contains(&Fault::ClockJump);
+                let wants_key = if has_keys { || rand::random_bool(0.3) } else { || false };
+                transfers::start(testbed, transfers::Options { clients: 2, pause_ms: 500, wants_key });
+            }
+            Self::Messages => messages::start(testbed),
+            Self::Offline => start_store(world),
+            Self::Swaps => swaps::start(testbed),
+            Self::Changes => changes::start(testbed),
             Self::Contents => contents::start(world),
             Self::Backups => backups::start(world),
         }
     }
+}
+
+fn start_counters(world: &'static World) {
+    let testbed = world.testbed;
+    let mut gateways = Vec::new();
+    for (index, store) in testbed.stores.iter().enumerate() {
+        for letter in ["a", "b"].iter().take(if world.plan.shared_uplink { 2 } else { 1 }) {
+            let name = format!("gateway-{}{letter}", index + 1);
+            let prefix = format!("counter-{name}-");
+            let devices = counters::create(testbed, store, &prefix, 2);
+            if gateways.is_empty() {
+                turns::start(testbed, store, &prefix, devices);
+            }
+            gateways.push((store, name, devices));
+        }
+    }
+    let all: &'static [&Device] = gateways.iter().flat_map(|(_, _, devices)| *devices).collect::<Vec<_>>().leak();
+    alarms::start(testbed, "counter-", all, Rules { count: 6, scale: 4 }, &world.webhook);
+    counters::start(testbed, "counter-", all);
+    for (store, name, devices) in gateways {
+        boxes::start_gateway(world, store, &name, devices);
+    }
+}
+
+fn start_mqtt(world: &'static World) {
+    let ca = std::fs::read_to_string(world.node(0).folder().join("ca.pem")).expect("a node has its CA");
+    let brokers = world.nodes.iter().map(Node::mqtt_address).collect();
+    let fleet =
+        Fleet::register(world.testbed, mqtt::Options { devices: 1, brokers, ca, pause: Duration::from_millis(300) });
+    world.boxes.lock().push(Machine::start("lamp", 1, async move |_, stop| {
+        stop.run_until_cancelled(fleet.run()).await;
+        Ok(())
+    }));
+}
+
+fn start_store(world: &'static World) {
+    let testbed = world.testbed;
+    let site: &'static str = pick(&testbed.stores).leak();
+    let store_box = StoreBox::new(boxes::start_agent(world, site, "agent"));
+    let store = Store::open(testbed, site, vec![store_box]);
+    testbed.repeat(100, move || {
+        let work = || {
+            std::thread::sleep(Duration::from_millis(random_range(2_000..10_000)));
+            Ok(())
+        };
+        store.lock().round(work).expect("sleeping cannot fail");
+    });
+    let meter = &counters::create(testbed, site, "meter-", 1)[0];
+    counters::start(testbed, "meter-", vec![meter].leak());
+    reporter::report_through(testbed, &store_box.agent, meter, 500);
+    sensor::start(testbed, site, &store_box.agent, Duration::from_secs(random_range(0..=world.plan.seconds)));
 }

@@ -1,19 +1,21 @@
 //! The checks of the cluster itself.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::process::ExitCode;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
 use twin_client::{ApiPath, Request};
+use twin_workloads::json::{items, number, text};
+use twin_workloads::ledger::{check, report, settle};
 
-use super::World;
-use crate::ledger::{add, check, ledger, settle};
-use crate::office::{items, number, text};
+use super::{Node, World};
 
 /// Compares, throughout the run, which node says that it leads each group and term.
 pub(super) fn watch_leaders(world: &'static World) {
     let mut leaders = BTreeMap::new();
-    world.repeat(1000, move || {
+    world.testbed.repeat(1000, move || {
         let Ok(listed) = world.office.attempt("GET", "nodes?consistency=stale", Value::Null) else { return };
         for node in items(&listed["nodes"]) {
             for group in items(&node["groups"]).iter().filter(|group| group["leader"] == true) {
@@ -45,8 +47,12 @@ pub(super) fn await_health(world: &World) {
                 "{cell}"
             );
         }
-        for site in items(&world.office.attempt("GET", "sites", Value::Null)?["sites"]) {
-            ensure!(site["place"]["moving"].is_null(), "{site}");
+        let sites = world.office.attempt("GET", "sites", Value::Null)?;
+        for store in items(&sites["sites"]).iter().map(|site| text(&site["id"])).filter(|id| *id != "default") {
+            let site = world.office.attempt("GET", &format!("sites/{store}"), Value::Null)?;
+            // With one cell a site may have no place.
+            let is_placed = site["place"]["cell"].is_string() || world.cells.len() == 1;
+            ensure!(is_placed && site["place"]["moving"].is_null(), "{site}");
         }
         Ok(())
     });
@@ -72,6 +78,18 @@ pub(super) fn compare_replicas(world: &World) {
     count_duplicates(world);
 }
 
+/// Runs `twinctl doctor`, whose findings go to the log.
+pub(super) fn ask_doctor(world: &World, token: &str) {
+    let file = std::env::temp_dir().join("doctor.token");
+    std::fs::write(&file, token).expect("cannot write the token");
+    let urls = world.nodes.iter().map(Node::url).collect::<Vec<_>>().join(",");
+    let arguments = ["twinctl", "doctor", "--url", &urls, "--token-file", &file.to_string_lossy()].map(OsString::from);
+    settle("the doctor finds nothing wrong", || {
+        ensure!(twinctl::run(arguments.to_vec()) == ExitCode::SUCCESS, "its findings are in the log");
+        Ok(())
+    });
+}
+
 /// Only the nodes' last runs are counted.
 fn count_duplicates(world: &World) {
     for node in 0..world.nodes.len() {
@@ -79,6 +97,6 @@ fn count_duplicates(world: &World) {
         let metrics = String::from_utf8_lossy(&metrics.body);
         let count =
             metrics.lines().find_map(|line| line.strip_prefix("twinmesh_messages_duplicate_total ")?.parse().ok());
-        add(&mut ledger().report.events, "duplicate report", count.unwrap_or(0));
+        report().events.add("duplicate report", count.unwrap_or(0));
     }
 }

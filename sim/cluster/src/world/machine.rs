@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use twin_sim_kernel::{Host, Process};
+use twin_workloads::ledger::{check, note};
 
-use crate::ledger::{check, note};
 use crate::limits::RESTART_INTERVAL;
 
 /// A program's main function. The token is its stop signal.
@@ -31,6 +31,7 @@ struct State {
     process: Option<(Process, CancellationToken)>,
     /// The faults that keep the program from restarting.
     holds: usize,
+    has_failed: bool,
 }
 
 impl Machine {
@@ -75,9 +76,9 @@ impl Machine {
         self.state.lock().process.as_ref().map(|(process, _)| *process).filter(|process| process.is_running())
     }
 
-    /// Returns whether the program has ended by itself, and waits for its supervisor.
-    pub(crate) fn has_failed(&self) -> bool {
-        self.state.lock().holds == 0 && self.process().is_none()
+    /// Returns whether the program has ended with an error since the last call.
+    pub(crate) fn take_failure(&self) -> bool {
+        std::mem::take(&mut self.state.lock().has_failed)
     }
 
     fn start_if_due(&'static self) {
@@ -90,6 +91,7 @@ impl Machine {
         let process = self.host.spawn(move || {
             let Err(error) = (self.program)(self, signal) else { return };
             check("a program ends only for a cause", self.may_fail.load(Relaxed), || format!("{error:#}"));
+            self.state.lock().has_failed = true;
             note(format_args!("{} has exited: {error:#}", self.name()));
         });
         self.state.lock().process = Some((process, stop));

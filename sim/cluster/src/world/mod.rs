@@ -10,4 +10,3 @@ pub(crate) use lines::LinkFault;
 pub use machine::Machine;
 pub(crate) use node::Node;
 pub use world::World;
-pub(crate) use world::{BackupCheck, join_all};

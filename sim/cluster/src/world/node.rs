@@ -10,10 +10,11 @@ use twin_cluster::PlantedBug;
 use twin_node::member::MEMBER_FILE;
 use twin_node::{JoinOptions, NodeOptions, PeerOptions, Phase, RunnerCommand};
 use twin_sim_kernel::{Disk, DiskState};
+use twin_workloads::Office;
+use twin_workloads::json::text;
+use twin_workloads::ledger::retry;
 
 use super::Machine;
-use crate::ledger::retry;
-use crate::office::{Office, text};
 use crate::plan::{Bug, Plan};
 
 const HTTP_PORT: u16 = 8080;
@@ -74,14 +75,14 @@ impl Node {
         JoinOptions { at: format!("{}:{PEER_PORT}", self.machine.name()), token }
     }
 
-    /// Gives the stopped node an empty disk, and an invitation for its next start.
-    pub(crate) fn wipe(&self, invitation: JoinOptions) {
+    /// Gives the stopped node an empty disk, and perhaps an invitation for its next start.
+    pub(crate) fn wipe(&self, invitation: Option<JoinOptions>) {
         std::fs::remove_dir_all(self.machine.folder()).expect("cannot wipe the disk");
         self.set_invitation(invitation);
     }
 
-    pub(crate) fn set_invitation(&self, invitation: JoinOptions) {
-        *self.invitation.lock() = Some(invitation);
+    pub(crate) fn set_invitation(&self, invitation: Option<JoinOptions>) {
+        *self.invitation.lock() = invitation;
     }
 }
 

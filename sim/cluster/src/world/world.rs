@@ -1,23 +1,18 @@
-//! A cluster with its stores, and the clients and checks that workloads have added.
-
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::thread::JoinHandle;
-use std::time::Duration;
+//! A cluster with its stores, on simulated hosts.
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use twin_wires::receiver::Receiver;
+use twin_workloads::json::items;
+use twin_workloads::ledger::retry;
+use twin_workloads::{Office, Testbed};
 
 use super::lines::{Lines, LinkFault};
 use super::{Machine, Node, health};
-use crate::ledger::{expect_progress, retry};
-use crate::office::{Office, items};
 use crate::plan::Plan;
-
-/// Checks a restored backup, through the office of the restored node.
-pub(crate) type BackupCheck = Box<dyn FnOnce(&Office) + Send>;
+use crate::run::expect_progress;
 
 /// A running cluster. Its clients run on the main host, which has no faults and the exact time.
 pub struct World {
@@ -25,16 +20,13 @@ pub struct World {
     pub plan: Plan,
     /// The back office.
     pub office: Office,
+    pub(crate) testbed: &'static Testbed,
+    token: String,
     pub(crate) nodes: Vec<Node>,
     pub(crate) boxes: Mutex<Vec<&'static Machine>>,
-    pub(crate) stores: Vec<String>,
     pub(crate) cells: Vec<String>,
     pub(crate) lines: Lines,
     pub(crate) webhook: Receiver,
-    has_load: AtomicBool,
-    clients: Mutex<Vec<JoinHandle<()>>>,
-    final_checks: Mutex<Vec<Box<dyn FnOnce() + Send>>>,
-    backup_checks: Mutex<Vec<Box<dyn Fn() -> BackupCheck + Send>>>,
 }
 
 impl World {
@@ -48,20 +40,19 @@ impl World {
         for number in 2..=plan.nodes {
             nodes.push(Node::start(&format!("n{number}"), &plan, webhook.addr, Some(nodes[0].invite(&founder, None))));
         }
+        let office = Office::new(&nodes.iter().map(Node::url).collect::<Vec<_>>(), &token);
+        let stores = (1..=plan.stores).map(|number| format!("store-{number}")).collect();
         let world: &'static Self = Box::leak(Box::new(Self {
-            office: Office::new(&nodes.iter().map(Node::url).collect::<Vec<_>>(), &token),
+            testbed: Testbed::new(office.clone(), stores),
+            office,
+            token,
             nodes,
             boxes: Mutex::default(),
-            stores: (1..=plan.stores).map(|number| format!("store-{number}")).collect(),
             cells: std::iter::once("first".to_owned())
                 .chain((2..=plan.cells).map(|number| format!("cell-{number}")))
                 .collect(),
             lines: Lines::default(),
             webhook,
-            has_load: true.into(),
-            clients: Mutex::default(),
-            final_checks: Mutex::default(),
-            backup_checks: Mutex::default(),
             plan,
         }));
         world.await_health();
@@ -70,7 +61,7 @@ impl World {
                 world.office.attempt("POST", "cells", json!({"name": cell, "near": node.machine.name()}))
             });
         }
-        for (store, cell) in world.stores.iter().zip(world.cells.iter().rev().cycle()) {
+        for (store, cell) in world.testbed.stores.iter().zip(world.cells.iter().rev().cycle()) {
             let mode = if world.plan.shared_uplink { "one" } else { "each" };
             world.office.put(&format!("sites/{store}"), json!({"place": {"cell": cell}, "uplink": {"mode": mode}}));
         }
@@ -129,55 +120,14 @@ impl World {
         machine
     }
 
-    /// Returns whether clients should still make changes.
-    pub(crate) fn has_load(&self) -> bool {
-        self.has_load.load(Relaxed)
-    }
-
-    /// Starts a client that repeats `step` until the load ends, with random pauses of this mean.
-    pub(crate) fn repeat(&'static self, pause_ms: u64, mut step: impl FnMut() + Send + 'static) {
-        self.clients.lock().push(std::thread::spawn(move || {
-            loop {
-                std::thread::sleep(Duration::from_millis(rand::random_range(0..=2 * pause_ms)));
-                if !self.has_load() {
-                    return;
-                }
-                step();
-            }
-        }));
-    }
-
-    /// Adds a check that runs once the faults and the clients have ended.
-    pub(crate) fn at_end(&self, check: impl FnOnce() + Send + 'static) {
-        self.final_checks.lock().push(Box::new(check));
-    }
-
-    /// Adds a check of each restored backup. `prepare` runs just before the backup, to note what has been acknowledged.
-    pub(crate) fn in_backups<C: FnOnce(&Office) + Send + 'static>(&self, prepare: impl Fn() -> C + Send + 'static) {
-        self.backup_checks.lock().push(Box::new(move || Box::new(prepare())));
-    }
-
-    pub(crate) fn prepare_backup_checks(&self) -> Vec<BackupCheck> {
-        self.backup_checks.lock().iter().map(|prepare| prepare()).collect()
-    }
-
     /// Lets the world settle under load, ends the load, and runs the final checks.
     pub(crate) fn finish(&'static self) {
-        expect_progress(true);
+        expect_progress();
         self.await_health();
-        self.has_load.store(false, Relaxed);
-        let clients = std::mem::take(&mut *self.clients.lock());
-        join_all(clients);
-        let checks = std::mem::take(&mut *self.final_checks.lock());
-        join_all(checks.into_iter().map(std::thread::spawn).collect());
+        self.testbed.end_load();
+        self.testbed.run_final_checks();
         self.await_health();
         health::compare_replicas(self);
-    }
-}
-
-pub(crate) fn join_all(threads: Vec<JoinHandle<()>>) {
-    for thread in threads {
-        // A panic has ended the run already.
-        drop(thread.join());
+        health::ask_doctor(self, &self.token);
     }
 }

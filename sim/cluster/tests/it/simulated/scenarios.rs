@@ -1,6 +1,10 @@
 //! Short stories with chosen faults.
 
-use serde_json::json;
+use std::thread::sleep;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use twin_client::{EventFilter, Notice};
 use twin_sim_cluster::{Plan, scenario};
 
 #[twin_sim_kernel::test]
@@ -25,5 +29,47 @@ fn new_nodes_start_again_after_a_power_cut() {
             assert!(certificate(node) == before, "n{} has lost its CA", node + 1);
             world.node(node).restart();
         }
+    });
+}
+
+#[twin_sim_kernel::test]
+fn an_observer_is_told_of_a_gap_after_the_events_from_a_sites_old_cell() {
+    scenario(Plan { cells: 2, ..Plan::default() }, |world| {
+        let set_price =
+            |price: u64| world.office.put("twins/label-1", json!({"site": "store-1", "desired": {"price": price}}));
+        let filter = EventFilter { path: Some("/desired/price".to_owned()), ..EventFilter::default() };
+        let observe = |after| world.office.at(2).client().events(&filter, after).unwrap();
+        let mut events = observe(None);
+        set_price(1);
+        events.next().unwrap().unwrap();
+        let position = events.last_id().unwrap().to_owned();
+        drop(events);
+
+        // The old cell keeps this event. The new cell loses the next one when its leader changes.
+        set_price(2);
+        world.office.put("sites/store-1", json!({"place": {"cell": "first"}}));
+        world.await_health();
+        set_price(3);
+        world.office.must("POST", "nodes/n3/prefer", Value::Null);
+        while world.leader() != 2 {
+            sleep(Duration::from_millis(100));
+        }
+
+        // The old cell's leader answers late, so the new cell's reset comes first.
+        let old_leader = world.node(1).process().unwrap();
+        old_leader.pause();
+        std::thread::spawn(move || {
+            sleep(Duration::from_millis(100));
+            old_leader.resume();
+        });
+        let events = observe(Some(&position));
+        set_price(4);
+        let describe = |notice| match notice {
+            Ok(Notice::Event(event)) => event.json::<Value>().unwrap()["ops"][0]["value"].to_string(),
+            Ok(Notice::Gap(_)) => "gap".to_owned(),
+            other => panic!("{other:?}"),
+        };
+        let heard: Vec<String> = events.map(describe).take_while(|heard| heard != "4").collect();
+        assert_eq!(heard, ["gap", "2", "gap"]);
     });
 }

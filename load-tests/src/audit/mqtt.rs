@@ -1,0 +1,42 @@
+//! The subcommand `mqtt-audit`: kills a node while devices count over MQTT.
+
+use std::time::Duration;
+
+use twin_workloads::counters::{ACKNOWLEDGED, EVENTS, EVENTS_ARRIVE, MONOTONIC, NOT_LOST};
+use twin_workloads::ledger::Report;
+use twin_workloads::mqtt::{Fleet, Options};
+
+use super::driver::Audit;
+use super::single_node::{self, KillPlan};
+use crate::cli::KillTarget;
+use crate::cluster::ClusterNodes;
+use crate::mqtt::args::MqttAuditArgs;
+use crate::node_process::NodeSpec;
+use crate::output::say;
+use crate::scratch::ScratchDirectory;
+
+/// Longest pause between acks that flow and the next kill.
+const PAUSE_MS_MAX: u64 = 200;
+
+/// Runs the audit and prints what it found; `false`: something is violated.
+pub(crate) fn run(args: &MqttAuditArgs) -> anyhow::Result<bool> {
+    let scratch = ScratchDirectory::new(args.dir.as_deref())?;
+    let data_dir = scratch.path().join("node");
+    let broker = twin_ports::reserve()?;
+    let nodes = ClusterNodes::alone(NodeSpec { mqtt: Some(broker), ..NodeSpec::new(None, data_dir.clone()) })?;
+    let ca = std::fs::read_to_string(data_dir.join("ca.pem"))?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let (_, Report { totals, violations, .. }) = Audit::new(nodes, scratch.path(), 0)?.run(|audit| {
+        let options = Options { devices: args.devices as usize, brokers: vec![broker], ca, pause: Duration::ZERO };
+        let fleet = Fleet::register(audit.testbed, options);
+        audit.senders.extend(fleet.devices.chunks(1));
+        runtime.spawn(fleet.run());
+        audit.show_progress(args.kills)?;
+        single_node::kill(audit, KillPlan { kills: args.kills, who: KillTarget::Node, pause_ms_max: PAUSE_MS_MAX })
+    })?;
+    let [reports, events] = [ACKNOWLEDGED, EVENTS].map(|total| totals.get(total));
+    let [lost, gone_back, unheard] = [NOT_LOST, MONOTONIC, EVENTS_ARRIVE].map(|law| violations.get(law));
+    say(format_args!("{} kills, {reports} reports with a PUBACK: {lost} lost, {gone_back} gone back", args.kills));
+    say(format_args!("{events} events with a PUBACK: {unheard} lost to an observer that came back"));
+    Ok(violations.sum() == 0)
+}

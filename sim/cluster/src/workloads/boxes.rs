@@ -1,0 +1,75 @@
+//! The programs of a store's boxes.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+
+use tokio::task::JoinSet;
+use twin_gateway::{Credentials, Gateway, Lan, Options};
+use twin_node::RunnerCommand;
+use twin_workloads::reporter::{self, Pace};
+use twin_workloads::{Agent, Device, Testbed};
+
+use crate::limits::RETRY_PAUSE;
+use crate::world::World;
+
+const LAN_PORT: u16 = 7443;
+const PACE: Pace = Pace { pause_ms: 1..=500, has_events: true };
+
+/// Adds a box that runs the agent.
+pub(super) fn start_agent(world: &World, store: &str, name: &str) -> Agent {
+    let machine = world.add_box(store, name, async |machine, nodes, credentials, stop| {
+        // Written anew at each start, since no program syncs it.
+        let file = machine.folder().with_extension("json");
+        std::fs::write(&file, credentials)?;
+        std::fs::set_permissions(&file, Permissions::from_mode(0o600))?;
+        let flags = [
+            format!("--nodes={nodes}"),
+            format!("--credentials={}", file.display()),
+            format!("--state-dir={}", machine.folder().display()),
+            "--content-listen=".to_owned(),
+        ];
+        twin_agent::run(flags.into(), RunnerCommand::on_thread(), stop.cancelled_owned()).await
+    });
+    Agent { socket: machine.folder().join("agent.sock") }
+}
+
+/// Adds a box whose devices count through the SDK.
+pub(super) fn start_gateway(world: &'static World, store: &str, name: &str, devices: &'static [Device]) {
+    world.add_box(store, name, async move |machine, nodes, credentials, stop| {
+        let mut options = Options::new(nodes, Credentials::from_json(credentials)?, machine.folder());
+        reporter::configure(&mut options);
+        options.lan = world.plan.shared_uplink.then(|| Lan::new(format!("{}:{LAN_PORT}", machine.host.ip())));
+        let gateway = Gateway::open(options)?;
+        let mut reporters: JoinSet<_> =
+            devices.iter().map(|device| report(world.testbed, gateway.clone(), device)).collect();
+        let result = tokio::select! {
+            () = stop.cancelled() => Ok(()),
+            error = await_disk_failure(&gateway) => Err(error),
+            Some(failed) = reporters.join_next() => failed?,
+        };
+        reporters.shutdown().await;
+        gateway.shutdown().await;
+        result
+    });
+}
+
+/// Reports whenever there is load. Returns only if the outbox fails.
+async fn report(testbed: &Testbed, gateway: Gateway, device: &Device) -> anyhow::Result<()> {
+    loop {
+        let record = |step| {
+            device.record(step);
+            Ok(())
+        };
+        reporter::report(gateway.clone(), device, PACE, || testbed.has_load(), record).await?;
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn await_disk_failure(gateway: &Gateway) -> anyhow::Error {
+    loop {
+        if let Some(failure) = gateway.status().disk_failure {
+            return anyhow::anyhow!("the outbox cannot be written: {failure}");
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}

@@ -1,0 +1,152 @@
+//! Rules on counting devices, and a webhook for their alarms and events.
+//!
+//! Each rule holds while a counter is in its window, so a device's final counter says exactly which messages are due. **Each arrives, in
+//! order, and a repetition has the same id.**
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use twin_wires::receiver::Receiver;
+
+use crate::counters::await_reports;
+use crate::device::Device;
+use crate::json::{number, text};
+use crate::ledger::{check_count, poll, report, settle, tally};
+use crate::office::Office;
+use crate::testbed::Testbed;
+
+/// The law of this workload. Each twin with wrong messages is one violation.
+pub const DELIVERED: &str = "each alarm and event reaches the webhook once";
+/// The total of distinct messages.
+pub const MESSAGES: &str = "webhook messages";
+/// The rare event of a repeated delivery, which is allowed.
+pub const REPEATED: &str = "duplicate alarm";
+
+/// The rules to define.
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    /// The number of rules.
+    pub count: u64,
+    /// Rule k starts at the counter `scale` × k², so that long runs have transitions throughout. At least 2.
+    pub scale: u64,
+}
+
+impl Rules {
+    /// Returns the counters at which a rule starts and ends.
+    const fn window(self, rule: u64) -> [u64; 2] {
+        let start = self.scale * rule * rule;
+        [start, start + self.scale * rule / 2]
+    }
+
+    /// Returns the alarm messages that are due up to a counter.
+    fn due(self, counter: u64) -> Vec<String> {
+        let mut due = Vec::new();
+        for rule in 1..=self.count {
+            let transitions = self.window(rule).into_iter().zip(["opened", "cleared"]);
+            due.extend(
+                transitions.filter(|(at, _)| *at <= counter).map(|(_, change)| format!("window-{rule} {change}")),
+            );
+        }
+        due
+    }
+}
+
+/// The first deliveries for one twin.
+#[derive(Debug, Default)]
+struct Deliveries {
+    alarms: Vec<String>,
+    events: Vec<u64>,
+}
+
+/// Defines the rules and a sink for the devices whose id starts with `prefix`. Call it before they report.
+pub fn start(
+    testbed: &'static Testbed,
+    prefix: &str,
+    devices: &'static [&Device],
+    rules: Rules,
+    webhook: &'static Receiver,
+) {
+    let office = &testbed.office;
+    let selection = format!("STARTSWITH(deviceId, '{prefix}')");
+    for rule in 1..=rules.count {
+        let [start, end] = rules.window(rule);
+        let when = format!("properties.reported.counter >= {start} AND properties.reported.counter < {end}");
+        office.put(&format!("rules/window-{rule}"), json!({"where": selection, "when": when, "alarm": {}}));
+    }
+    let url = format!("http://{}/", webhook.addr);
+    office
+        .put("sinks/webhook", json!({"where": selection, "format": "webhook", "url": url, "send": ["alarm", "event"]}));
+    // Every edit of a definition has the cells reload all of them, and sweep these twins.
+    testbed.repeat(4000, move || {
+        let limit = rand::random_range(0..100);
+        let rule = json!({"where": selection, "when": format!("properties.reported.counter > {limit}"), "desired": {"limit": limit}});
+        let (method, body) = if limit < 25 { ("DELETE", Value::Null) } else { ("PUT", rule) };
+        drop(office.attempt(method, "rules/edited", body));
+    });
+    testbed.at_end(move || {
+        let findings = poll(|| {
+            // A failing sink probes less and less often. An operator who has mended the receiver resumes it.
+            drop(office.attempt("POST", "sinks/webhook/resume", Value::Null));
+            let findings = compare(office, devices, rules, first_deliveries(webhook));
+            if findings.is_empty() { Ok(()) } else { Err(findings) }
+        });
+        let findings = findings.err().unwrap_or_default();
+        check_count(DELIVERED, findings.len() as u64, || findings[0].clone());
+        await_empty_queues(office);
+        let messages: usize = first_deliveries(webhook).values().map(|own| own.alarms.len() + own.events.len()).sum();
+        tally(MESSAGES, messages as u64);
+        let repeated = webhook.received().len() - messages;
+        report().events.add(REPEATED, repeated as u64);
+    });
+}
+
+/// Returns the messages by twin. A message without a twin, such as the notice of a gap, is under its own text.
+fn first_deliveries(webhook: &Receiver) -> BTreeMap<String, Deliveries> {
+    let mut ids = BTreeSet::new();
+    let mut by_twin = BTreeMap::<String, Deliveries>::new();
+    for request in webhook.received() {
+        let message: Value = serde_json::from_str(&request.body).expect("a message is JSON");
+        if ids.insert(text(&message["id"]).to_owned()) {
+            let own = by_twin.entry(message["deviceId"].as_str().unwrap_or(&request.body).to_owned()).or_default();
+            let data = &message["data"];
+            match text(&message["type"]) {
+                "event" => own.events.push(number(&data["payload"])),
+                "alarm" => own.alarms.push(format!("{} {}", text(&data["name"]), text(&data["change"]))),
+                other => own.alarms.push(other.to_owned()),
+            }
+        }
+    }
+    by_twin
+}
+
+/// Describes each twin whose messages are not exactly those that are due.
+fn compare(
+    office: &Office,
+    devices: &[&Device],
+    rules: Rules,
+    mut by_twin: BTreeMap<String, Deliveries>,
+) -> Vec<String> {
+    let mut findings = Vec::new();
+    for device in devices {
+        let counter = await_reports(office, device).counter;
+        let own = by_twin.remove(&device.id).unwrap_or_default();
+        let promised = device.promised_events.lock().clone();
+        let has_events =
+            own.events.is_sorted_by(|a, b| a < b) && promised.iter().all(|event| own.events.contains(event));
+        if !has_events || own.alarms != rules.due(counter) {
+            findings.push(format!("{} with the counter {counter} and the events {promised:?}: {own:?}", device.id));
+        }
+    }
+    findings.extend(by_twin.into_keys().map(|other| format!("unexpected messages: {other}")));
+    findings
+}
+
+fn await_empty_queues(office: &Office) {
+    settle("no sink's queue remains", || {
+        let sink = office.get("sinks/webhook");
+        let mut queues = sink["cells"].as_object().expect("a sink has cells").values().map(|cell| &cell["queue"]);
+        ensure!(queues.all(|queue| queue["items"] == 0 && queue["dropped"] == 0), "{sink}");
+        Ok(())
+    });
+}

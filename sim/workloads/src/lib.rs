@@ -1,0 +1,35 @@
+//! Clients of a cluster under faults, and the laws that they check. See `docs/simulation.md`.
+//!
+//! Two drivers start the programs and inject the faults: `twin-sim-cluster` on simulated hosts, and the audits of `twin-load-tests` on real
+//! processes. A driver opens the [`ledger`], creates a [`Testbed`], and starts workloads on it. Each workload's module states its laws.
+//!
+//! A workload panics if the cluster does something that no fault explains, such as refusing a valid request.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "clients use the clocks and the randomness of their driver, real or simulated"
+)]
+
+mod agent;
+pub mod alarms;
+pub mod changes;
+pub mod counters;
+mod device;
+pub mod json;
+pub mod ledger;
+pub mod messages;
+pub mod mqtt;
+mod observer;
+mod office;
+pub mod register;
+pub mod reporter;
+pub mod sensor;
+pub mod store;
+pub mod swaps;
+mod testbed;
+pub mod transfers;
+pub mod turns;
+
+pub use agent::Agent;
+pub use device::{Device, Step};
+pub use office::{Office, is_transient};
+pub use testbed::{RestoreCheck, Testbed, join_all, pick};

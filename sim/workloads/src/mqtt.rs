@@ -1,0 +1,104 @@
+//! Counting devices that speak MQTT, through any node. Each repeats a message until that has a PUBACK.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsConnector;
+use twin_mqtt_client::{Client, Login, Version};
+use twin_transports::tls::{SERVER_NAME, client_config};
+
+use crate::counters;
+use crate::device::{Device, Step};
+use crate::json::text;
+use crate::ledger::settings;
+use crate::office::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
+use crate::testbed::{Testbed, pick};
+
+const PREFIX: &str = "lamp-";
+
+/// The devices to create.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The number of devices.
+    pub devices: usize,
+    /// The nodes' MQTT addresses.
+    pub brokers: Vec<SocketAddr>,
+    /// The cluster's CA certificate, in PEM.
+    pub ca: String,
+    /// The pause between two reports of a device.
+    pub pause: Duration,
+}
+
+/// Registered devices, which the driver runs on a host of its choice.
+pub struct Fleet {
+    /// The devices.
+    pub devices: &'static [Device],
+    keys: Vec<String>,
+    testbed: &'static Testbed,
+    options: Options,
+    tls: TlsConnector,
+}
+
+impl Fleet {
+    /// Registers the devices in a store, and starts the [`counters`]' checks of them.
+    pub fn register(testbed: &'static Testbed, options: Options) -> &'static Self {
+        let devices = counters::named(PREFIX, options.devices);
+        let path = format!("sites/{}/mqtt-devices", pick(&testbed.stores));
+        let registered =
+            counters::register(devices, |device| testbed.office.must("POST", &path, json!({"id": device.id})));
+        let keys = registered.iter().map(|device| text(&device["key"]).to_owned()).collect();
+        let mut config = client_config(&options.ca).expect("the CA is valid");
+        config.alpn_protocols = vec![b"mqtt".to_vec()];
+        counters::start(testbed, PREFIX, devices.iter().collect::<Vec<_>>().leak());
+        Box::leak(Box::new(Self { devices, keys, testbed, options, tls: TlsConnector::from(Arc::new(config)) }))
+    }
+
+    /// Runs the devices until the future is dropped.
+    pub async fn run(&'static self) {
+        let run = async |(device, key): (&Device, &String)| {
+            // Any error ends one connection.
+            while self.report(device, key).await.is_err() {
+                sleep(settings().retry_pause).await;
+            }
+        };
+        self.devices.iter().zip(&self.keys).map(run).collect::<JoinSet<()>>().join_all().await;
+    }
+
+    async fn connect(&self, id: &str, key: &str) -> anyhow::Result<Client> {
+        let stream = TcpStream::connect(pick(&self.options.brokers)).await?;
+        stream.set_nodelay(true)?;
+        let stream = self.tls.connect(SERVER_NAME.try_into()?, stream).await?;
+        let password = Some(key.as_bytes());
+        let login =
+            Login { version: Version::V3, client_id: id, is_clean: true, keep_alive_s: 0, user: Some(id), password };
+        Ok(Client::connect(Box::new(stream), login).await?)
+    }
+
+    /// Follows each report by an event with its number. Returns only if the connection fails.
+    async fn report(&self, device: &Device, key: &str) -> anyhow::Result<()> {
+        let mut client = timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, self.connect(&device.id, key)).await??;
+        loop {
+            if !self.testbed.has_load() {
+                sleep(settings().retry_pause).await;
+                continue;
+            }
+            let counter = device.acknowledged() + 1;
+            client
+                .publish(&format!("twins/{}/reported", device.id), json!({ "counter": counter }).to_string().into())?;
+            timeout(RESPONSE_TIMEOUT, client.wait_until_accepted()).await??;
+            device.record(Step::Promised(counter));
+            device.record(Step::Acknowledged(counter));
+            client.publish(&format!("twins/{}/events/tick", device.id), counter.to_string().into())?;
+            timeout(RESPONSE_TIMEOUT, client.wait_until_accepted()).await??;
+            device.record(Step::EventPromised(counter));
+            if !self.options.pause.is_zero() {
+                sleep(self.options.pause).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The programs of counting devices, which report through the SDK or through an agent.
+//!
+//! A device makes one report at a time, so a kill leaves at most one number in doubt. The next run repeats that number.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::sync::mpsc;
+use twin_gateway::{Gateway, NotAcked, Options, Receipt, TwinId};
+
+use crate::agent::Agent;
+use crate::device::{Device, Step};
+use crate::testbed::Testbed;
+
+/// The reports of a device that may wait for their acknowledgement. Enough to have whole batches in flight at a kill.
+const WINDOW: usize = 64;
+/// A long pause looks this often whether the load has ended.
+const PAUSE_STEP: Duration = Duration::from_secs(1);
+const REPORTS_PER_EVENT: u64 = 4;
+
+/// How a device reports.
+#[derive(Clone, Debug)]
+pub struct Pace {
+    /// The pause between two reports, in milliseconds.
+    pub pause_ms: RangeInclusive<u64>,
+    /// Whether some reports are followed by an event. Unlike a report, an event that takes effect twice in a row shows.
+    pub has_events: bool,
+}
+
+/// Sets the options that counting needs.
+pub fn configure(options: &mut Options) {
+    // Merged reports would count as missing.
+    options.coalesce = false;
+    options.wait_at_cap = true;
+}
+
+/// Reports through the SDK while there is load, and then waits for the acknowledgements. Fails if the outbox or `record` does.
+pub async fn report(
+    gateway: Gateway,
+    device: &Device,
+    pace: Pace,
+    has_load: impl Fn() -> bool,
+    record: impl Fn(Step) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let twin = TwinId::new(&device.id)?;
+    let (sender, mut receipts) = mpsc::channel::<(u64, Receipt)>(WINDOW);
+    let reports = async {
+        let sender = sender;
+        // Devices that start together do not report together.
+        let mut pause = Duration::from_millis(rand::random_range(0..=*pace.pause_ms.end()));
+        for counter in device.promised() + 1.. {
+            while !pause.is_zero() && has_load() {
+                tokio::time::sleep(pause.min(PAUSE_STEP)).await;
+                pause = pause.saturating_sub(PAUSE_STEP);
+            }
+            if !has_load() {
+                break;
+            }
+            let receipt = gateway.report(&twin, &json!({ "counter": counter })).await?;
+            record(Step::Promised(counter))?;
+            sender.send((counter, receipt)).await?;
+            if pace.has_events && counter.is_multiple_of(REPORTS_PER_EVENT) {
+                gateway.event(&twin, "tick", &json!(counter)).await?;
+                record(Step::EventPromised(counter))?;
+            }
+            pause = Duration::from_millis(rand::random_range(pace.pause_ms.clone()));
+        }
+        anyhow::Ok(())
+    };
+    let acknowledgements = async {
+        while let Some((counter, receipt)) = receipts.recv().await {
+            match receipt.acked().await {
+                Ok(()) => record(Step::Acknowledged(counter))?,
+                Err(error @ NotAcked::ShutDown) => return Err(error.into()),
+                Err(error) => {
+                    tracing::error!(device = device.id, counter, %error, "report refused");
+                    record(Step::Refused(counter))?;
+                }
+            }
+        }
+        Ok(())
+    };
+    tokio::try_join!(reports, acknowledgements).map(drop)
+}
+
+/// Starts a client that reports through an agent, with pauses of this mean. An agent does not tell of acknowledgements.
+pub fn report_through(testbed: &'static Testbed, agent: &'static Agent, device: &'static Device, pause_ms: u64) {
+    let report = move || {
+        let counter = device.promised() + 1;
+        agent.report(&device.id, &json!({ "counter": counter })).map(|()| device.record(Step::Promised(counter)))
+    };
+    // Not one of the testbed's clients, since the device reports again after a restore.
+    std::thread::spawn(move || {
+        loop {
+            std::thread::sleep(Duration::from_millis(rand::random_range(1..=2 * pause_ms)));
+            if testbed.has_load() {
+                drop(report());
+            }
+        }
+    });
+}

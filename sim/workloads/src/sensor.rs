@@ -1,0 +1,61 @@
+//! A polled device that dies. **It is noticed, and never looks healthy again**, even to a cluster that is restored to an earlier time.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+
+use crate::agent::Agent;
+use crate::json::{items, number};
+use crate::ledger::{check, note, now, retry, settle};
+use crate::office::Office;
+use crate::testbed::Testbed;
+
+const PATH: &str = "twins/sensor";
+const LEASE: Duration = Duration::from_secs(3);
+
+/// Creates the device on a store's box, and polls it for the time of its life.
+pub fn start(testbed: &'static Testbed, store: &'static str, agent: &'static Agent, life: Duration) {
+    testbed.office.put(PATH, json!({ "site": store }));
+    retry("serving a device", || agent.serve("sensor"));
+    let lease = json!({"state": "polled", "leaseSeconds": LEASE.as_secs()});
+    let poll = move || agent.call("PUT /v1/twins/sensor/availability", Some(&lease));
+    retry("polling a device", &poll);
+    // The lease must outlive a power cut.
+    std::thread::sleep(Duration::from_secs(1));
+    let death = now() + life;
+    let mut is_dead = false;
+    testbed.repeat(500, move || {
+        if now() < death {
+            drop(poll());
+        } else if !std::mem::replace(&mut is_dead, true) {
+            note("the sensor dies");
+        }
+    });
+    let mut is_noticed = false;
+    testbed.repeat(1000, move || {
+        // An earlier outage is not final: the polls that ended it may still be queued on the box.
+        let is_final = now() > death + LEASE && agent.get("/v1/twins/sensor?fresh").is_ok();
+        let Some(twin) = testbed.office.try_once("GET", PATH, Value::Null) else { return };
+        let looks_healthy = twin["connectionState"] == "Connected";
+        check("a dead device never looks healthy again", !(is_noticed && looks_healthy), || twin.to_string());
+        is_noticed |= is_final && twin["availability"]["state"] == "offline";
+    });
+    testbed.at_end(move || settle("a dead device is noticed", || ensure_noticed(&testbed.office, store)));
+    testbed.after_restore(move |restored| {
+        settle("a dead device is noticed after a restore", || {
+            // Until its box connects, any device is disconnected.
+            agent.ensure_drained()?;
+            ensure_noticed(restored, store)
+        });
+    });
+}
+
+fn ensure_noticed(office: &Office, store: &str) -> anyhow::Result<()> {
+    let twin = office.get(PATH);
+    ensure!(twin["availability"]["state"] == "offline" && twin["connectionState"] != "Connected", "{twin}");
+    let summary = office.get(&format!("sites:summary?site={store}"));
+    let is_named = |problem: &Value| problem["kind"] == "devices-offline" && number(&problem["count"]) == 1;
+    ensure!(items(&summary["sites"][0]["problems"]).iter().any(is_named), "{summary}");
+    Ok(())
+}

@@ -1,0 +1,34 @@
+//! A twin as its box and its cell have it.
+
+use anyhow::ensure;
+use serde_json::Value;
+
+use crate::agent::Agent;
+use crate::json::{items, number};
+use crate::ledger::retry;
+use crate::office::Office;
+
+/// Fails unless a box shows the cell's `desired` and version, and has saved them. Returns the local twin and the cell's properties.
+pub(super) fn ensure_equal(office: &Office, agent: &Agent, id: &str) -> anyhow::Result<(Value, Value)> {
+    let local = agent.twin(id)?;
+    let properties = office.get(&format!("twins/{id}"))["properties"].take();
+    let mut desired = properties["desired"].clone();
+    desired.as_object_mut().expect("desired is an object").retain(|name, _| !name.starts_with('$'));
+    let is_equal = local["desired"] == desired && local["version"] == properties["desired"]["$version"];
+    ensure!(is_equal, "the box has {local}, and the cell {properties}");
+    agent.serve(id)?;
+    Ok((local, properties))
+}
+
+/// Waits for [`ensure_equal`].
+pub(super) fn await_equal(office: &Office, agent: &Agent, id: &str) -> (Value, Value) {
+    retry("box and cell converge", || ensure_equal(office, agent, id))
+}
+
+/// Returns the entries of a twin's history after `version`, oldest first, and advances `version` to the last one.
+pub(super) fn new_history(office: &Office, id: &str, version: &mut u64) -> Vec<Value> {
+    let mut entries = items(&office.get(&format!("twins/{id}/history"))["history"]).to_vec();
+    entries.retain(|entry| number(&entry["version"]) > *version);
+    *version = entries.last().map_or(*version, |entry| number(&entry["version"]));
+    entries
+}

@@ -1,0 +1,115 @@
+//! A running cluster as its workloads see it, with the clients and checks that they have added.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rand::seq::IndexedRandom as _;
+
+use crate::office::Office;
+
+/// Checks a restored backup, through the office of the restored node.
+pub type RestoreCheck = Box<dyn FnOnce(&Office) + Send>;
+
+/// The clients of a run, and its checks. They run on the driver's host, which has no faults and the exact time.
+pub struct Testbed {
+    /// The back office.
+    pub office: Office,
+    /// The sites, which the driver has created.
+    pub stores: Vec<String>,
+    has_load: AtomicBool,
+    clients: Mutex<Vec<JoinHandle<()>>>,
+    final_checks: Mutex<Vec<Box<dyn FnOnce() + Send>>>,
+    backup_checks: Mutex<Vec<Box<dyn Fn() -> RestoreCheck + Send>>>,
+    restore_checks: Mutex<Vec<RestoreCheck>>,
+}
+
+impl Testbed {
+    /// Creates a testbed that lasts as long as the process.
+    pub fn new(office: Office, stores: Vec<String>) -> &'static Self {
+        Box::leak(Box::new(Self {
+            office,
+            stores,
+            has_load: true.into(),
+            clients: Mutex::default(),
+            final_checks: Mutex::default(),
+            backup_checks: Mutex::default(),
+            restore_checks: Mutex::default(),
+        }))
+    }
+
+    /// Returns whether clients and devices should make changes.
+    pub fn has_load(&self) -> bool {
+        self.has_load.load(Relaxed)
+    }
+
+    /// Starts a client that repeats `step` until the load ends, with random pauses of this mean.
+    pub fn repeat(&'static self, pause_ms: u64, mut step: impl FnMut() + Send + 'static) {
+        self.clients.lock().push(std::thread::spawn(move || {
+            loop {
+                std::thread::sleep(Duration::from_millis(rand::random_range(0..=2 * pause_ms)));
+                if !self.has_load() {
+                    return;
+                }
+                step();
+            }
+        }));
+    }
+
+    /// Adds a check that runs once the faults and the clients have ended.
+    pub fn at_end(&self, check: impl FnOnce() + Send + 'static) {
+        self.final_checks.lock().push(Box::new(check));
+    }
+
+    /// Adds a check of each restored backup. `prepare` runs just before the backup, to note what has been acknowledged.
+    pub(crate) fn in_backups<C: FnOnce(&Office) + Send + 'static>(&self, prepare: impl Fn() -> C + Send + 'static) {
+        self.backup_checks.lock().push(Box::new(move || Box::new(prepare())));
+    }
+
+    /// Adds a check that runs after the final checks, if a backup is then restored in the cluster's place.
+    pub(crate) fn after_restore(&self, check: impl FnOnce(&Office) + Send + 'static) {
+        self.restore_checks.lock().push(Box::new(check));
+    }
+
+    /// Returns the checks for a backup that is about to be taken.
+    pub fn prepare_backup_checks(&self) -> Vec<RestoreCheck> {
+        self.backup_checks.lock().iter().map(|prepare| prepare()).collect()
+    }
+
+    /// Tells the devices to stop reporting, and waits for the clients to end.
+    pub fn end_load(&self) {
+        self.has_load.store(false, Relaxed);
+        let clients = std::mem::take(&mut *self.clients.lock());
+        join_all(clients);
+    }
+
+    /// Runs the final checks, all at once.
+    pub fn run_final_checks(&self) {
+        let checks = std::mem::take(&mut *self.final_checks.lock());
+        join_all(checks.into_iter().map(std::thread::spawn).collect());
+    }
+
+    /// Lets the devices report again, and checks that they and their boxes work with a restored cluster.
+    pub fn run_restore_checks(&self, restored: &Office) {
+        self.has_load.store(true, Relaxed);
+        let checks = std::mem::take(&mut *self.restore_checks.lock());
+        std::thread::scope(|scope| {
+            for check in checks {
+                scope.spawn(move || check(restored));
+            }
+        });
+    }
+}
+
+/// Waits for threads. The driver's panic hook has recorded any failure.
+pub fn join_all(threads: Vec<JoinHandle<()>>) {
+    for thread in threads {
+        drop(thread.join());
+    }
+}
+
+/// Returns a random item.
+pub fn pick<T: Clone>(items: &[T]) -> T {
+    items.choose(&mut rand::rng()).expect("there is an item").clone()
+}

@@ -1,0 +1,149 @@
+//! Clients move money between two twins, by transactions that are conditional on both etags. **The sum is constant.**
+//!
+//! A constant sum does not show a transaction that is lost as a whole. So each client finds out the outcome of each transfer, and in the end
+//! **every balance matches the clients' records.**
+
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+
+use rand::random_range;
+use serde_json::json;
+use twin_client::{Client, Key, Twin, Update};
+
+use crate::ledger::{check, check_count, event, retry, tally};
+use crate::office::{Office, is_transient};
+use crate::testbed::{Testbed, pick};
+
+/// The law of atomicity. Its violations are the units by which the sum has changed.
+pub const ATOMIC: &str = "a transaction changes all twins or none";
+/// The law of durability. Each wrong balance is one violation.
+pub const DURABLE: &str = "each balance matches its transfers";
+
+/// The total of committed transfers.
+pub const COMMITTED: &str = "transfers committed";
+/// The total of those with an idempotency key.
+pub const KEYED: &str = "transfers committed with a key";
+/// The rare event of a transfer that another one has overtaken.
+pub const CONFLICT: &str = "transaction conflict";
+/// The rare event of an attempt without a known outcome.
+pub const IN_DOUBT: &str = "transaction in doubt";
+/// The rare event of a response that was replayed for its key.
+pub const REPLAYED: &str = "transaction replayed";
+
+/// The clients to start.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// The number of clients. There are twice as many accounts.
+    pub clients: usize,
+    /// The mean pause between two transfers of a client.
+    pub pause_ms: u64,
+    /// Returns whether the next transfer gets an idempotency key. A twin keeps only eight keys in five minutes.
+    pub wants_key: fn() -> bool,
+}
+
+/// Creates the accounts in a store, and starts the clients.
+pub fn start(testbed: &'static Testbed, options: Options) {
+    let store = pick(&testbed.stores);
+    let records: &'static [AtomicI64] = (0..2 * options.clients).map(|_| AtomicI64::new(0)).collect::<Vec<_>>().leak();
+    for account in 0..records.len() {
+        testbed.office.put(&format!("twins/{}", id(account)), json!({"site": store, "desired": {"balance": 0}}));
+    }
+    for number in 0..options.clients {
+        let mut teller =
+            Teller { client: testbed.office.client(), name: format!("client{number}"), serial: 0, records };
+        testbed.repeat(options.pause_ms, move || teller.transfer((options.wants_key)()));
+    }
+    testbed.in_backups(move || move |restored: &Office| drop(check_sum(restored, records.len())));
+    testbed.at_end(move || {
+        for (account, (balance, record)) in check_sum(&testbed.office, records.len()).iter().zip(records).enumerate() {
+            check(DURABLE, *balance == record.load(Relaxed), || {
+                format!("{} has {balance}, not {record:?}", id(account))
+            });
+        }
+    });
+}
+
+/// Checks the accounts at rest, and returns their balances.
+fn check_sum(office: &Office, accounts: usize) -> Vec<i64> {
+    let client = office.client();
+    let balances: Vec<i64> = (0..accounts).map(|account| balance(&read(&client, account))).collect();
+    check_count(ATOMIC, balances.iter().sum::<i64>().unsigned_abs(), || format!("{balances:?}"));
+    balances
+}
+
+struct Teller {
+    client: Client,
+    /// The tag in which a transfer leaves its serial number on the payer.
+    name: String,
+    serial: u64,
+    /// The balances that the committed transfers of all clients add up to.
+    records: &'static [AtomicI64],
+}
+
+impl Teller {
+    fn transfer(&mut self, has_key: bool) {
+        self.serial += 1;
+        let from = random_range(0..self.records.len());
+        let to = (from + random_range(1..self.records.len())) % self.records.len();
+        let payer = read(&self.client, from);
+        let payee = read(&self.client, to);
+        let tags = Some(json!({ self.name.as_str(): self.serial }));
+        let updates = [
+            (payer.device_id.as_str(), Update { tags, ..change(&payer, -1) }),
+            (payee.device_id.as_str(), change(&payee, 1)),
+        ];
+        let key = if has_key { Key::Given(format!("{}-{}", self.name, self.serial)) } else { Key::None };
+        if self.submit(&updates, key).unwrap_or_else(|| read(&self.client, from).tags[&self.name] == self.serial) {
+            self.records[from].fetch_sub(1, Relaxed);
+            self.records[to].fetch_add(1, Relaxed);
+            tally(COMMITTED, 1);
+        } else {
+            event(CONFLICT);
+        }
+    }
+
+    /// Repeats a transaction until it commits or a condition fails. Its etags let at most one attempt commit, and none after that.
+    ///
+    /// Returns whether it has committed, or `None` if an earlier attempt without a key may be what made the condition fail.
+    fn submit(&self, updates: &[(&str, Update)], mut key: Key) -> Option<bool> {
+        let mut is_in_doubt = false;
+        let transacted = retry("transferring", || match self.client.transact(updates, &key) {
+            Ok(transacted) => Ok(Some(transacted)),
+            Err(error) if error.is("precondition-failed") => Ok(None),
+            Err(error) => {
+                is_in_doubt |= error.may_have_taken_effect();
+                if error.is("idempotency-keys-used-up") {
+                    key = Key::None;
+                } else {
+                    assert!(is_transient(&error), "a transaction was refused: {error:?}");
+                }
+                Err(error)
+            }
+        });
+        if is_in_doubt {
+            event(IN_DOUBT);
+        }
+        let has_key = key != Key::None;
+        let Some(transacted) = transacted else { return (has_key || !is_in_doubt).then_some(false) };
+        tally(KEYED, u64::from(has_key));
+        if transacted.replayed {
+            event(REPLAYED);
+        }
+        Some(true)
+    }
+}
+
+fn id(account: usize) -> String {
+    format!("account-{account}")
+}
+
+fn read(client: &Client, account: usize) -> Twin {
+    retry("reading an account", || client.twin(&id(account))).expect("an account exists")
+}
+
+fn balance(account: &Twin) -> i64 {
+    account.properties.desired["balance"].as_i64().expect("an account has a balance")
+}
+
+fn change(account: &Twin, by: i64) -> Update {
+    Update { if_match: Some(account.etag.clone()), ..Update::desired(json!({ "balance": balance(account) + by })) }
+}

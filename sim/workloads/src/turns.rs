@@ -1,0 +1,114 @@
+//! A behaviour on counting devices, which sends a message for each turn to one twin that adds them up. **Each report is counted once, and the
+//! messages of a device keep their order.**
+//!
+//! Reports merge into one turn while the mailbox is crowded, so a message carries its turn's `count`.
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use twin_client::AlarmFilter;
+
+use crate::counters::await_reports;
+use crate::device::Device;
+use crate::json::number;
+use crate::ledger::{check_count, poll, retry, tally};
+use crate::office::Office;
+use crate::testbed::Testbed;
+
+/// The law of the sum. Its violations are the reports by which the sum is wrong.
+pub const SUM: &str = "messages add up to the reports";
+/// The law of the devices' own counts, likewise.
+pub const OWN_COUNT: &str = "each report is in one turn";
+/// The law of the messages' order.
+pub const ORDERED: &str = "a device's messages keep their order";
+/// The law against `behaviour-failed` alarms and last errors.
+pub const NO_FAILURE: &str = "no turn fails";
+
+/// The total of reports that the adding twin has counted.
+pub const COUNTED: &str = "reports counted by a behaviour";
+/// The total of its turns.
+pub const TURNS: &str = "turns of the counting behaviour";
+
+/// The name of the adding twin, and of its behaviour.
+const ADDER: &str = "adder";
+/// A device's id ends with its index.
+const DEVICE_SCRIPT: &str = "function turn({ id, count, state }) {
+    const payload = { device: Number(id.split('-').pop()), before: state ?? 0, count };
+    return { state: payload.before + count, send: [{ to: 'adder', name: 'reports', payload }] };
+}";
+/// Keeps the last digit of each device's count. That shows a lost, repeated or reordered message, and fits the limit of a state.
+const ADDER_SCRIPT: &str = "function turn({ message: { payload: { device, before, count } }, state }) {
+    const { total = 0, misordered = 0, digits = '' } = state ?? {};
+    const old = digits.padEnd(device + 1, '0');
+    return { state: {
+        total: total + count,
+        misordered: misordered + (Number(old[device]) === before % 10 ? 0 : 1),
+        digits: old.slice(0, device) + (before + count) % 10 + old.slice(device + 1),
+    } };
+}";
+
+/// Defines both behaviours, for the devices of a store whose id starts with `prefix`. Call it before they report.
+pub fn start(testbed: &'static Testbed, store: &'static str, prefix: &str, devices: &'static [Device]) {
+    let office = &testbed.office;
+    office.put(&format!("twins/{ADDER}"), json!({ "site": store }));
+    let selection = format!("STARTSWITH(deviceId, '{prefix}')");
+    office.put("behaviours/counting", json!({"where": selection, "on": ["reported"], "code": DEVICE_SCRIPT}));
+    let selection = format!("deviceId = '{ADDER}'");
+    office.put(&format!("behaviours/{ADDER}"), json!({"where": selection, "on": ["message"], "code": ADDER_SCRIPT}));
+    // A cell that has the later definition also has the earlier one.
+    retry("assigning a behaviour", || {
+        ensure!(behaviour(office, ADDER)["behaviour"] == ADDER, "the cell has not loaded it");
+        Ok(())
+    });
+    testbed.at_end(move || check_counts(office, store, devices));
+}
+
+/// Returns the number of reports that the adding twin has counted.
+pub fn counted(office: &Office) -> u64 {
+    state_of(&behaviour(office, ADDER), "total")
+}
+
+fn behaviour(office: &Office, twin: &str) -> Value {
+    office.get(&format!("twins/{twin}/behaviour"))
+}
+
+/// Reads a member of the adder's state, which is `null` before its first turn.
+fn state_of(adder: &Value, name: &str) -> u64 {
+    if adder["state"].is_null() { 0 } else { number(&adder["state"][name]) }
+}
+
+/// Returns the sum's error, the error of the devices' own counts, and the last errors of all turns.
+fn compare(office: &Office, devices: &[Device], adder: &Value) -> (u64, u64, Vec<String>) {
+    let mut reports = 0;
+    let mut miscounted = 0;
+    let mut errors = Vec::from_iter(adder["lastError"].as_str().map(str::to_owned));
+    for device in devices {
+        let counter = await_reports(office, device).counter;
+        let own = behaviour(office, &device.id);
+        reports += counter;
+        miscounted += own["state"].as_u64().unwrap_or(0).abs_diff(counter);
+        errors.extend(own["lastError"].as_str().map(str::to_owned));
+    }
+    (state_of(adder, "total").abs_diff(reports), miscounted, errors)
+}
+
+fn check_counts(office: &Office, store: &str, devices: &[Device]) {
+    let (Ok(last) | Err(last)) = poll(|| {
+        let adder = behaviour(office, ADDER);
+        let found = compare(office, devices, &adder);
+        if matches!(found, (0, 0, _)) { Ok((adder, found)) } else { Err((adder, found)) }
+    });
+    let (adder, (sum_error, miscounted, mut errors)) = last;
+    // A twin's next successful turn clears the alarm.
+    for cleared in [false, true] {
+        let filter = AlarmFilter { cleared, site: Some(store.to_owned()), ..AlarmFilter::default() };
+        let alarms = retry("listing alarms", || office.client().alarms(&filter).collect::<Result<Vec<_>, _>>());
+        let failed = alarms.into_iter().filter(|alarm| alarm.name == "behaviour-failed");
+        errors.extend(failed.map(|alarm| alarm.details.to_string()));
+    }
+    check_count(NO_FAILURE, errors.len() as u64, || errors[0].clone());
+    check_count(OWN_COUNT, miscounted, || format!("the devices' counts are wrong by {miscounted}"));
+    check_count(SUM, sum_error, || format!("wrong by {sum_error}: {adder}"));
+    check_count(ORDERED, state_of(&adder, "misordered"), || adder.to_string());
+    tally(COUNTED, state_of(&adder, "total"));
+    tally(TURNS, number(&adder["turns"]));
+}
