@@ -96,19 +96,27 @@ pub fn start(
         await_empty_queues(office);
         let messages: usize = first_deliveries(webhook).values().map(|own| own.alarms.len() + own.events.len()).sum();
         tally(MESSAGES, messages as u64);
-        let repeated = webhook.received().len() - messages;
-        report().events.add(REPEATED, repeated as u64);
+        let all = received(webhook);
+        let distinct: BTreeSet<&str> = all.iter().map(|message| text(&message["id"])).collect();
+        report().events.add(REPEATED, (all.len() - distinct.len()) as u64);
     });
+}
+
+fn received(webhook: &Receiver) -> Vec<Value> {
+    webhook.received().iter().map(|request| serde_json::from_str(&request.body).expect("a message is JSON")).collect()
 }
 
 /// Returns the messages by twin. A message without a twin, such as the notice of a gap, is under its own text.
 fn first_deliveries(webhook: &Receiver) -> BTreeMap<String, Deliveries> {
     let mut ids = BTreeSet::new();
     let mut by_twin = BTreeMap::<String, Deliveries>::new();
-    for request in webhook.received() {
-        let message: Value = serde_json::from_str(&request.body).expect("a message is JSON");
-        if ids.insert(text(&message["id"]).to_owned()) {
-            let own = by_twin.entry(message["deviceId"].as_str().unwrap_or(&request.body).to_owned()).or_default();
+    for message in received(webhook) {
+        // A site's own alarms, such as that of a box with a full disk, reach a sink that selects only by device id.
+        let is_of_site = message["deviceId"].is_null() && message["data"]["source"] == "system";
+        if !is_of_site && ids.insert(text(&message["id"]).to_owned()) {
+            let own = by_twin
+                .entry(message["deviceId"].as_str().map_or_else(|| message.to_string(), str::to_owned))
+                .or_default();
             let data = &message["data"];
             match text(&message["type"]) {
                 "event" => own.events.push(number(&data["payload"])),

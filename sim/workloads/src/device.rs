@@ -19,6 +19,8 @@ pub struct Device {
     pub id: String,
     promised: AtomicU64,
     acknowledged: AtomicU64,
+    /// The reports that this process has begun through the SDK, including repeated numbers.
+    pub(crate) attempts: AtomicU64,
     /// The numbers of the events that are durable.
     pub(crate) promised_events: Mutex<Vec<u64>>,
     /// The highest version that a reader or an observer has seen.

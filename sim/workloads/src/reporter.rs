@@ -3,6 +3,7 @@
 //! A device makes one report at a time, so a kill leaves at most one number in doubt. The next run repeats that number.
 
 use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use serde_json::json;
@@ -57,6 +58,7 @@ pub async fn report(
             if !has_load() {
                 break;
             }
+            device.attempts.fetch_add(1, Relaxed);
             let receipt = gateway.report(&twin, &json!({ "counter": counter })).await?;
             record(Step::Promised(counter))?;
             sender.send((counter, receipt)).await?;

@@ -3,6 +3,8 @@
 //!
 //! Reports merge into one turn while the mailbox is crowded, so a message carries its turn's `count`.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use anyhow::ensure;
 use serde_json::{Value, json};
 use twin_client::AlarmFilter;
@@ -31,16 +33,19 @@ pub const TURNS: &str = "turns of the counting behaviour";
 /// The name of the adding twin, and of its behaviour.
 const ADDER: &str = "adder";
 /// A device's id ends with its index.
-const DEVICE_SCRIPT: &str = "function turn({ id, count, state }) {
-    const payload = { device: Number(id.split('-').pop()), before: state ?? 0, count };
+const DEVICE_SCRIPT: &str = "function turn({ id, change, count, state }) {
+    const payload = { device: Number(id.split('-').pop()), before: state ?? 0, count, counter: change?.counter };
     return { state: payload.before + count, send: [{ to: 'adder', name: 'reports', payload }] };
 }";
 /// Keeps the last digit of each device's count. That shows a lost, repeated or reordered message, and fits the limit of a state.
-const ADDER_SCRIPT: &str = "function turn({ message: { payload: { device, before, count } }, state }) {
-    const { total = 0, misordered = 0, digits = '' } = state ?? {};
+/// `firstWrong` says when a count has first differed from its report.
+const ADDER_SCRIPT: &str = "function turn({ message: { payload }, now, state }) {
+    const { device, before, count, counter } = payload;
+    const { total = 0, misordered = 0, digits = '', firstWrong } = state ?? {};
     const old = digits.padEnd(device + 1, '0');
     return { state: {
         total: total + count,
+        firstWrong: firstWrong ?? (counter && counter !== before + count ? { now, ...payload } : null),
         misordered: misordered + (Number(old[device]) === before % 10 ? 0 : 1),
         digits: old.slice(0, device) + (before + count) % 10 + old.slice(device + 1),
     } };
@@ -76,37 +81,50 @@ fn state_of(adder: &Value, name: &str) -> u64 {
     if adder["state"].is_null() { 0 } else { number(&adder["state"][name]) }
 }
 
-/// Returns the sum's error, the error of the devices' own counts, and the last errors of all turns.
-fn compare(office: &Office, devices: &[Device], adder: &Value) -> (u64, u64, Vec<String>) {
+/// The behaviours' states, beside the devices' counters.
+struct Comparison {
+    adder: Value,
+    /// The reports by which the adder's total is wrong.
+    sum_error: u64,
+    /// The reports by which the devices' own counts are wrong.
+    own_error: u64,
+    /// The last errors of all turns.
+    failures: Vec<String>,
+}
+
+fn compare(office: &Office, devices: &[Device]) -> Comparison {
+    let adder = behaviour(office, ADDER);
     let mut reports = 0;
-    let mut miscounted = 0;
-    let mut errors = Vec::from_iter(adder["lastError"].as_str().map(str::to_owned));
+    let mut own_error = 0;
+    let mut failures = Vec::from_iter(adder["lastError"].as_str().map(str::to_owned));
     for device in devices {
         let counter = await_reports(office, device).counter;
         let own = behaviour(office, &device.id);
-        reports += counter;
-        miscounted += own["state"].as_u64().unwrap_or(0).abs_diff(counter);
-        errors.extend(own["lastError"].as_str().map(str::to_owned));
+        let count = own["state"].as_u64().unwrap_or(0);
+        // A number that a restarted device repeats changes no twin, but is a report.
+        let possible = count.clamp(counter, device.attempts.load(Relaxed).max(counter));
+        reports += possible;
+        own_error += count.abs_diff(possible);
+        failures.extend(own["lastError"].as_str().map(str::to_owned));
     }
-    (state_of(adder, "total").abs_diff(reports), miscounted, errors)
+    Comparison { sum_error: state_of(&adder, "total").abs_diff(reports), adder, own_error, failures }
 }
 
 fn check_counts(office: &Office, store: &str, devices: &[Device]) {
     let (Ok(last) | Err(last)) = poll(|| {
-        let adder = behaviour(office, ADDER);
-        let found = compare(office, devices, &adder);
-        if matches!(found, (0, 0, _)) { Ok((adder, found)) } else { Err((adder, found)) }
+        let found = compare(office, devices);
+        if found.sum_error + found.own_error == 0 { Ok(found) } else { Err(found) }
     });
-    let (adder, (sum_error, miscounted, mut errors)) = last;
+    let Comparison { adder, sum_error, own_error, mut failures } = last;
     // A twin's next successful turn clears the alarm.
     for cleared in [false, true] {
         let filter = AlarmFilter { cleared, site: Some(store.to_owned()), ..AlarmFilter::default() };
         let alarms = retry("listing alarms", || office.client().alarms(&filter).collect::<Result<Vec<_>, _>>());
         let failed = alarms.into_iter().filter(|alarm| alarm.name == "behaviour-failed");
-        errors.extend(failed.map(|alarm| alarm.details.to_string()));
+        failures.extend(failed.map(|alarm| alarm.details.to_string()));
     }
-    check_count(NO_FAILURE, errors.len() as u64, || errors[0].clone());
-    check_count(OWN_COUNT, miscounted, || format!("the devices' counts are wrong by {miscounted}"));
+    check_count(NO_FAILURE, failures.len() as u64, || failures[0].clone());
+    check_count(OWN_COUNT, own_error, || format!("wrong by {own_error}: {adder}"));
     check_count(SUM, sum_error, || format!("wrong by {sum_error}: {adder}"));
     check_count(ORDERED, state_of(&adder, "misordered"), || adder.to_string());
     tally(COUNTED, state_of(&adder, "total"));
