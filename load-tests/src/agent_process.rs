@@ -63,7 +63,7 @@ impl AgentSpec {
     /// Starts the agent likewise, and waits until it serves this path.
     pub(crate) fn start_until(&self, environment: &[(&str, &str)], path: &str) -> anyhow::Result<AgentProcess> {
         let program = std::env::current_exe()?.with_file_name("twin-agent");
-        ensure!(program.exists(), "{} is not built", program.display());
+        ensure!(program.exists(), "{} is not built: run `cargo build --bin twin-agent`", program.display());
         let log = self.state_dir.with_extension("log");
         let file = OpenOptions::new().create(true).append(true).open(&log).context("the agent's log")?;
         let mut command = ending_with_us(&Command::new(program));

@@ -141,13 +141,13 @@ impl TryFrom<PlantedBugArg> for PlantedBug {
 
 #[derive(Debug, Args)]
 pub(crate) struct AuditArgs {
-    /// 1, or 3 and more for a cluster: its nodes and gateways are also paused and cut off, and every answer is looked at for old state
+    /// 1, 3, or more with --cells. In a cluster, nodes and gateways are also paused and partitioned, and reads are checked for staleness
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = one_or_cluster)]
     pub(crate) nodes: u32,
     /// Cells of the cluster, between which the store moves all the time
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub(crate) cells: u32,
-    /// The store moves by the rule of nearness, as its lines to the nodes change; by these lines a gateway gets around a cut
+    /// Let automatic placement move the store, by changing its latency to the nodes. Gateways can then bypass their partitions
     #[arg(long)]
     pub(crate) auto: bool,
     /// In a cluster, also check that the alarms of 48 rules open and clear once, and reach a webhook in order
@@ -156,10 +156,10 @@ pub(crate) struct AuditArgs {
     /// Number of kills
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) kills: u32,
-    /// Spread the kills over at least this long; none: as fast as it recovers
+    /// Pause between the kills for about this long in all [default: as fast as it recovers]
     #[arg(long, value_name = "S", value_parser = positive)]
     pub(crate) seconds: Option<f64>,
-    /// Decides whom is killed when; none: a new one, which is printed
+    /// Decides the faults and their times [default: a new seed, which is printed]
     #[arg(long, value_name = "X")]
     pub(crate) seed: Option<u64>,
     /// Whom to kill
@@ -168,7 +168,7 @@ pub(crate) struct AuditArgs {
     /// Give the node a bug that the audit must find
     #[arg(long, value_enum, value_name = "BUG")]
     pub(crate) plant: Option<PlantedBugArg>,
-    /// Only this happens to the nodes of a cluster, such as `hanging`, `full` or `set-back`; may be given several times
+    /// Inject only this fault into a cluster's nodes: killed, paused, cut-off, unread, full, hanging, set-back or moved. May be repeated
     #[arg(long, value_name = "FAULT")]
     pub(crate) fault: Vec<NodeFault>,
     /// Gateways, each a process
@@ -405,7 +405,7 @@ pub(crate) struct WorkerArgs {
     #[arg(long)]
     pub(crate) devices: u32,
     #[arg(long)]
-    pub(crate) every_ms: u64,
+    pub(crate) every_ms: f64,
     #[arg(long)]
     pub(crate) lan: Option<String>,
 }

@@ -55,6 +55,7 @@ impl ScratchDirectory {
 
     /// Leaves the files, to find out what went wrong.
     pub(crate) fn keep(&mut self) -> &Path {
+        leave_the_end_to_signals();
         if let Some(temporary) = self.temporary.take() {
             let _ = temporary.keep();
         }

@@ -83,19 +83,25 @@ impl Audit {
         let report = ledger::report().clone();
         report.findings.iter().for_each(say);
         if let Some(failure) = &report.failure {
-            bail!("a workload has failed: {failure}");
+            bail!("{failure}");
         }
         Ok((result.ok().context("the audit has panicked")??, report))
     }
 
     fn finish(&mut self) -> anyhow::Result<()> {
-        self.testbed.end_load();
+        let testbed = self.testbed;
+        let ending = std::thread::spawn(|| testbed.end_load());
+        while !ending.is_finished() {
+            self.pause(LOOK_INTERVAL)?;
+        }
         self.gateways.drain()?;
         self.acks()?;
         // What was only in memory does not count.
         self.nodes.kill_all()?;
         self.nodes.start_all()?;
-        self.testbed.run_final_checks();
+        // One deadline for all devices, each of which may lack a report.
+        ledger::set_deadline(Deadline::At(now() + AGREE_TIMEOUT));
+        testbed.run_final_checks();
         Ok(())
     }
 

@@ -19,7 +19,7 @@ use crate::audit::worker::WorkerDrainReport;
 pub(crate) struct GatewayProcessConfig {
     /// Devices behind it.
     pub(crate) devices: u32,
-    /// Pause between the reports of a device; zero: as fast as it goes.
+    /// Time from one report of a device to the next; zero: as fast as it goes.
     pub(crate) every: Duration,
     /// The gateway takes part in a LAN.
     pub(crate) on_lan: bool,
@@ -59,7 +59,7 @@ impl GatewayProcess {
         command
             .args(["gateway-worker", "--node", &self.node, "--prefix", &self.prefix])
             .args(["--devices", &self.kind.devices.to_string()])
-            .args(["--every-ms", &self.kind.every.as_millis().to_string()])
+            .args(["--every-ms", &(self.kind.every.as_secs_f64() * 1000.0).to_string()])
             .arg("--credentials")
             .arg(self.dir.join("credentials.json"))
             .arg("--state-dir")

@@ -20,20 +20,26 @@ const PAUSE_MS_MAX: u64 = 200;
 
 /// Runs the audit and prints what it found; `false`: something is violated.
 pub(crate) fn run(args: &MqttAuditArgs) -> anyhow::Result<bool> {
-    let scratch = ScratchDirectory::new(args.dir.as_deref())?;
+    let seed = args.seed.unwrap_or_else(rand::random);
+    say(format_args!("audit of {} kills, --seed {seed}", args.kills));
+    let mut scratch = ScratchDirectory::new(args.dir.as_deref())?;
     let data_dir = scratch.path().join("node");
     let broker = twin_ports::reserve()?;
     let nodes = ClusterNodes::alone(NodeSpec { mqtt: Some(broker), ..NodeSpec::new(None, data_dir.clone()) })?;
     let ca = std::fs::read_to_string(data_dir.join("ca.pem"))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let (_, Report { totals, violations, .. }) = Audit::new(nodes, scratch.path(), 0)?.run(|audit| {
+    let outcome = Audit::new(nodes, scratch.path(), seed)?.run(|audit| {
         let options = Options { devices: args.devices as usize, brokers: vec![broker], ca, pause: Duration::ZERO };
         let fleet = Fleet::register(audit.testbed, options);
         audit.senders.extend(fleet.devices.chunks(1));
         runtime.spawn(fleet.run());
         audit.show_progress(args.kills)?;
         single_node::kill(audit, KillPlan { kills: args.kills, who: KillTarget::Node, pause_ms_max: PAUSE_MS_MAX })
-    })?;
+    });
+    if !outcome.as_ref().is_ok_and(|(_, report)| report.violations.sum() == 0) {
+        say(format_args!("files are kept in {}", scratch.keep().display()));
+    }
+    let (_, Report { totals, violations, .. }) = outcome?;
     let [reports, events] = [ACKNOWLEDGED, EVENTS].map(|total| totals.get(total));
     let [lost, gone_back, unheard] = [NOT_LOST, MONOTONIC, EVENTS_ARRIVE].map(|law| violations.get(law));
     say(format_args!("{} kills, {reports} reports with a PUBACK: {lost} lost, {gone_back} gone back", args.kills));

@@ -14,8 +14,8 @@ use super::network_paths::{BlackholePorts, ELSEWHERE};
 use super::single_node::{self, KillPlan};
 use super::verdict::{AuditVerdict, FaultResults};
 use crate::cli::{AuditArgs, PlantedBugArg};
-use crate::cluster::ClusterNodes;
 use crate::cluster::cells::operator::add_cells_up_to;
+use crate::cluster::{ClusterNodes, NodeFault};
 use crate::node_process::NodeSpec;
 use crate::output::say;
 use crate::scratch::ScratchDirectory;
@@ -32,20 +32,23 @@ pub(crate) fn run(args: &AuditArgs) -> anyhow::Result<bool> {
     if args.nodes == 1 && args.plant == Some(PlantedBugArg::ReadWithoutProof) {
         bail!("a node by itself needs no proof that it leads: give --nodes 3 as well");
     }
-    if args.cells > args.nodes || (args.nodes > 3 && args.cells == 1) {
-        bail!("each cell needs a node of its own, and more than three nodes need several cells");
+    if args.cells > args.nodes {
+        bail!("each cell needs a node of its own: give --nodes {} or more", args.cells.max(3));
+    }
+    if args.nodes > 3 && args.cells == 1 {
+        bail!("more than three nodes need several cells: give --cells 2 or more");
     }
     if args.cells > 1 && !args.fault.is_empty() {
         bail!("--fault is for one cell: with several, nodes are killed, paused and cut off");
     }
-    if args.rules && args.nodes == 1 {
-        bail!("--rules needs a cluster: give --nodes 3 as well");
+    if (args.rules || args.fault.iter().any(|fault| *fault != NodeFault::Kill)) && args.nodes == 1 {
+        bail!("--rules and --fault need a cluster: give --nodes 3 as well");
     }
     if args.auto && args.cells < 3 {
         bail!("a store moves by itself between further cells only: give --cells 3 as well");
     }
     let seed = args.seed.unwrap_or_else(rand::random);
-    say(format_args!("audit of {} kills, seed {seed}: --seed {seed} decides the same again", args.kills));
+    say(format_args!("audit of {} kills, seed {seed}: --seed {seed} repeats the faults", args.kills));
     let mut scratch = ScratchDirectory::new(args.dir.as_deref())?;
     let started = Instant::now();
     let outcome = audit(args, seed, scratch.path());

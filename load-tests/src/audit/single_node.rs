@@ -22,11 +22,11 @@ pub(super) struct KillPlan {
     pub(super) pause_ms_max: u64,
 }
 
-/// The seconds from a kill until every sender had a new acknowledgement.
+/// The seconds from a kill until every sender had a new acknowledgement; `None` if there was no such kill.
 #[derive(Debug)]
 pub(super) struct Recoveries {
-    pub(super) of_gateway: MedianWithRange,
-    pub(super) of_node: MedianWithRange,
+    pub(super) of_gateway: Option<MedianWithRange>,
+    pub(super) of_node: Option<MedianWithRange>,
 }
 
 pub(super) fn kill(audit: &mut Audit, plan: KillPlan) -> anyhow::Result<Recoveries> {
@@ -45,7 +45,8 @@ pub(super) fn kill(audit: &mut Audit, plan: KillPlan) -> anyhow::Result<Recoveri
         audit.bar.inc(1);
     }
     audit.await_acks()?;
-    Ok(Recoveries { of_gateway: MedianWithRange::of(gateway_s), of_node: MedianWithRange::of(node_s) })
+    let median = |seconds: Vec<f64>| (!seconds.is_empty()).then(|| MedianWithRange::of(seconds));
+    Ok(Recoveries { of_gateway: median(gateway_s), of_node: median(node_s) })
 }
 
 /// Kills the node, a gateway or both, and restarts them. Returns whether the node was among them.

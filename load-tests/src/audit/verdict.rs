@@ -35,8 +35,13 @@ impl AuditVerdict {
     }
 
     fn saw_enough(&self) -> bool {
-        let mut needed = [ACKNOWLEDGED, READ, OBSERVED].into_iter().chain(self.has_rules.then_some(alarms::MESSAGES));
-        needed.all(|total| self.report.totals.get(total) > 0)
+        let of_rules = self.has_rules.then_some(alarms::MESSAGES);
+        let of_cluster = matches!(self.faults, FaultResults::Cluster(_)).then_some(register::RESPONSES);
+        [ACKNOWLEDGED, READ, OBSERVED]
+            .into_iter()
+            .chain(of_rules)
+            .chain(of_cluster)
+            .all(|total| self.report.totals.get(total) > 0)
     }
 }
 
@@ -62,10 +67,12 @@ impl fmt::Display for AuditVerdict {
                 row(f, "numbers read through the nodes", totals.get(register::RESPONSES), "stale", register::FRESH)?;
                 write!(f, "{cluster}")?;
             }
-            FaultResults::SingleNode(Recoveries { of_gateway, of_node }) => writeln!(
-                f,
-                "seconds from a kill until acks flow on every gateway, median (lowest .. highest): gateway {of_gateway}, node {of_node}"
-            )?,
+            FaultResults::SingleNode(Recoveries { of_gateway, of_node }) => {
+                let [gateway, node] =
+                    [of_gateway, of_node].map(|median| median.map_or("none".to_owned(), |median| median.to_string()));
+                write!(f, "seconds from a kill until acks flow on every gateway, median (lowest .. highest): ")?;
+                writeln!(f, "gateway {gateway}, node {node}")?;
+            }
         }
         if self.has_rules {
             let wrong = violations.get(alarms::DELIVERED);
@@ -94,7 +101,7 @@ mod tests {
         let faults = FaultResults::Cluster(Box::default());
         let mut verdict = AuditVerdict { kills: 1, has_rules: false, faults, report: Report::default() };
         assert!(!verdict.is_clean() && verdict.to_string().contains("too short to show anything"));
-        for total in [ACKNOWLEDGED, READ, OBSERVED] {
+        for total in [ACKNOWLEDGED, READ, OBSERVED, register::RESPONSES] {
             verdict.report.totals.add(total, 1);
         }
         assert!(verdict.is_clean());

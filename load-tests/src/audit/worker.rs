@@ -3,6 +3,7 @@
 use std::io::{BufRead as _, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
@@ -55,9 +56,10 @@ async fn work(args: &WorkerArgs) -> anyhow::Result<()> {
     reporter::configure(&mut options);
     options.lan = args.lan.clone().map(Lan::new);
     let gateway = Gateway::open(options)?;
+    let every = Duration::try_from_secs_f64(args.every_ms / 1000.0)?;
     let mut reporters = tokio::task::JoinSet::new();
     for (index, device) in devices.iter().enumerate() {
-        let pace = Pace { pause_ms: args.every_ms..=args.every_ms, has_events: false };
+        let pace = Pace { interval: every..=every, has_events: false };
         let journal = Arc::clone(&journal);
         let record = move |step| journal.record(index, step);
         reporters.spawn(reporter::report(gateway.clone(), device, pace, || HAS_LOAD.load(Relaxed), record));

@@ -12,7 +12,10 @@ pub(crate) struct MqttAuditArgs {
     /// Devices that report
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=5_000))]
     pub(crate) devices: u32,
-    /// Parent of the data directory; by default a temporary directory
+    /// Decides the times of the kills [default: a new seed, which is printed]
+    #[arg(long, value_name = "X")]
+    pub(crate) seed: Option<u64>,
+    /// Parent of the data directory; by default a temporary directory, which is kept after a failure
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
 }

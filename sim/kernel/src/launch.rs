@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::num::NonZero;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Condvar, LazyLock, Mutex};
@@ -58,6 +59,8 @@ impl Launch {
         let output = File::options().create(true).append(true).open(folder.path().join(OUTPUT_FILE))?;
         let mut command = Command::new(std::env::current_exe()?);
         command.args(&self.arguments).env("TMPDIR", FOLDER);
+        // Ctrl-C is for the parent, whose end kills the simulation.
+        command.process_group(0);
         command.stdin(File::open(folder.path())?).stdout(output.try_clone()?).stderr(output);
 
         let cpu = CPU_FREED.wait_while(FREE_CPUS.lock().unwrap(), |cpus| cpus.is_empty()).unwrap().remove(0);

@@ -25,7 +25,13 @@ impl Agent {
         if let Some(key) = key {
             message = message.header("Idempotency-Key", key);
         }
-        message.send(stream).with_context(|| format!("the response to {request}"))
+        let response = message.send(stream).with_context(|| format!("the response to {request}"))?;
+        let length = response.header("content-length");
+        ensure!(
+            length.is_none_or(|length| length.parse() == Ok(response.body.len())),
+            "the response to {request} broke off"
+        );
+        Ok(response)
     }
 
     /// Sends a request that must succeed, and returns the response's body, or `null` if there is none.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use serde_json::{Value, json};
 
 use crate::device::{Device, Reading};
@@ -26,6 +26,9 @@ pub const MONOTONIC: &str = "no version goes back";
 pub const NOT_REFUSED: &str = "no report is refused";
 /// The law against events that an observer misses.
 pub const EVENTS_ARRIVE: &str = "each event reaches an observer";
+
+/// The rare event of an operator removing a cell, whose kept events are then lost.
+pub const CELL_REMOVED: &str = "cell removed";
 
 /// The total of promised reports.
 pub const PROMISED: &str = "reports promised";
@@ -78,8 +81,10 @@ pub fn start(testbed: &'static Testbed, prefix: &str, devices: &'static [&Device
             tally(READ, 1);
         }
     });
-    // A list does not go through the twins' actors.
-    testbed.repeat(2 * READ_PAUSE_MS, move || _ = check_list(office, &pick(&testbed.stores), devices));
+    // A list does not go through the twins' actors. Long lists are rare, so that they take little from the load.
+    testbed.repeat(2 * READ_PAUSE_MS + 10 * devices.len() as u64, move || {
+        _ = check_list(office, &pick(&testbed.stores), devices)
+    });
     testbed.in_backups(move || {
         let known: Vec<_> = devices.iter().map(|device| device.known()).collect();
         move |restored| {
@@ -87,6 +92,13 @@ pub fn start(testbed: &'static Testbed, prefix: &str, devices: &'static [&Device
                 device.check(Reading::of(&restored.get(&device.path())), known);
             }
         }
+    });
+    testbed.after_faults(move || {
+        let before: Vec<u64> = devices.iter().map(|device| device.promised()).collect();
+        settle("devices report after the faults", || {
+            let silent = devices.iter().zip(&before).find(|(device, before)| device.promised() == **before);
+            silent.map_or(Ok(()), |(device, _)| Err(anyhow!("{device:?}")))
+        });
     });
     testbed.at_end(move || {
         for device in devices {

@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use twin_client::{EventFilter, Notice};
 
-use crate::counters::{EVENTS, EVENTS_ARRIVE, MONOTONIC, OBSERVED, ONCE};
+use crate::counters::{CELL_REMOVED, EVENTS, EVENTS_ARRIVE, MONOTONIC, OBSERVED, ONCE};
 use crate::device::{Device, Known, Reading};
 use crate::json::{items, number, text};
-use crate::ledger::{check, check_count, event, poll, retry, tally};
+use crate::ledger::{check, check_count, event, poll, report, retry, tally};
 use crate::testbed::Testbed;
 
 #[derive(Default)]
@@ -44,7 +44,8 @@ impl Observer {
             }
             Notice::Gap(gap) => {
                 event("observer told of a gap");
-                self.has_lost_cell |= !gap.events_follow && gap.reason == "unknown";
+                self.has_lost_cell |=
+                    !gap.events_follow && gap.reason == "unknown" && report().events.get(CELL_REMOVED) > 0;
                 self.twins.values_mut().for_each(|twin| twin.may_skip = true);
             }
             Notice::Event(_) | Notice::Reconnecting { .. } => {}
@@ -64,13 +65,13 @@ impl Observer {
 }
 
 impl ObservedTwin {
-    fn check_report(&mut self, report: &Value) {
-        let version = number(&report["version"]);
-        let evidence = || format!("the event {report} after version {}", self.version);
+    fn check_report(&mut self, data: &Value) {
+        let version = number(&data["version"]);
+        let evidence = || format!("the event {data} after version {}", self.version);
         check(ONCE, version != self.version, evidence);
         check(MONOTONIC, version >= self.version, evidence);
         check("an observer misses nothing unannounced", self.may_skip || version <= self.version + 1, evidence);
-        self.device.check(Reading { version, counter: number(&items(&report["ops"])[0]["value"]) }, Known::default());
+        self.device.check(Reading { version, counter: number(&items(&data["ops"])[0]["value"]) }, Known::default());
         self.version = version;
         self.may_skip = false;
         tally(OBSERVED, 1);

@@ -70,11 +70,13 @@ impl Register {
                 register.read(node);
                 register.write(node);
             });
-            testbed.at_end(move || {
+            let read_surely = move || {
                 let floor = register.completed();
                 let twin = register.office.at(node).get(PATH);
                 register.history.lock().observe(&twin, floor);
-            });
+            };
+            testbed.after_faults(read_surely);
+            testbed.at_end(read_surely);
         }
         testbed.in_backups(move || {
             let floor = register.completed();

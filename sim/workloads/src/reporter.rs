@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 use twin_gateway::{Gateway, NotAcked, Options, Receipt, TwinId};
 
 use crate::agent::Agent;
@@ -23,8 +24,8 @@ const REPORTS_PER_EVENT: u64 = 4;
 /// How a device reports.
 #[derive(Clone, Debug)]
 pub struct Pace {
-    /// The pause between two reports, in milliseconds.
-    pub pause_ms: RangeInclusive<u64>,
+    /// The time from one report to the next. A device that was held up catches up.
+    pub interval: RangeInclusive<Duration>,
     /// Whether some reports are followed by an event. Unlike a report, an event that takes effect twice in a row shows.
     pub has_events: bool,
 }
@@ -49,11 +50,10 @@ pub async fn report(
     let reports = async {
         let sender = sender;
         // Devices that start together do not report together.
-        let mut pause = Duration::from_millis(rand::random_range(0..=*pace.pause_ms.end()));
+        let mut due = Instant::now() + rand::random_range(Duration::ZERO..=*pace.interval.end());
         for counter in device.promised() + 1.. {
-            while !pause.is_zero() && has_load() {
-                tokio::time::sleep(pause.min(PAUSE_STEP)).await;
-                pause = pause.saturating_sub(PAUSE_STEP);
+            while Instant::now() < due && has_load() {
+                sleep_until(due.min(Instant::now() + PAUSE_STEP)).await;
             }
             if !has_load() {
                 break;
@@ -66,7 +66,7 @@ pub async fn report(
                 gateway.event(&twin, "tick", &json!(counter)).await?;
                 record(Step::EventPromised(counter))?;
             }
-            pause = Duration::from_millis(rand::random_range(pace.pause_ms.clone()));
+            due += rand::random_range(pace.interval.clone());
         }
         anyhow::Ok(())
     };

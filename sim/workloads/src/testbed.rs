@@ -12,6 +12,8 @@ use crate::office::Office;
 /// Checks a restored backup, through the office of the restored node.
 pub type RestoreCheck = Box<dyn FnOnce(&Office) + Send>;
 
+type Checks = Mutex<Vec<Box<dyn FnOnce() + Send>>>;
+
 /// The clients of a run, and its checks. They run on the driver's host, which has no faults and the exact time.
 pub struct Testbed {
     /// The back office.
@@ -20,7 +22,8 @@ pub struct Testbed {
     pub stores: Vec<String>,
     has_load: AtomicBool,
     clients: Mutex<Vec<JoinHandle<()>>>,
-    final_checks: Mutex<Vec<Box<dyn FnOnce() + Send>>>,
+    recovery_checks: Checks,
+    final_checks: Checks,
     backup_checks: Mutex<Vec<Box<dyn Fn() -> RestoreCheck + Send>>>,
     restore_checks: Mutex<Vec<RestoreCheck>>,
 }
@@ -33,6 +36,7 @@ impl Testbed {
             stores,
             has_load: true.into(),
             clients: Mutex::default(),
+            recovery_checks: Mutex::default(),
             final_checks: Mutex::default(),
             backup_checks: Mutex::default(),
             restore_checks: Mutex::default(),
@@ -57,6 +61,11 @@ impl Testbed {
         }));
     }
 
+    /// Adds a check that runs once the faults have ended, and the load has not.
+    pub(crate) fn after_faults(&self, check: impl FnOnce() + Send + 'static) {
+        self.recovery_checks.lock().push(Box::new(check));
+    }
+
     /// Adds a check that runs once the faults and the clients have ended.
     pub fn at_end(&self, check: impl FnOnce() + Send + 'static) {
         self.final_checks.lock().push(Box::new(check));
@@ -77,8 +86,9 @@ impl Testbed {
         self.backup_checks.lock().iter().map(|prepare| prepare()).collect()
     }
 
-    /// Tells the devices to stop reporting, and waits for the clients to end.
+    /// Checks that devices and clients work after the faults. Then tells the devices to stop reporting, and waits for the clients to end.
     pub fn end_load(&self) {
+        run_all(&self.recovery_checks);
         self.has_load.store(false, Relaxed);
         let clients = std::mem::take(&mut *self.clients.lock());
         join_all(clients);
@@ -86,8 +96,7 @@ impl Testbed {
 
     /// Runs the final checks, all at once.
     pub fn run_final_checks(&self) {
-        let checks = std::mem::take(&mut *self.final_checks.lock());
-        join_all(checks.into_iter().map(std::thread::spawn).collect());
+        run_all(&self.final_checks);
     }
 
     /// Lets the devices report again, and checks that they and their boxes work with a restored cluster.
@@ -100,6 +109,11 @@ impl Testbed {
             }
         });
     }
+}
+
+fn run_all(checks: &Checks) {
+    let checks = std::mem::take(&mut *checks.lock());
+    join_all(checks.into_iter().map(std::thread::spawn).collect());
 }
 
 /// Waits for threads. The driver's panic hook has recorded any failure.

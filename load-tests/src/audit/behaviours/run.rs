@@ -55,7 +55,7 @@ fn audit(bench: &mut BenchmarkContext, args: &BehaviourAuditArgs, seed: u64) -> 
     Ok(report.violations.sum() == 0)
 }
 
-fn violations(Report { violations, totals, events, .. }: &Report, fridges: u32) -> [MeasuredFigure; 6] {
+fn violations(Report { violations, totals, events, findings, .. }: &Report, fridges: u32) -> [MeasuredFigure; 6] {
     let figure = |name: &str, law| {
         MeasuredFigure::once(COMMAND, name, "", violations.get(law) as f64).target(FigureTarget::AtMost(0.0))
     };
@@ -63,12 +63,13 @@ fn violations(Report { violations, totals, events, .. }: &Report, fridges: u32) 
         [counters::PROMISED, turns::COUNTED, turns::TURNS, transfers::KEYED].map(|total| totals.get(total));
     let [conflicts, in_doubt, replayed] =
         [transfers::CONFLICT, transfers::IN_DOUBT, transfers::REPLAYED].map(|event| events.get(event));
+    let first_failure = findings.iter().find(|finding| finding.contains(turns::NO_FAILURE)).cloned();
     [
         figure("error of the count", turns::SUM)
             .note(format!("{reports} reports of {fridges} fridges; {counted} counted in {turns} turns")),
         figure("errors of the fridges' own counts", turns::OWN_COUNT),
         figure("messages out of order", turns::ORDERED),
-        figure("behaviour-failed alarms and last errors", turns::NO_FAILURE),
+        MeasuredFigure { note: first_failure, ..figure("behaviour-failed alarms and last errors", turns::NO_FAILURE) },
         figure("change of the sum", transfers::ATOMIC),
         figure("balances that differ from the ledgers", transfers::DURABLE).note(format!(
             "{conflicts} conflicts; {in_doubt} transfers had an unknown outcome at first; {keyed} committed with a key, \

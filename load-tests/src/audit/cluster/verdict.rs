@@ -59,6 +59,10 @@ impl fmt::Display for ClusterVerdict {
             ("hanging", &self.hanging, HANGING_GOAL),
             ("unread", &self.unread, TAKEOVER_GOAL),
         ] {
+            if takeovers.count() == 0 {
+                writeln!(f, "  {what:<8}   0 times")?;
+                continue;
+            }
             let (first, last, disturbed) = (takeovers.first_s(), takeovers.last_s(), takeovers.disturbed());
             let missed = match takeovers.later_than(goal) {
                 0 => String::new(),

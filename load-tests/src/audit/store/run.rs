@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow};
 use clap::Args;
 use rand::RngExt as _;
 use serde_json::{Value, json};
-use twin_workloads::ledger::Report;
+use twin_workloads::ledger::{self, Report};
 use twin_workloads::store::{self, Store, Violation};
 
 use super::boxes::BoxProcess;
@@ -52,14 +52,15 @@ pub(crate) fn run(args: &StoreAuditArgs) -> anyhow::Result<bool> {
     say(format_args!("audit of a store with {} kills and cuts, --seed {seed}", args.kills));
     let mut scratch = ScratchDirectory::new(args.dir.as_deref())?;
     let begun = Instant::now();
-    let outcome = audit(scratch.path(), args.kills, seed);
-    let is_clean = outcome.as_ref().is_ok_and(|(_, report)| report.violations.sum() == 0);
+    let mut counts = FaultCounts::default();
+    let outcome = audit(scratch.path(), args.kills, seed, &mut counts);
+    let report = ledger::report().clone();
+    let is_clean = outcome.is_ok() && report.violations.sum() == 0;
     if !is_clean {
         say(format_args!("files are kept in {}", scratch.keep().display()));
     }
-    let (faults, report) = outcome?;
-    say(format_args!("after {:.1} s\n{}", begun.elapsed().as_secs_f64(), summary(&faults, &report)));
-    Ok(is_clean)
+    say(format_args!("after {:.1} s\n{}", begun.elapsed().as_secs_f64(), summary(&counts, &report)));
+    outcome.map(|()| is_clean)
 }
 
 fn summary(FaultCounts { kills, cuts, moves }: &FaultCounts, report: &Report) -> String {
@@ -74,6 +75,7 @@ fn summary(FaultCounts { kills, cuts, moves }: &FaultCounts, report: &Report) ->
     ]
     .map(|total| report.totals.get(total));
     let [lost, doubled, wrong_outcome, fired_twice] = Violation::ALL.map(|kind| report.violations.get(kind.law()));
+    let wrong_outcome = wrong_outcome + report.violations.get(store::RULES_AGREE);
     format!(
         "kills={kills} cuts={cuts} moves={moves} changes={changes} writes={writes} accepted={accepted} \
          conflicts={conflicts} filtered={filtered} firings={firings} equal_twins={equal_twins} \
@@ -81,7 +83,7 @@ fn summary(FaultCounts { kills, cuts, moves }: &FaultCounts, report: &Report) ->
     )
 }
 
-fn audit(dir: &Path, faults: u32, seed: u64) -> anyhow::Result<(FaultCounts, Report)> {
+fn audit(dir: &Path, faults: u32, seed: u64, counts: &mut FaultCounts) -> anyhow::Result<()> {
     let mut founder = NodeSpec::new(None, dir.join("n1"));
     // A redirect must not lead a box around its line.
     founder.member.advertise = Some(ELSEWHERE);
@@ -92,7 +94,6 @@ fn audit(dir: &Path, faults: u32, seed: u64) -> anyhow::Result<(FaultCounts, Rep
         let start = |index| BoxProcess::start(&audit.nodes, dir, index);
         let mut boxes = (0..BOXES).map(start).collect::<anyhow::Result<Vec<_>>>()?;
         let store = Store::open(audit.testbed, SITE, boxes.iter().map(|store_box| store_box.shared).collect());
-        let mut counts = FaultCounts::default();
         audit.show_progress(faults)?;
         for done in (0..faults).step_by(ROUND_FAULTS as usize) {
             let steps = plan::draw(&mut audit.random, ROUND_FAULTS.min(faults - done));
@@ -101,7 +102,7 @@ fn audit(dir: &Path, faults: u32, seed: u64) -> anyhow::Result<(FaultCounts, Rep
                 std::thread::scope(|scope| {
                     let mover = scope.spawn(|| move_site(&audit.nodes, delay, ["first", &further_cell]));
                     // On this thread, since an agent ends with the thread that started it.
-                    strike(audit, &steps, &mut boxes, &mut counts)?;
+                    strike(audit, &steps, &mut boxes, counts)?;
                     counts.moves += u32::from(mover.join().map_err(|_| anyhow!("the move has panicked"))??);
                     Ok(())
                 })
@@ -109,8 +110,10 @@ fn audit(dir: &Path, faults: u32, seed: u64) -> anyhow::Result<(FaultCounts, Rep
             audit.acks()?;
             boxes.iter_mut().try_for_each(BoxProcess::check)?;
         }
-        Ok(counts)
-    })
+        // The final check needs them.
+        Ok(boxes)
+    })?;
+    Ok(())
 }
 
 /// Carries out the steps at their times.

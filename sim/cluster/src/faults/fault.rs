@@ -32,7 +32,7 @@ pub enum Fault {
     Kill,
     /// A program is stopped gracefully.
     Stop,
-    /// A program is paused.
+    /// A program is paused, and may lose the packets that come meanwhile.
     Pause,
     /// A machine loses its power.
     PowerCut,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rand::random_range;
+use rand::{random_bool, random_range};
 use twin_sim_kernel::{Disk, DiskState};
 use twin_workloads::pick;
 
@@ -46,10 +46,17 @@ pub(super) fn blackout(injection: &Injection) {
 
 pub(super) fn pause(injection: &Injection) {
     if let Some(process) = injection.target.process() {
-        injection.begin(format_args!("of {}", injection.target.name()));
-        process.pause();
-        injection.hold();
-        process.resume();
+        let Injection { world, target, .. } = *injection;
+        // A frozen virtual machine also loses its packets, and its network returns a moment after it.
+        let is_frozen = random_bool(0.7);
+        injection.begin(format_args!("of {}{}", target.name(), if is_frozen { " and its network" } else { "" }));
+        let senders = if is_frozen { world.machines() } else { Vec::new() };
+        world.with_cut(&senders, &[target], || {
+            process.pause();
+            injection.hold();
+            process.resume();
+            std::thread::sleep(Duration::from_millis(100));
+        });
     }
 }
 

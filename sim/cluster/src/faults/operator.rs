@@ -8,6 +8,7 @@ use rand::{random_bool, random_range};
 use serde_json::{Value, json};
 use twin_node::JoinOptions;
 use twin_node::member::MEMBER_FILE;
+use twin_workloads::counters::CELL_REMOVED;
 use twin_workloads::json::{items, text};
 use twin_workloads::ledger::{event, note, retry};
 use twin_workloads::pick;
@@ -82,6 +83,7 @@ pub(super) fn add_cell(injection: &Injection) {
             drop(request_move(world, &store, &cell));
             injection.hold();
         }
+        event(CELL_REMOVED);
         retry("removing a cell", || match world.office.attempt("DELETE", &format!("cells/{cell}"), Value::Null) {
             Err(error) if error.is("cell-not-empty") => request_move(world, &store, &world.cells[0]).and(Err(error)),
             Err(error) if error.is("cell-not-found") => Ok(Value::Null),

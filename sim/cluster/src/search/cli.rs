@@ -49,7 +49,7 @@ pub(super) struct Choices {
     faults: Vec<Fault>,
     /// Plant a bug, to see the checks find it.
     #[arg(long, value_name = "BUG")]
-    plant: Option<Bug>,
+    pub(super) plant: Option<Bug>,
 }
 
 impl Choices {

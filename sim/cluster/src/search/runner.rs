@@ -2,13 +2,14 @@
 
 use std::num::NonZero;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use clap::Parser as _;
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
+use tokio::signal::unix::{SignalKind, signal};
 use twin_sim_kernel::{Launch, Outcome};
 use twin_workloads::ledger::{Report, TIMELINE_SHOWN};
 
@@ -16,6 +17,11 @@ use super::cli::Cli;
 use super::summary::Summary;
 use crate::limits::COVERAGE_SEEDS;
 use crate::run::REPORT_FILE;
+
+/// The exit code after a signal, as shells have it for Ctrl-C.
+const INTERRUPTED: u8 = 130;
+
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// The program's main function.
 pub fn main() -> anyhow::Result<ExitCode> {
@@ -31,6 +37,7 @@ pub fn main() -> anyhow::Result<ExitCode> {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     }
 
+    watch_signals()?;
     let first = cli.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let count =
         if cli.minutes.is_some() { u64::MAX } else { cli.seeds.unwrap_or(if cli.seed.is_some() { 1 } else { 10 }) };
@@ -44,7 +51,8 @@ pub fn main() -> anyhow::Result<ExitCode> {
     let work = || -> anyhow::Result<()> {
         loop {
             let index = next.fetch_add(1, Relaxed);
-            if index >= count || started.elapsed() >= duration || (cli.fail_fast && summary.lock().has_failures()) {
+            let is_over = index >= count || started.elapsed() >= duration || IS_INTERRUPTED.load(Relaxed);
+            if is_over || (cli.fail_fast && summary.lock().has_failures()) {
                 return Ok(());
             }
             let seed = first.wrapping_add(index);
@@ -67,12 +75,41 @@ pub fn main() -> anyhow::Result<ExitCode> {
 
     let summary = summary.into_inner();
     print!("{summary}");
+    if let Some(folder) = &cli.logs {
+        println!("each seed's log is in {}", folder.join("SEED.log").display());
+    }
     let missing = summary.missing_events();
     let lacks_coverage = summary.seeds >= COVERAGE_SEEDS && cli.choices.flags().is_empty() && !missing.is_empty();
     if lacks_coverage {
         println!("failed: these events never happened: {}", missing.join(", "));
     }
-    Ok(if summary.has_failures() || lacks_coverage { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    if summary.has_failures() || lacks_coverage {
+        return Ok(ExitCode::FAILURE);
+    }
+    if cli.choices.plant.is_some() {
+        println!("the planted bug was not found: try more seeds, or the workloads and faults that it needs");
+    }
+    if summary.faults.sum() == 0 {
+        println!("no fault was injected: some kinds need three nodes, several cells or a box, so try more seeds");
+    }
+    Ok(if IS_INTERRUPTED.load(Relaxed) { INTERRUPTED.into() } else { ExitCode::SUCCESS })
+}
+
+/// Lets SIGINT or SIGTERM end the search after the running seeds, with its table. A second signal ends it at once.
+fn watch_signals() -> std::io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let _entered = runtime.enter();
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut next = async move || tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} };
+    std::thread::spawn(move || {
+        runtime.block_on(next());
+        IS_INTERRUPTED.store(true, Relaxed);
+        eprintln!("interrupted: waiting for the running seeds");
+        runtime.block_on(next());
+        std::process::exit(INTERRUPTED.into());
+    });
+    Ok(())
 }
 
 /// Returns a seed's report, with its simulated and its real duration.
@@ -86,7 +123,8 @@ fn run_seed(cli: &Cli, seed: u64) -> anyhow::Result<(Report, Duration, Duration)
         report.failure = Some(format!("a second run has another {part}"));
     }
     if let Some(folder) = &cli.logs {
-        std::fs::write(folder.join(format!("{seed}.log")), &outcome.output).context("cannot write the log")?;
+        let path = folder.join(format!("{seed}.log"));
+        std::fs::write(&path, &outcome.output).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok((report, outcome.duration, outcome.real_duration))
 }

@@ -13,7 +13,7 @@ pub(super) struct Summary {
     failed: Vec<u64>,
     simulated: Duration,
     real: Duration,
-    faults: Counts,
+    pub(super) faults: Counts,
     totals: Counts,
     checks: Counts,
     events: Counts,

@@ -2,6 +2,7 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
+use std::time::Duration;
 
 use tokio::task::JoinSet;
 use twin_gateway::{Credentials, Gateway, Lan, Options};
@@ -13,7 +14,7 @@ use crate::limits::RETRY_PAUSE;
 use crate::world::World;
 
 const LAN_PORT: u16 = 7443;
-const PACE: Pace = Pace { pause_ms: 1..=500, has_events: true };
+const PACE: Pace = Pace { interval: Duration::ZERO..=Duration::from_millis(500), has_events: true };
 
 /// Adds a box that runs the agent.
 pub(super) fn start_agent(world: &World, store: &str, name: &str) -> Agent {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::model::{Violation, check_laws};
 use super::round::Round;
 use super::sync::{await_equal, ensure_equal, new_history};
-use super::{EQUAL_TWINS, FIRINGS};
+use super::{EQUAL_TWINS, FIRINGS, RULES_AGREE};
 use crate::agent::Agent;
 use crate::json::items;
 use crate::ledger::{now, retry, settle, tally};
@@ -108,7 +108,7 @@ impl Fridge {
             violations.push((Violation::Lost, format!("the last reading is not in {properties}")));
         }
         check_laws(id, &violations, || format!("the cell lists {}, with the history {}", json!(own), json!(history)));
-        settle("a store rule agrees with the cluster's", || self.ensure_alarms(office));
+        settle(RULES_AGREE, || self.ensure_alarms(office));
         tally(FIRINGS, firings.len() as u64);
         tally(EQUAL_TWINS, 1);
     }

@@ -106,9 +106,12 @@ impl Label {
                 violations.push((Violation::WrongOutcome, format!("the box has {own}, and the cell {edit}")));
             }
         }
-        // A write of unknown outcome may have taken effect since the twin was read.
-        if !prices.contains(&price(&local["desired"]["price"])) {
-            violations.push((Violation::WrongOutcome, format!("the history lacks the price of {local}")));
+        // Only a write of unknown outcome may have taken effect since the twin was read.
+        let is_unknown =
+            |price: &i64| self.writes.iter().any(|write| write.price == *price && write.result == WriteResult::Unknown);
+        let shown = price(&local["desired"]["price"]);
+        if prices.iter().rev().find(|price| **price == shown || !is_unknown(price)) != Some(&shown) {
+            violations.push((Violation::WrongOutcome, format!("the price {shown} is not the history's last")));
         }
         let cuts = self.store_box.cuts.lock();
         let round =

@@ -15,6 +15,9 @@ mod sync;
 pub use model::{LineCut, Violation};
 pub use store::{Store, StoreBox};
 
+/// The law of the alarms of both kinds of rule.
+pub const RULES_AGREE: &str = "a store rule agrees with the cluster's";
+
 /// The total of accepted edits.
 pub const ACCEPTED: &str = "edits accepted";
 /// The total of edits that were overruled for a conflict.

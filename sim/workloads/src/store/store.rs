@@ -11,12 +11,12 @@ use super::round::Round;
 use super::sync::ensure_equal;
 use crate::agent::Agent;
 use crate::json::items;
-use crate::ledger::{retry, settle, tally};
+use crate::ledger::{Deadline, now, report, retry, set_deadline, settle, tally};
 use crate::office::Office;
 use crate::testbed::Testbed;
 
 const LABELS_PER_BOX: usize = 2;
-const FRIDGES_PER_BOX: usize = 2;
+const FRIDGES_PER_BOX: usize = 3;
 
 /// A box that runs the agent.
 #[derive(Debug)]
@@ -62,13 +62,14 @@ impl Store {
         }
         let store = Self { office, site: site.to_owned(), boxes, labels, fridges, newest_listed: None };
         let store: &'static _ = Box::leak(Box::new(Mutex::new(store)));
+        testbed.at_end(|| store.lock().check());
         testbed.after_restore(|restored| store.lock().check_restored(restored));
         store
     }
 
     /// Runs a round's clients for as long as `meanwhile` runs. Then waits until the cell has everything, and checks the round.
     ///
-    /// If `meanwhile` fails, the clients may wait for their boxes until the deadline, and nothing is checked.
+    /// If `meanwhile` fails, that is the run's failure, and all waits end.
     pub fn round(&mut self, meanwhile: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
         let office = self.office;
         let round = &Round::default();
@@ -81,11 +82,16 @@ impl Store {
             }
             let changer = scope.spawn(|| change_all(office, round));
             let result = meanwhile();
+            if let Err(error) = &result {
+                report().failure.get_or_insert(format!("{error:#}"));
+                set_deadline(Deadline::At(now()));
+            }
             round.end();
             result.map(|()| changer.join().expect("the bulk change has failed"))
         })?;
         self.labels.iter_mut().for_each(|label| label.writes.push(change.clone()));
         self.check();
+        tally(ROUNDS, 1);
         Ok(())
     }
 
@@ -104,7 +110,6 @@ impl Store {
         for store_box in &self.boxes {
             store_box.cuts.lock().clear();
         }
-        tally(ROUNDS, 1);
     }
 
     fn check_restored(&mut self, restored: &Office) {
