@@ -65,11 +65,8 @@ impl Register {
         let register: &'static Self = Box::leak(Box::new(Self { office: testbed.office.clone(), history }));
         testbed.office.put(PATH, json!({"site": site, "desired": {"value": 0}}));
         for node in 0..testbed.office.node_count() {
-            testbed.repeat(500, move || register.spawn_read(node));
-            testbed.repeat(pause_ms, move || {
-                register.read(node);
-                register.write(node);
-            });
+            testbed.repeat(400, move || register.spawn_client(node));
+            testbed.repeat(pause_ms, move || register.read_and_write(node));
             let read_surely = move || {
                 let floor = register.completed();
                 let twin = register.office.at(node).get(PATH);
@@ -97,15 +94,17 @@ impl Register {
         self.history.lock().completed
     }
 
-    /// Reads through a node without waiting, so that a paused leader wakes to reads that are newer than its successor's writes.
-    pub fn spawn_read(&'static self, node: usize) {
-        std::thread::spawn(move || self.read(node));
+    /// Reads and writes through a node without waiting, so that a paused leader wakes to reads that are newer than its successor's writes.
+    pub fn spawn_client(&'static self, node: usize) {
+        std::thread::spawn(move || self.read_and_write(node));
     }
 
-    fn read(&self, node: usize) {
+    /// Writes only to a node that has answered: at a paused leader, waiting writes would hold the stale reads up.
+    fn read_and_write(&self, node: usize) {
         let floor = self.completed();
         if let Some(twin) = self.office.at(node).try_once("GET", PATH, Value::Null) {
             self.history.lock().observe(&twin, floor);
+            self.write(node);
         }
     }
 

@@ -149,7 +149,7 @@ impl FaultInjector<'_> {
             self.verdict.doctor.ask(Some((fault, at)))?;
         }
         if fault == NodeFault::Pause {
-            (0..KNOCKS).for_each(|_| register.spawn_read(at));
+            (0..KNOCKS).for_each(|_| register.spawn_client(at));
             std::thread::sleep(KNOCK);
         }
         self.audit.log("the node's fault ends")?;

@@ -81,6 +81,8 @@ pub(crate) fn inject_randomly(world: &'static World) {
             continue;
         }
         let fault = pick(&world.plan.faults);
+        // A pause does most harm if it outlasts an election.
+        let usual_max = if fault == Fault::Pause { FAULT_DURATION_MAX } else { usual_max };
         let longest = if random_ratio(1, LONG_FAULT_ONE_IN) { 4 * FAULT_DURATION_MAX } else { usual_max };
         let duration = random_range(Duration::ZERO..longest).min(end.saturating_sub(now()));
         let injection = Injection { world, shared, target: choose_target(world, aimed), fault, duration };

@@ -45,7 +45,7 @@ impl Workload {
         match self {
             Self::Counters => start_counters(world),
             Self::Mqtt => start_mqtt(world),
-            Self::Register => _ = Register::start(testbed, &pick(&testbed.stores), 400),
+            Self::Register => _ = Register::start(testbed, &pick(&testbed.stores), 1000),
             Self::Transfers => {
                 // A jump of the clock expires idempotency keys.
                 let has_keys = !world.plan.faults.contains(&Fault::ClockJump);
