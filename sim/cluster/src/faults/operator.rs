@@ -75,7 +75,7 @@ fn maintain(injection: &Injection, work: impl FnOnce(&'static World)) {
 
 pub(super) fn add_cell(injection: &Injection) {
     maintain(injection, |world| {
-        let cell = format!("extra-{}", random_range(0..1_000_000));
+        let cell = injection.new_name();
         let store = pick(&world.testbed.stores);
         injection.begin(format_args!("{cell} for {store}"));
         let added = world.office.attempt("POST", "cells", json!({ "name": cell }));
@@ -114,7 +114,7 @@ pub(super) fn join_node(injection: &Injection) {
         if !injection.may_kill(1) {
             return;
         }
-        let name = format!("extra-{}", random_range(0..1_000));
+        let name = injection.new_name();
         injection.begin(&name);
         let invite = || pick(&world.nodes).invite(&world.office, None);
         let node = Node::start(&name, &world.plan, world.webhook.addr, Some(invite()));

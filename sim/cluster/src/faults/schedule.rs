@@ -29,6 +29,7 @@ pub(crate) fn note_event() {
 #[derive(Default)]
 pub(super) struct Shared {
     kills: AtomicU32,
+    names: AtomicU32,
     /// Held while the operator changes the cluster's nodes or cells, which is done one at a time.
     pub(super) maintenance: Mutex<()>,
     /// The machines whose disk has a fault.
@@ -55,6 +56,11 @@ impl Injection {
     /// Waits for the fault's duration.
     pub(super) fn hold(&self) {
         sleep(self.duration);
+    }
+
+    /// Returns an unused name for a further node or cell.
+    pub(super) fn new_name(&self) -> String {
+        format!("extra-{}", self.shared.names.fetch_add(1, Relaxed) + 1)
     }
 
     /// Returns whether the run may still end this many processes.
