@@ -83,7 +83,7 @@ pub fn start(testbed: &'static Testbed, prefix: &str, devices: &'static [&Device
     });
     // A list does not go through the twins' actors. Long lists are rare, so that they take little from the load.
     testbed.repeat(2 * READ_PAUSE_MS + 10 * devices.len() as u64, move || {
-        _ = check_list(office, &pick(&testbed.stores), devices)
+        _ = check_list(office, &pick(&testbed.stores), devices);
     });
     testbed.in_backups(move || {
         let known: Vec<_> = devices.iter().map(|device| device.known()).collect();

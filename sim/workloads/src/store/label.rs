@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::model::{BoxEdit, ClusterWrite, JudgedEdit, LOWEST_PRICE, LabelRound, Violation, WriteResult, check_laws};
 use super::round::{Round, any_price, valid_price};
-use super::store::StoreBox;
+use super::site::StoreBox;
 use super::sync::{await_equal, new_history};
 use super::{ACCEPTED, CONFLICTS, EQUAL_TWINS, FILTERED, WRITES};
 use crate::changes::{await_rest, begin};

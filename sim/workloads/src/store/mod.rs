@@ -9,11 +9,11 @@ mod fridge;
 mod label;
 mod model;
 mod round;
-mod store;
+mod site;
 mod sync;
 
 pub use model::{LineCut, Violation};
-pub use store::{Store, StoreBox};
+pub use site::{Store, StoreBox};
 
 /// The law of the alarms of both kinds of rule.
 pub const RULES_AGREE: &str = "a store rule agrees with the cluster's";
