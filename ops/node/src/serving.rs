@@ -38,7 +38,7 @@ pub enum ServeError {
     /// The cluster goes on without this node.
     #[error(transparent)]
     Excluded(NodeStopReason),
-    /// The storage failed while the node served.
+    /// The storage failed after it was opened.
     #[error("storage failed, stopping the node: {0}")]
     Storage(StorageFailure),
     /// The last checkpoint failed.
@@ -57,7 +57,11 @@ pub async fn serve(mut options: NodeOptions, mut wait_for_stop: impl AsyncFnMut(
     loop {
         let started = async {
             let node = Node::start(options.clone()).await?;
-            node.ready().await;
+            // A node whose storage has failed never becomes ready.
+            tokio::select! {
+                () = node.ready() => {}
+                _ = node.failed() => {}
+            }
             Ok::<_, NodeError>(node)
         };
         let node = tokio::select! {
@@ -66,8 +70,9 @@ pub async fn serve(mut options: NodeOptions, mut wait_for_stop: impl AsyncFnMut(
         };
         let outcome = tokio::select! {
             biased;
-            () = wait_for_stop(Phase::Serving(&node)) => Ok(None),
+            // First, so that such a node is not announced as ready.
             failure = node.failed() => Err(ServeError::Storage(failure)),
+            () = wait_for_stop(Phase::Serving(&node)) => Ok(None),
             reason = node.given_up() => match reason {
                 NodeStopReason::SetBack { peers } => {
                     tracing::warn!("disk was rolled back and lacks entries that this node acknowledged; rejoining the cluster");

@@ -27,6 +27,9 @@ pub enum StartError {
         /// Description of the error.
         cause: String,
     },
+    /// The storage has failed during the start.
+    #[error(transparent)]
+    Storage(twin_storage::StorageFailure),
     /// The cluster that the disk was recovered from is still running.
     #[error(transparent)]
     OtherLineage(#[from] LineageMismatch),

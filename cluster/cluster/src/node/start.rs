@@ -88,6 +88,7 @@ impl NodeHandle {
         };
         let membership =
             Membership::new(own, registry.clone(), roster.clone(), route.clone(), clock.clone(), stop.clone());
+        let mut failure = storage.failure();
         let node = Arc::new(SharedNodeState {
             options,
             clock,
@@ -114,7 +115,13 @@ impl NodeHandle {
         let first = node.first_cell();
         first.serve(roster)?;
         if is_sole_voter(&first.raft_at_start()?).await {
-            node.start_as_sole_voter(asked).await?;
+            // A node whose storage has failed never leads.
+            let failed = async { failure.wait_for(Option::is_some).await.ok()?.clone() };
+            tokio::select! {
+                biased;
+                started = node.start_as_sole_voter(asked) => started?,
+                Some(failure) = failed => return Err(StartError::Storage(failure)),
+            }
         } else if let Some(storage) = &*node.storage.lock() {
             drop_old_directory(storage)?;
         }

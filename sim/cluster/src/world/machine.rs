@@ -123,7 +123,7 @@ impl Machine {
     }
 
     /// Says whether the machine has a fault for which its program may end with an error.
-    pub(crate) fn excuse_failures(&self, has_fault: bool) {
+    pub fn excuse_failures(&self, has_fault: bool) {
         self.has_bad_disk.store(has_fault, Relaxed);
         self.may_fail.fetch_or(has_fault, Relaxed);
     }

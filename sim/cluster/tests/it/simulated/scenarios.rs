@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use twin_client::{EventFilter, Notice};
 use twin_sim_cluster::{Plan, scenario};
+use twin_sim_kernel::{Disk, DiskState};
 
 #[twin_sim_kernel::test]
 fn a_write_survives_a_power_cut_of_the_leader() {
@@ -71,5 +72,23 @@ fn an_observer_is_told_of_a_gap_after_the_events_from_a_sites_old_cell() {
         };
         let heard: Vec<String> = events.map(describe).take_while(|heard| heard != "4").collect();
         assert_eq!(heard, ["gap", "2", "gap"]);
+    });
+}
+
+#[twin_sim_kernel::test]
+fn a_node_whose_disk_fails_at_any_moment_of_its_start_exits_and_starts_again() {
+    scenario(Plan { nodes: 1, ..Plan::default() }, |world| {
+        let node = world.node(0);
+        node.excuse_failures(true);
+        for delay_ms in 0..20 {
+            node.kill();
+            node.restart();
+            sleep(Duration::from_millis(delay_ms));
+            node.host.set_disk(Disk { state: DiskState::Failing, ..Disk::default() });
+            sleep(Duration::from_millis(100));
+            node.host.set_disk(Disk::default());
+            world.office.put("twins/label-1", json!({"desired": {"price": delay_ms}}));
+        }
+        assert_eq!(world.office.get("twins/label-1/desired/price"), 19);
     });
 }
