@@ -30,6 +30,7 @@ services:
       dockerfile: ops/deploy/Dockerfile
     environment:
       TWIND_NODE_NAME: n1
+      TWIND_MEMORY: 512MiB
       TWIND_PEER: 0.0.0.0:9443
       TWIND_ADVERTISE_PEER: n1:9443
       TWIND_ADVERTISE: ${TWINMESH_HOST:-127.0.0.1}
@@ -43,6 +44,7 @@ services:
     <<: *node
     environment:
       TWIND_NODE_NAME: n2
+      TWIND_MEMORY: 512MiB
       # The node advertises the ports that it listens on, so the host must publish the same ports.
       TWIND_HTTP: 0.0.0.0:8081
       TWIND_QUIC: 0.0.0.0:8444
@@ -61,6 +63,7 @@ services:
     <<: *node
     environment:
       TWIND_NODE_NAME: n3
+      TWIND_MEMORY: 512MiB
       TWIND_HTTP: 0.0.0.0:8082
       TWIND_QUIC: 0.0.0.0:8445
       TWIND_PEER: 0.0.0.0:9443

@@ -48,6 +48,8 @@ pub const MOVE_PART_ROWS: usize = 4096;
 pub const MOVE_PART_BYTES: usize = 512 * 1024;
 /// Rows that are looked at for a part, where most are of other sites: a fraction of a second.
 pub const MOVE_PART_ROWS_SEEN_MAX: usize = 32_768;
+/// Series blocks of a site that may change while all are copied: two for each of 50,000 series.
+pub const MOVE_WATCHED_BLOCKS_MAX: usize = 100_000;
 /// How long a cell copies parts before it says how far it is.
 pub const MOVE_COPY_TURN: Duration = Duration::from_secs(1);
 /// How old the number of sites in each cell may be by which a new site gets its cell: counting reads all of them.
@@ -165,10 +167,16 @@ pub const TRANSACTION_TRIES_MAX: u32 = 500;
 pub const TRANSACTION_LOADS_MAX: u32 = 3;
 /// Shards of the grain table: one lock each. Far more than cores, so that two threads rarely meet.
 pub const GRAIN_SHARDS: usize = 64;
-/// Grains that are looked at to find the one that goes when there is no room: of so many the oldest is old.
-pub const ROOM_CANDIDATES: usize = 16;
-/// Interval between searches for idle grains.
-pub const PASSIVATION_INTERVAL: Duration = Duration::from_secs(5);
+/// Grains that are tried, from a random one on, to find one that can be evicted.
+pub const EVICTION_CANDIDATES: usize = 16;
+/// Most grains that are evicted for a twin that is loaded: it may be several times their size.
+pub const EVICTIONS_PER_LOAD_MAX: usize = 4;
+/// Interval at which each cell evicts its share of the grains that exceed the budget.
+pub const GRAIN_TRIM_INTERVAL: Duration = Duration::from_secs(1);
+/// A trim frees one part in this many of the budget, which any cell may fill.
+pub const GRAIN_MARGIN_PART: u64 = 64;
+/// More grains than this are freed on another thread when a leadership ends: these take some ten milliseconds.
+pub const GRAINS_FREED_INLINE_MAX: usize = 10_000;
 /// Events that a slow observer may be behind before it misses some, which it learns.
 pub const OBSERVER_BACKLOG_MAX: usize = 8192;
 /// Events that are kept for observers that were cut off: a minute at a thousand a second.

@@ -91,12 +91,12 @@ groups:
           summary: "Checkpoints on {{ $labels.instance }} are falling behind"
           description: "Once twinmesh_dirty_bytes reaches its limit, commands are refused until a checkpoint completes. Check whether the disk is slow."
       - alert: TwinmeshCheckpointsStopped
-        expr: twinmesh_dirty_bytes > 0 and rate(twinmesh_checkpoints_total[5m]) == 0
+        expr: twinmesh_dirty_bytes > 0 and rate(twinmesh_checkpoints_total[15m]) == 0
         for: 5m
         labels:
           severity: page
         annotations:
-          summary: "Node {{ $labels.instance }} has written no checkpoint for five minutes"
+          summary: "Node {{ $labels.instance }} has written no checkpoint for 20 minutes; one is due every ten"
           description: "No data is lost, but the Raft log grows until commands are refused, and a restart takes longer. Check the node's disk and log."
       - alert: TwinmeshSlowCommits
         expr: histogram_quantile(0.99, rate(twinmesh_log_commit_duration_seconds_bucket[5m])) > 0.5

@@ -8,6 +8,7 @@ use std::time::Duration;
 use twin_automation_engine::{AllowedHost, RunnerCommand};
 use twin_cluster::ClusterOptions;
 use twin_core::clock::{Clock, SystemClock};
+use twin_core::grain::GrainMemory;
 use twin_storage::{Disk, StateKey, StorageOptions};
 use twin_transports::swap::CertificateFiles;
 use twin_transports::tls::SERVER_NAME;
@@ -33,6 +34,8 @@ pub struct NodeOptions {
     pub encrypt_state: bool,
     /// Page cache of the state file. What is in it is not read from the disk again.
     pub state_cache_bytes: usize,
+    /// Budget of rows that wait for a checkpoint.
+    pub dirty_bytes_max: u64,
     /// Event streams that may be open at a time; [`OBSERVERS_MAX`] at most.
     pub observers_max: usize,
     /// How long a REST client may leave a response unread before it is disconnected. Backups have a longer timeout.
@@ -113,6 +116,13 @@ impl NodeOptions {
         }
     }
 
+    /// Divides a memory budget: half for twins, three eighths for rows that wait for a checkpoint, and an eighth for the page cache.
+    pub fn set_memory(&mut self, bytes: u64) {
+        self.cluster.grain_memory = GrainMemory::new(bytes / 2);
+        self.dirty_bytes_max = bytes / 8 * 3;
+        self.state_cache_bytes = usize::try_from(bytes / 8).unwrap_or(usize::MAX);
+    }
+
     /// A node on loopback with ports that the system chooses.
     pub fn local(data_dir: impl Into<PathBuf>) -> Self {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -124,6 +134,7 @@ impl NodeOptions {
             state_key: None,
             encrypt_state: false,
             state_cache_bytes: twin_storage::limits::CACHE_BYTES,
+            dirty_bytes_max: twin_storage::limits::DIRTY_BYTES_MAX,
             observers_max: OBSERVERS_MAX,
             unread_timeout: UNREAD_TIMEOUT,
             audit_bytes_max: crate::limits::AUDIT_BYTES_DEFAULT,

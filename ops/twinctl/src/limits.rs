@@ -85,6 +85,8 @@ pub(crate) const CERTIFICATE_DAYS_MIN: i64 = 30;
 pub(crate) const BUDGET_SHARE_MAX: f64 = 0.8;
 /// Share of commands that may be refused for want of budget, at bursts, without harm.
 pub(crate) const BUSY_SHARE_MAX: f64 = 0.01;
+/// Evictions for each command above which the memory budget is too small: a twin that is loaded costs several times the command.
+pub(crate) const EVICTED_SHARE_MAX: f64 = 0.1;
 /// Free space below which a log at its budget and a checkpoint's copies may not fit any more.
 pub(crate) const DISK_FREE_BYTES_MIN: f64 = 2e9;
 /// A node that was started more recently may have been restarted by its supervisor.

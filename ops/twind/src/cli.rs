@@ -136,6 +136,10 @@ pub(crate) struct ServeArgs {
     /// Disk quota for all uploaded content files, such as 500GiB or 20MB. By default half of the disk
     #[arg(long, value_name = "SIZE", env = "TWIND_CONTENT_MAX", value_parser = byte_size)]
     pub(crate) content_max: Option<u64>,
+    /// Memory for active twins, unwritten changes and the page cache, such as 256MiB or 4GiB [default: a quarter of the machine's
+    /// memory or of the cgroup's limit]
+    #[arg(long, value_name = "SIZE", env = "TWIND_MEMORY", value_parser = crate::memory::parse)]
+    pub(crate) memory: Option<u64>,
     /// Hosts that sinks (webhooks and other outputs) may connect to, separated by commas: HOST for the default port of a URL's scheme,
     /// or HOST:PORT. None by default
     #[arg(long, value_name = "HOSTS", env = "TWIND_SINK_HOSTS", value_delimiter = ',')]
@@ -241,7 +245,7 @@ fn address(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// Parses a whole number of bytes with an optional unit.
-fn byte_size(text: &str) -> Result<u64, &'static str> {
+pub(crate) fn byte_size(text: &str) -> Result<u64, &'static str> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let factor = |base: u64, units: [&str; 5]| {
         (0..).zip(units).find(|(_, known)| *known == unit).map(|(power, _)| base.pow(power))

@@ -6,6 +6,7 @@ mod cli;
 mod compact;
 mod demo;
 mod health;
+mod memory;
 mod open_files;
 mod program;
 mod recover;

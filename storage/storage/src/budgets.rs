@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::failure::DataFileKind;
-use crate::limits::{ALARM_HEADROOM_PART, BUDGET_RETRY_AFTER, DISK_RETRY_AFTER, LOG_HURRY_DIVISOR};
+use crate::limits::{ALARM_HEADROOM_PART, BUDGET_RETRY_AFTER, DISK_RETRY_AFTER, LOG_BYTES_FLOOR, LOG_DISK_PART};
 use crate::space::DiskSpace;
 
 /// Why nothing may be proposed now.
@@ -173,8 +173,8 @@ impl StorageBudgets {
         Ok(())
     }
 
-    pub(crate) fn add_dirty(&self, bytes: u64) -> u64 {
-        self.dirty_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes
+    pub(crate) fn add_dirty(&self, bytes: u64) {
+        self.dirty_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn sub_dirty(&self, bytes: u64) {
@@ -219,15 +219,26 @@ impl StorageBudgets {
         self.checkpointed_bytes.store(appended_bytes, Ordering::Relaxed);
     }
 
-    /// Whether so much log is in no checkpoint that the next one should hurry: a start after a kill applies all that.
-    pub(crate) fn is_checkpoint_late(&self) -> bool {
-        let late = self.appended_bytes().saturating_sub(self.checkpointed_bytes.load(Ordering::Relaxed));
-        late > self.log_bytes_max / LOG_HURRY_DIVISOR
+    /// Log that no checkpoint covers, which a start after a kill applies.
+    pub(crate) fn uncovered_log_bytes(&self) -> u64 {
+        self.appended_bytes().saturating_sub(self.checkpointed_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Do the dirty rows, or the log that no checkpoint covers, exceed these shares of their budgets?
+    pub(crate) fn backlog_exceeds(&self, dirty_permille: u64, log_permille: u64) -> bool {
+        let exceeds = |bytes: u64, max: u64, permille: u64| bytes > max.saturating_mul(permille) / 1000;
+        exceeds(self.dirty_bytes(), self.dirty_bytes_max, dirty_permille)
+            || exceeds(self.uncovered_log_bytes(), self.log_bytes_max, log_permille)
     }
 
     pub(crate) fn sub_log(&self, bytes: u64) {
         saturating_sub(&self.log_bytes, bytes);
     }
+}
+
+/// The log's budget on a disk that has `room_bytes` for it, if that is known.
+pub(crate) fn log_budget_on_disk(wanted_bytes: u64, room_bytes: Option<u64>) -> u64 {
+    room_bytes.map_or(wanted_bytes, |room| wanted_bytes.min((room / LOG_DISK_PART).max(LOG_BYTES_FLOOR)))
 }
 
 fn saturating_sub(count: &AtomicU64, bytes: u64) {
@@ -258,14 +269,22 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_hurries_for_log_that_none_covers_and_not_for_log_that_is_kept_for_others() {
+    fn a_checkpoint_starts_for_log_that_none_covers_and_not_for_log_that_is_kept_for_others() {
         let budgets = budgets(0);
         budgets.add_log(251);
-        assert!(budgets.is_checkpoint_late());
+        assert!(budgets.backlog_exceeds(1000, 250));
         budgets.checkpointed(budgets.appended_bytes());
-        assert!(!budgets.is_checkpoint_late());
+        assert!(!budgets.backlog_exceeds(1000, 250));
         budgets.add_log(250);
-        assert!(!budgets.is_checkpoint_late());
+        assert!(!budgets.backlog_exceeds(1000, 250));
+    }
+
+    #[test]
+    fn a_small_disk_lowers_the_logs_budget_down_to_its_floor() {
+        const GIB: u64 = 1 << 30;
+        let budgets = [None, Some(100 * GIB), Some(4 * GIB), Some(0)].map(|room| log_budget_on_disk(2 * GIB, room));
+        assert_eq!(budgets, [2 * GIB, 2 * GIB, GIB, LOG_BYTES_FLOOR]);
+        assert_eq!(log_budget_on_disk(1000, Some(0)), 1000, "the floor raises no budget");
     }
 
     #[test]

@@ -88,6 +88,11 @@ impl OpenDatabase {
         Arc::clone(&self.damage)
     }
 
+    /// Ends all reading and writing of the file, so that closing it persists no commit that is not durable yet.
+    pub(crate) fn abandon(&self) {
+        self.over.store(true, Ordering::Relaxed);
+    }
+
     /// Closes the file; what redb panics with is an error.
     pub(crate) fn close(mut self) -> Result<(), redb::StorageError> {
         self.let_go()
@@ -95,7 +100,7 @@ impl OpenDatabase {
 
     fn let_go(&mut self) -> Result<(), redb::StorageError> {
         if self.file == DataFileKind::Log {
-            self.over.store(true, Ordering::Relaxed);
+            self.abandon();
         }
         let database = self.database.take();
         guarded(|| {

@@ -63,9 +63,9 @@ pub use redb;
 pub use restore::{RestoreError, Restorer};
 pub use seal::{InvalidStateKey, SEAL_OVERHEAD_BYTES, STATE_KEY_BYTES, SealOptions, StateKey};
 pub use state::{
-    Backup, BackupChunk, BackupError, BackupPart, BackupRow, BackupSource, GroupReader, JoinedPage, ReadError,
-    RowBytes, SameKeyRows, ScanPage, SnapshotBuilder, SnapshotChunks, SnapshotData, SnapshotError, SnapshotReceiver,
-    StateMachine, StateReader, read_rows, write_rows,
+    Backup, BackupChunk, BackupError, BackupPart, BackupRow, BackupSource, GroupReader, JoinedPage, KeyWatch,
+    ReadError, RowBytes, SameKeyRows, ScanPage, SnapshotBuilder, SnapshotChunks, SnapshotData, SnapshotError,
+    SnapshotReceiver, StateMachine, StateReader, read_rows, write_rows,
 };
 pub use stats::{InProgressTimer, LATENCY_BUCKETS_US, LatencyHistogram, StatCounter, StorageStats};
 pub use storage::{GroupStores, OpenedFiles, Storage, StorageOpenStats};

@@ -51,21 +51,38 @@ pub const FRAME_ITEMS_MAX: usize = 32 * 1024;
 /// Page cache of `log.redb`, which holds a few rows.
 pub const LOG_CACHE_BYTES: usize = 256 * 1024;
 
-/// Default time between checkpoints.
+/// Default interval at which the checkpointer asks whether a checkpoint is due.
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
-/// Default page cache of `state.redb`. Faster than redb's default of 1 GiB in our measurements.
+/// Most intervals between two checkpoints: ten minutes by default.
+pub const CHECKPOINT_AGE_MAX_INTERVALS: u32 = 600;
+/// Intervals without a checkpoint after which the state file records the journal's length, so that a start notices an older journal.
+pub const JOURNAL_MARK_INTERVALS: u32 = 60;
+/// A checkpoint pays once the log that it would cover has this much for each dirty row: half of the page that a row may cost.
+pub const CHECKPOINT_LOG_BYTES_PER_ROW: u64 = 2 * 1024;
+/// Size of a page of `state.redb`. A changed row rewrites at least one, unless it shares it with other changed rows.
+pub const STATE_PAGE_BYTES: u64 = 4096;
+/// Least bytes of pages in a part of a checkpoint, however small the cache is.
+pub const CHECKPOINT_PART_BYTES_MIN: u64 = 128 * 1024;
+/// Default page cache of `state.redb`.
 pub const CACHE_BYTES: usize = 32 * 1024 * 1024;
 /// Default budget of rows that are applied and not yet in a checkpoint (active and frozen together).
 pub const DIRTY_BYTES_MAX: u64 = 128 * 1024 * 1024;
-/// A checkpoint starts early when dirty bytes pass the budget divided by this.
-pub const DIRTY_EARLY_CHECKPOINT_DIVISOR: u64 = 4;
-/// A checkpoint under way hurries when they pass the budget divided by this.
-pub const DIRTY_HURRY_DIVISOR: u64 = 2;
-/// A checkpoint also hurries when log that no checkpoint covers passes the log's budget divided by this: a start after
-/// a kill applies that.
-pub const LOG_HURRY_DIVISOR: u64 = 4;
+/// Shards of a group's dirty hot rows. A map that grows is rehashed under the group's lock, so each must stay small.
+pub const DIRTY_HOT_SHARDS: usize = 32;
+/// A checkpoint starts when dirty rows reach this share of their budget, in thousandths.
+pub const DIRTY_CHECKPOINT_PERMILLE: u64 = 333;
+/// A checkpoint under way hurries from this share on, which lies below the one at which gateways are slowed down.
+pub const DIRTY_HURRY_PERMILLE: u64 = 500;
+/// A checkpoint starts when the log that none covers reaches this share of the log's budget: a start after a kill applies that log.
+pub const LOG_CHECKPOINT_PERMILLE: u64 = 250;
+/// A checkpoint under way hurries from this share on.
+pub const LOG_HURRY_PERMILLE: u64 = 375;
 /// Default budget of log that is not purged: bounds the disk and the re-apply at the next start.
-pub const LOG_BYTES_MAX: u64 = 256 * 1024 * 1024;
+pub const LOG_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
+/// The log's budget is at most one part in this many of the disk space that is free at the start.
+pub const LOG_DISK_PART: u64 = 4;
+/// A small disk does not shrink the log's budget below this.
+pub const LOG_BYTES_FLOOR: u64 = 256 * 1024 * 1024;
 /// Once half of the room for log behind a copy is used, writes slow down as if the rest had to last for so many seconds: a copy of a million
 /// twins and what follows it take about a minute on two busy cores.
 pub const LOG_LASTS_S: u64 = 60;
@@ -111,6 +128,8 @@ pub const JOINED_STEPS_PER_ROW: usize = 4;
 
 /// Bytes of one chunk of a snapshot's row stream.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
+/// A received snapshot is synced each time that it has grown by this much, so that the log's syncs never wait behind more.
+pub const SNAPSHOT_SYNC_BYTES: usize = 1024 * 1024;
 
 /// Bytes of one chunk of a backup. The checkpointer may have to wait while one is read: some milliseconds.
 pub const BACKUP_CHUNK_BYTES: usize = 256 * 1024;

@@ -40,6 +40,11 @@ impl LogBudget {
         self.node.log_share_bytes()
     }
 
+    /// Bytes beyond the half of [`Self::bytes_max`] that the log may fill between two checkpoints.
+    pub fn excess_bytes(&self) -> u64 {
+        self.bytes().saturating_sub(self.bytes_max() / 2)
+    }
+
     /// Whether the log is long enough for a purge to be worth its while: time to snapshot. What is purged costs the same whenever that is;
     /// what is not, a start after a kill walks.
     pub fn should_purge(&self) -> bool {
@@ -55,8 +60,7 @@ impl LogBudget {
     /// Ends the extra allowance for copies. The excess goes by and by, and no more is added to it.
     pub fn end_behind_copies(&self) {
         self.is_awaited.store(false, Ordering::Relaxed);
-        let left = self.bytes().saturating_sub(self.bytes_max() / 2);
-        self.allow_behind_copies(left.min(self.behind_copies_max.load(Ordering::Relaxed)));
+        self.allow_behind_copies(self.excess_bytes().min(self.behind_copies_max.load(Ordering::Relaxed)));
     }
 
     fn allow_behind_copies(&self, bytes: u64) {
@@ -70,7 +74,7 @@ impl LogBudget {
         if !self.is_awaited.load(Ordering::Relaxed) {
             return None;
         }
-        let (used, max) = (self.bytes(), self.behind_copies_max.load(Ordering::Relaxed));
+        let (used, max) = (self.excess_bytes(), self.behind_copies_max.load(Ordering::Relaxed));
         // From nothing at half of the room to all of it.
         let slowed = used.saturating_mul(2).checked_sub(max).filter(|slowed| *slowed > 0)?;
         let left = max.saturating_sub(used) / LOG_LASTS_S;

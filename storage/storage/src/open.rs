@@ -244,12 +244,6 @@ pub(crate) fn raise_format_for_cells(database: &Database) -> Result<(), redb::Er
     Ok(())
 }
 
-/// Does the state file have [`FORMAT_CELLS`] or a later format?
-pub(crate) fn has_format_for_cells(database: &Database) -> Result<bool, redb::Error> {
-    let format = database.begin_read()?.open_table(FORMAT)?.get(kind(DataFileKind::State))?;
-    Ok(format.is_some_and(|format| format.value() >= FORMAT_CELLS))
-}
-
 /// Raises the state file's format within a write transaction, so that releases that do not read it refuse the file. Never lowers it.
 pub(crate) fn raise_format(write: &redb::WriteTransaction, to: u32) -> Result<(), redb::Error> {
     let mut table = write.open_table(FORMAT)?;

@@ -17,7 +17,7 @@ use crate::seal::SealOptions;
 pub struct StorageOptions {
     /// The disk that holds the files.
     pub disk: Arc<dyn Disk>,
-    /// Time between checkpoints. Longer means more to re-apply at a start, and fewer writes.
+    /// Interval at which the checkpointer asks whether a checkpoint is due, and so the shortest usual time between two.
     pub checkpoint_interval: Duration,
     /// Bytes of a slot of the journal, where one is made. A multiple of 512; an entry must fit.
     pub log_slot_bytes: u64,
@@ -25,7 +25,7 @@ pub struct StorageOptions {
     pub state_cache_bytes: usize,
     /// Budget of applied rows that are not in a checkpoint.
     pub dirty_bytes_max: u64,
-    /// Budget of log that is not purged.
+    /// Budget of log that is not purged. A small disk lowers it at the start.
     pub log_bytes_max: u64,
     /// While the disk has less than this left, nothing is admitted, see [`crate::Backpressure::Disk`].
     pub disk_reserve_bytes: u64,

@@ -1,6 +1,6 @@
 //! How a checkpoint shares the machine with the reads and writes that callers wait for.
 //!
-//! A checkpoint is a second's changes in one go: written as fast as can be it takes a core, and then the disk, for a tenth of a second, and all
+//! A checkpoint is many changes in one go: written as fast as can be it takes a core, and then the disk, for up to seconds, and all
 //! acks of that time wait 20 ms. So it works in small steps and rests after each for as long as that took. It hurries only where a caller
 //! waits for the checkpoint, or where rows or log grow faster than it writes them.
 

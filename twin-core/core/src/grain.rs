@@ -18,6 +18,7 @@
 
 mod completion;
 mod hook;
+mod memory;
 mod owner;
 mod queued_command;
 mod reply;
@@ -27,6 +28,7 @@ mod turns;
 
 pub use completion::CommitCompletion;
 pub use hook::{HookEffects, HookState, TurnHook};
+pub use memory::{GrainMemory, MemoryCharge};
 pub use owner::{CommitTicket, OwningCell, TwinCommit};
 pub use queued_command::QueuedCommand;
 pub use reply::{AnswerReceiver, ReplyHandle};

@@ -29,6 +29,7 @@ pub mod msgpack;
 pub mod numbers;
 pub mod once;
 pub mod op;
+pub mod packed;
 pub mod path;
 pub mod payload;
 pub mod provenance;

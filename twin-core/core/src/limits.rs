@@ -115,10 +115,18 @@ pub const CALL_ANSWER_KEPT_BYTES_MAX: usize = 1024;
 /// restart, and short enough that eight changes in it are rare.
 pub const IDEMPOTENCY_KEPT_MIN: Duration = Duration::from_secs(5 * 60);
 
-/// Most grains active at once on a node.
-pub const ACTIVE_GRAINS_MAX: usize = 100_000;
-/// A grain with no message for this long passivates.
-pub const GRAIN_IDLE_AFTER: Duration = Duration::from_secs(60);
+/// Default budget of a node's grains, in bytes: some 100,000 twins.
+pub const GRAIN_BYTES_MAX: u64 = 160 * 1024 * 1024;
+/// Memory of a grain besides its twin: its state, its lock, and its slot in a table that is partly empty.
+pub const GRAIN_OVERHEAD_BYTES: usize = 256;
+/// Memory of an existing twin besides its rows and its struct: names, the hot row's spare room, and the allocator's rounding.
+pub const TWIN_OVERHEAD_BYTES: usize = 384;
+/// Memory that a byte of a row takes once it is decoded, roughly.
+pub const DECODED_BYTES_PER_ROW_BYTE: usize = 4;
+/// Memory that a hook is assumed to keep for a twin.
+pub const HOOK_STATE_BYTES: usize = 512;
+/// A grain's memory is counted in steps of this size, so that most reports do not touch the shared count.
+pub const GRAIN_BYTES_STEP: usize = 64;
 /// Bytes of messages admitted to a node's grains and not yet answered; beyond, `busy`.
 pub const ADMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most turns of a batch before what they changed goes to be committed: until then their grains are held.

@@ -104,8 +104,9 @@ impl CounterRaise {
         }
     }
 
-    /// Raised like all else, so that the twin takes an event of a gateway that it does not know only where it can tell.
-    fn incarnation(self, incarnation: Incarnation) -> Incarnation {
+    /// A twin's incarnation in the new lineage. Raised like all else, so that the twin takes an event of a gateway that it does not know only
+    /// where it can tell.
+    pub fn incarnation(self, incarnation: Incarnation) -> Incarnation {
         Incarnation::new(self.number(incarnation.get()))
     }
 

@@ -19,6 +19,7 @@ use crate::ids::{GatewayId, SiteId};
 use crate::later_writes::LaterWrites;
 use crate::numbers::{CallNo, Incarnation, Version, WallTime};
 use crate::once::KeyRecord;
+use crate::packed::Packed;
 use crate::record;
 use crate::section::Tags;
 
@@ -197,7 +198,7 @@ record! {
         /// The twin's incarnation.
         pub incarnation: Incarnation,
         /// The back office's labels.
-        pub tags: Tags,
+        pub tags: Packed<Tags>,
         /// The current gateway received desired up to here.
         pub delivered: Version,
         /// The device acknowledged desired up to here.
@@ -279,7 +280,8 @@ pub fn encode(row: &impl Serialize) -> Bytes {
     if let Err(error) = rmp_serde::encode::write(&mut bytes, row) {
         unreachable!("plain records always encode to memory: {error}");
     }
-    bytes.into()
+    // Rows wait for a checkpoint for minutes, and their budget counts lengths, not capacities.
+    bytes.into_boxed_slice().into()
 }
 
 /// Decodes a row.

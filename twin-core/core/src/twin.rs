@@ -30,7 +30,7 @@ use crate::fleet_change::FleetStepDone;
 use crate::history::{Author, HistoryEntry, NewHistoryEntry};
 use crate::ids::{GatewayId, SiteId, TwinId};
 use crate::later_writes::OpenChanges;
-use crate::numbers::{Floor, WallTime};
+use crate::numbers::{Floor, Version, WallTime};
 use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
 use crate::view::ViewAudience;
@@ -142,6 +142,11 @@ impl Twin {
     /// The site that it is in, if it exists.
     pub fn site(&self) -> Option<&SiteId> {
         self.life.as_deref().map(ExistingTwin::site)
+    }
+
+    /// The version of its tags, if it exists.
+    pub fn tags_version(&self) -> Option<Version> {
+        self.life.as_deref().map(|life| life.head.tags.version())
     }
 
     /// The gateway that serves the device now, if one does.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(crate) struct ClusterCounters {
     /// Grains started.
     pub(crate) activations: AtomicU64,
-    /// Grains stopped for idleness or for room.
+    /// Grains that were unloaded.
     pub(crate) passivations: AtomicU64,
     /// Commands given to grains.
     pub(crate) commands: AtomicU64,

@@ -78,7 +78,7 @@ impl OpenedCell {
             }
         });
         let runtime = tokio::runtime::Handle::current();
-        let grains = GrainTable::new(options.active_grains_max, clock.clone(), counters.clone(), &runtime)
+        let grains = GrainTable::new(options.grain_memory.clone(), clock.clone(), counters.clone(), &runtime)
             .map_err(|error| StartError::group("cell", error))?;
         let files = storage.group(id);
         let reader = storage.reader().group(id).map_err(|error| StartError::group("storage", error))?;

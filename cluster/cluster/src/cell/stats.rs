@@ -11,7 +11,7 @@ pub struct ClusterStats {
     pub grains_active: u64,
     /// Grains started.
     pub activations: u64,
-    /// Grains stopped for idleness or for room.
+    /// Grains that were unloaded.
     pub passivations: u64,
     /// Commands given to grains.
     pub commands: u64,

@@ -1,6 +1,6 @@
 //! The view that a feature has of a cell: leadership, rows, twins, sites, and the registry's placement.
 
-use std::any::Any;
+use std::any::{Any, TypeId};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::clock::Clock;
 use twin_core::command::{CommandAnswer, TwinCommand};
+use twin_core::grain::GrainMemory;
 use twin_core::history::History;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::CellId;
@@ -92,6 +93,16 @@ impl FeatureContext {
     /// See [`Features::settings`](super::Features::settings).
     pub fn settings<S: Any + Default + Send + Sync>(&self) -> Arc<S> {
         self.cell.node.options.features.settings()
+    }
+
+    /// In-memory state of this cell on this node, for code that is no [`Feature`]. There is one of each type.
+    pub fn cache<S: Any + Default + Send + Sync>(&self) -> Arc<S> {
+        self.cell.features.under(TypeId::of::<S>())
+    }
+
+    /// The memory that the node's grains share. Caches that grow with the number of twins count in it.
+    pub fn grain_memory(&self) -> &Arc<GrainMemory> {
+        &self.cell.node.options.grain_memory
     }
 
     /// Sleeps. Returns `false` early if the cell stops on this node.

@@ -195,7 +195,11 @@ pub(crate) struct FeatureStates(Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>
 
 impl FeatureStates {
     pub(super) fn of<F: Feature>(&self) -> Arc<F::State> {
-        let state = self.0.lock().entry(TypeId::of::<F>()).or_insert_with(|| Arc::<F::State>::default()).clone();
+        self.under(TypeId::of::<F>())
+    }
+
+    pub(super) fn under<S: Any + Default + Send + Sync>(&self, key: TypeId) -> Arc<S> {
+        let state = self.0.lock().entry(key).or_insert_with(|| Arc::<S>::default()).clone();
         state.downcast().unwrap_or_else(|_| unreachable!("a state is stored under the type of its feature"))
     }
 }

@@ -1,12 +1,12 @@
 //! How a node's part of the cluster is started, and why it may not.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use ring::rand::SecureRandom;
 use twin_consensus::{GroupError, PlantedBug};
+use twin_core::grain::GrainMemory;
 use twin_core::ids::GatewayName;
-use twin_core::limits::{ACTIVE_GRAINS_MAX, ADMITTED_BYTES_MAX, GRAIN_IDLE_AFTER};
+use twin_core::limits::ADMITTED_BYTES_MAX;
 use twin_core::refusal::Refusal;
 
 use crate::cell::events::OnSecurityEvent;
@@ -75,12 +75,10 @@ pub struct ClusterOptions {
     pub http: Option<String>,
     /// The address that the QUIC endpoint listens on, for display.
     pub quic: Option<String>,
-    /// Most grains active at once.
-    pub active_grains_max: usize,
+    /// The memory that the grains of all cells share.
+    pub grain_memory: Arc<GrainMemory>,
     /// Budget of bytes of commands under way.
     pub admitted_bytes_max: usize,
-    /// A grain without a message for this long passivates.
-    pub grain_idle_after: Duration,
     /// Bytes of events of devices that are kept for observers who come back. For alarms there is a part of it more.
     pub kept_events_bytes_max: u64,
     /// Random numbers for credentials.
@@ -105,9 +103,8 @@ impl Default for ClusterOptions {
             zone: None,
             http: None,
             quic: None,
-            active_grains_max: ACTIVE_GRAINS_MAX,
+            grain_memory: Arc::default(),
             admitted_bytes_max: ADMITTED_BYTES_MAX,
-            grain_idle_after: GRAIN_IDLE_AFTER,
             kept_events_bytes_max: KEPT_EVENTS_BYTES_MAX,
             random: Arc::new(ring::rand::SystemRandom::new()),
             mqtt_gateway: None,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use ring::rand::SecureRandom;
@@ -28,7 +27,7 @@ use super::peer_requests::answer_peer;
 use crate::cell::events::SecurityEvent;
 use crate::cell::store::Cell;
 use crate::cell::{CellHandle, IdsBeingGranted, OpenedCell, ReplicaOptions};
-use crate::limits::{PASSIVATION_INTERVAL, SCANS_MAX};
+use crate::limits::{GRAIN_TRIM_INTERVAL, SCANS_MAX};
 use crate::node::membership::joining::JoinHandler;
 use crate::node::membership::lineages::may_stand;
 use crate::node::membership::{LocalNodeInfo, Membership, NODE_NAME_DEFAULT};
@@ -347,12 +346,12 @@ pub(crate) fn leading_bytes<const N: usize>(bytes: &[u8]) -> [u8; N] {
     std::array::from_fn(|at| bytes.get(at).copied().unwrap_or_default())
 }
 
-async fn passivate_idle(cell: Arc<Cell>, idle_after: Duration, stop: CancellationToken) {
-    let mut ticks = tokio::time::interval(PASSIVATION_INTERVAL);
+async fn trim_grains(cell: Arc<Cell>, stop: CancellationToken) {
+    let mut ticks = tokio::time::interval(GRAIN_TRIM_INTERVAL);
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            _ = ticks.tick() => cell.passivate_idle(idle_after),
+            _ = ticks.tick() => cell.trim_grains().await,
         }
     }
 }
@@ -370,7 +369,7 @@ impl CellHandle {
     /// Keeps the cell's grains, sessions and role in order while the node runs.
     fn serve(&self, roster: Arc<MemberRoster>) -> Result<(), StartError> {
         let (tasks, stop) = (&self.node.tasks, &self.stop);
-        tasks.spawn(passivate_idle(self.store.clone(), self.node.options.grain_idle_after, stop.clone()));
+        tasks.spawn(trim_grains(self.store.clone(), stop.clone()));
         self.spawn_until_stopped(self.sites().end_old_keys());
         tasks.spawn(self.route.keep_role(self.raft_at_start()?, roster, self.hosts.serves(), stop.clone()));
         Ok(())

@@ -33,7 +33,11 @@ async fn send(world: &World, key: &str, n: i64) -> Result<IdempotentAnswer, Refu
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_key_survives_passivation_a_broken_chain_and_a_restart() {
     // One grain a shard: the others push this one out.
-    let world = World::with(ClusterOptions { active_grains_max: 64, ..ClusterOptions::default() }).await;
+    let world = World::with(ClusterOptions {
+        grain_memory: twin_core::grain::GrainMemory::new(0),
+        ..ClusterOptions::default()
+    })
+    .await;
     world.put("label").await;
     let first = send(&world, "k", 1).await.unwrap();
     assert!(!first.replayed);

@@ -54,7 +54,11 @@ async fn a_lead_that_is_lost_and_taken_again_loses_nothing_acknowledged_and_doub
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn grains_make_room_for_others_and_come_back_as_they_were() {
-    let world = World::with(ClusterOptions { active_grains_max: 64, ..ClusterOptions::default() }).await;
+    let world = World::with(ClusterOptions {
+        grain_memory: twin_core::grain::GrainMemory::new(0),
+        ..ClusterOptions::default()
+    })
+    .await;
     let gateway = sender("g");
     for number in 0..300 {
         let id = format!("s-{number}");
@@ -62,8 +66,8 @@ async fn grains_make_room_for_others_and_come_back_as_they_were() {
         world.attach(&id, &gateway, 0).await.unwrap();
         world.report(&id, &gateway, 1, number).await.unwrap();
     }
+    twin_testkit::until("one grain is left in each shard", || world.cluster.stats().grains_active <= 64).await;
     let stats = world.cluster.stats();
-    assert!(stats.grains_active <= 64, "{stats:?}");
     assert!(stats.passivations >= 236, "{stats:?}");
     for number in 0..300 {
         assert_eq!(reported(&world.read(&format!("s-{number}")).await.unwrap()), Some(&number.into()));

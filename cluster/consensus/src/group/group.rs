@@ -102,6 +102,7 @@ impl RaftGroup {
         let failed = |error: &dyn std::fmt::Display| GroupError { group: name.clone(), cause: error.to_string() };
         let config = Arc::new(config(&name, peers.is_some()).validate().map_err(|error| failed(&error))?);
         let (log, log_budget) = (files.log.clone(), files.log.budget());
+        let store = log.clone();
         let raft = Raft::new(replica, config, ReplicaClientFactory(peers.clone()), files.log, files.state_machine);
         let raft = match &peers {
             // Its tasks run where it is made.
@@ -126,7 +127,7 @@ impl RaftGroup {
         }
         let of_group = (Arc::clone(&budgets), Arc::clone(&log_budget));
         let committer = start_committer(raft.clone(), of_group, stop.clone());
-        let log_keeper = LogPurger { raft: raft.clone(), budgets, log: log_budget, peers };
+        let log_keeper = LogPurger { raft: raft.clone(), budgets, log: log_budget, store, peers };
         let log_keeper = tokio::spawn(log_keeper.run(files.durable, stop.clone()));
         Ok(Self { raft, name, committer, log_keeper, ticks, stop })
     }

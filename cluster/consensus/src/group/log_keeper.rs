@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use twin_storage::consensus::{LogId, Raft, ReplicaId};
-use twin_storage::{LogBudget, StorageBudgets};
+use twin_storage::{LogBudget, LogStore, StorageBudgets};
 
 use super::kept_log::{LogRetention, LogRetentionInput};
 use crate::boxed_future;
@@ -31,6 +31,8 @@ pub(super) struct LogPurger {
     pub(crate) budgets: Arc<StorageBudgets>,
     /// The group's own share.
     pub(crate) log: Arc<LogBudget>,
+    /// The group's log, for the sizes of its entries.
+    pub(crate) store: LogStore,
     /// `None`: nobody else needs the log.
     pub(crate) peers: Option<GroupPeers>,
 }
@@ -84,8 +86,15 @@ impl LogPurger {
             },
             |replica| has(replica).unwrap_or_default(),
         );
-        let log =
-            LogRetentionInput { durable, needed, copied, bytes, bytes_max: self.log.bytes_max(), behind_copy_max };
+        let log = LogRetentionInput {
+            durable,
+            needed,
+            copied,
+            bytes: self.store.bytes_of(&(needed + 1..durable + 1)),
+            excess_bytes: self.log.excess_bytes(),
+            bytes_max: self.log.bytes_max(),
+            behind_copy_max,
+        };
         let LogRetention { purge_upto, shed_below, gives_up_copies } = log.keep();
         if gives_up_copies {
             tracing::warn!(bytes, "replica cannot catch up with the log after its snapshot; sending a new snapshot");

@@ -36,6 +36,7 @@ pub(super) async fn open_storage(options: &NodeOptions) -> Result<(Storage, Data
     let data_dir = options.data_dir.clone();
     let mut storage_options = options.storage();
     storage_options.state_cache_bytes = options.state_cache_bytes;
+    storage_options.dirty_bytes_max = options.dirty_bytes_max;
     let random = Arc::clone(&options.cluster.random);
     let new_life = rejoin::begin(&data_dir, &*storage_options.disk)?;
     let is_wanted = options.encrypt_state || new_life.is_sealed;

@@ -45,6 +45,10 @@ pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle, admitted_b
     } else {
         vec![CellMetrics::of(None, cluster)]
     };
+    let context = cluster.feature_context();
+    let memory = context.grain_memory();
+    out.gauge("twinmesh_grain_bytes", "Estimated memory of active twins and of query columns", memory.bytes())?;
+    out.gauge("twinmesh_grain_bytes_max", "Limit for twinmesh_grain_bytes: half of --memory", memory.bytes_max())?;
     let mut cells = CellMetricsWriter { out, cells };
     cells.work(admitted_bytes_max)?;
     cells.nodes()?;
@@ -87,7 +91,7 @@ impl CellMetricsWriter<'_, '_> {
         self.counter("twinmesh_grain_activations", "Times that a twin was loaded into memory", |stats| {
             stats.activations
         })?;
-        let help = "Twins unloaded from memory because they were idle or evicted";
+        let help = "Twins unloaded from memory because they were evicted or their site moved";
         self.counter("twinmesh_grain_passivations", help, |stats| stats.passivations)?;
         self.counter("twinmesh_commands", "Commands dispatched to twins", |stats| stats.commands)?;
         self.counter(

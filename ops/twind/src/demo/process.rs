@@ -64,7 +64,8 @@ impl NodeStart {
         let program = std::env::current_exe().context("cannot find the twind executable")?;
         let mut command = Command::new(program);
         command
-            .args(["serve", "--until-stdin-ends", "--node-name", &self.name, "--http", &self.at.http])
+            .args(["serve", "--until-stdin-ends", "--memory", "320MiB"])
+            .args(["--node-name", &self.name, "--http", &self.at.http])
             .args(["--quic", &self.at.quic, "--peer", &self.at.peer, "--data-dir"])
             .arg(&self.data_dir)
             .args(options);

@@ -42,7 +42,7 @@ pub fn twind(args: &[&str]) -> Command {
 /// A command of this or another `twind`, which the test's own environment does not configure.
 fn command_of(program: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(program);
-    command.args(args).env_remove("RUST_LOG");
+    command.args(args).env_remove("RUST_LOG").env("TWIND_MEMORY", "320MiB");
     without_traces(&mut command);
     for name in ["TWIND_STATE_KEY", "TWIND_STATE_KEY_FILE", "CREDENTIALS_DIRECTORY"] {
         command.env_remove(name);

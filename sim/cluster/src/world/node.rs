@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::json;
@@ -108,10 +107,11 @@ fn options(
     };
     options.cluster.node_name = Some(machine.name().to_owned());
     if plan.small_budgets {
+        // No room for grains.
+        options.set_memory(0);
         options.state_cache_bytes = 256 << 10;
-        options.cluster.active_grains_max = 16;
+        options.dirty_bytes_max = 256 << 10;
         options.cluster.admitted_bytes_max = 256 << 10;
-        options.cluster.grain_idle_after = Duration::from_millis(200);
     }
     options.cluster.planted = match plan.bug {
         #[cfg(debug_assertions)]

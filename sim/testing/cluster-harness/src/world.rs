@@ -69,20 +69,9 @@ impl World {
         document(self.call(id, &put(Precondition::None)).await)
     }
 
-    /// As a client does: comes again when there is no room for one more active twin, as another one is about to leave.
+    /// Carries out a command on a twin.
     pub async fn call(&self, id: &str, command: &TwinCommand) -> Result<CommandAnswer, Refusal> {
-        let begun = std::time::Instant::now();
-        loop {
-            match self.cluster.call(&twin(id), command.clone(), 10).await {
-                Err(Refusal::Busy { what, retry_after_ms })
-                    if what == "too many twins are in use at once"
-                        && begun.elapsed() < std::time::Duration::from_secs(60) =>
-                {
-                    tokio::time::sleep(std::time::Duration::from_millis(retry_after_ms)).await;
-                }
-                answer => return answer,
-            }
-        }
+        self.cluster.call(&twin(id), command.clone(), 10).await
     }
 
     /// Reads a twin.

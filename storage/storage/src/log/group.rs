@@ -199,6 +199,13 @@ impl GroupLog {
         places.places.get(index.checked_sub(places.first)? as usize).copied()
     }
 
+    /// Bytes of the durable entries in a range of indexes.
+    pub(super) fn bytes_of(&self, range: &Range<u64>) -> u64 {
+        let places = self.places.lock();
+        let numbered = (places.first..).zip(&places.places).take_while(|(index, _)| *index < range.end);
+        numbered.filter(|(index, _)| *index >= range.start).map(|(_, place)| u64::from(place.bytes)).sum()
+    }
+
     /// The entry is durable there. What it takes the place of, and what is no longer part of the log, is given back.
     pub(super) fn written(&self, index: u64, place: EntryLocation) -> Vec<EntryLocation> {
         let mut places = self.places.lock();

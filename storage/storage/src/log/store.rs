@@ -72,6 +72,11 @@ impl LogStore {
         Arc::clone(&self.group.budget)
     }
 
+    /// Bytes of the durable entries in a range of indexes.
+    pub fn bytes_of(&self, range: &std::ops::Range<u64>) -> u64 {
+        self.group.bytes_of(range)
+    }
+
     /// Is a vote or a truncation waited for? openraft's core, which asked for it, hears of nothing else meanwhile. The same of all clones.
     pub fn is_waited_for(&self) -> bool {
         self.waited_for.load(Ordering::Relaxed) > 0

@@ -18,7 +18,7 @@ type ReadOnlyRowTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
 /// A key, or a value, in its page.
 type PageGuard = AccessGuard<'static, &'static [u8]>;
 
-/// A consistent view of `state.redb`, shared by all reads until the next checkpoint, so that the tables are opened once a second, not once
+/// A consistent view of `state.redb`, shared by all reads until the next checkpoint, so that the tables are opened once a checkpoint, not once
 /// a read. It keeps the pages of its checkpoint alive, so the file carries at most one old generation for it, and longer only for a
 /// snapshot that is being sent.
 ///

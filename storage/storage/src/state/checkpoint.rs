@@ -20,20 +20,21 @@ use super::base::CheckpointView;
 use super::dirty::DirtyRows;
 use super::group::{GroupState, GroupView, StateShared};
 use super::prefixes;
+use super::schedule::Backlog;
 use super::snapshot::SnapshotData;
-use super::tables::{CheckpointMetadata, GROUPS, encode, put_journal_durable, put_row_key, row_key, rows_for_writing};
+use super::tables::{CheckpointMetadata, put_journal_durable, row_key};
 use crate::consensus::SnapshotMeta;
 use crate::failure::{DataFileKind, StorageFailure};
 use crate::families::Family;
 use crate::guard::{OpenDatabase, guarded};
-use crate::limits::PACE_ROWS;
+use crate::limits::JOURNAL_MARK_INTERVALS;
 use crate::open::raise_format_for_cells;
 use crate::seal::ValueCipher;
 use crate::stopwatch::Stopwatch;
 
 /// A request to the checkpointer.
 pub(crate) enum CheckpointCommand {
-    /// A checkpoint before its time, because dirty rows pass their share of the budget.
+    /// A checkpoint before its time, because dirty rows or the log pass their share of the budget.
     Early,
     /// Makes a checkpoint now, and replies when it is done.
     Now { reply: oneshot::Sender<Result<(), StorageFailure>> },
@@ -61,15 +62,26 @@ pub(crate) struct Checkpointer {
     pub(crate) seal: Option<Arc<ValueCipher>>,
     pub(crate) shared: Arc<StateShared>,
     pub(crate) interval: Duration,
+    /// Bytes of pages that one transaction may rewrite.
+    pub(crate) part_bytes: u64,
+}
+
+/// The storage's counters at the end of the last interval.
+#[derive(Default)]
+struct IntervalProgress {
+    checkpoints: u64,
+    applied: u64,
+    /// Intervals since the last checkpoint.
+    age_intervals: u32,
 }
 
 /// A group's rows on their way to the file.
-struct FrozenRows {
-    group: Arc<GroupState>,
+pub(super) struct FrozenRows {
+    pub(super) group: Arc<GroupState>,
     /// The number under which the file holds them.
-    prefix: u32,
-    rows: Arc<DirtyRows>,
-    covered: CheckpointMetadata,
+    pub(super) prefix: u32,
+    pub(super) rows: Arc<DirtyRows>,
+    pub(super) covered: CheckpointMetadata,
 }
 
 /// Starts the thread.
@@ -85,6 +97,7 @@ pub(crate) fn spawn(checkpointer: Checkpointer, receiver: Receiver<CheckpointCom
 impl Checkpointer {
     fn run(self, receiver: &Receiver<CheckpointCommand>) {
         let mut took = Duration::ZERO;
+        let mut progress = IntervalProgress::default();
         loop {
             // Here, as nothing else may be written that would look.
             self.shared.space.look();
@@ -93,11 +106,16 @@ impl Checkpointer {
             let command = receiver.recv_timeout(self.interval.saturating_sub(took).max(self.interval / 2));
             let watch = Stopwatch::start();
             match command {
-                Err(RecvTimeoutError::Timeout) => self.shared.pace.calm(),
+                Err(RecvTimeoutError::Timeout) | Ok(CheckpointCommand::Early | CheckpointCommand::Install { .. }) => {
+                    self.shared.pace.calm();
+                }
                 _ => self.shared.pace.hurry(),
             }
+            // Nothing more is applied while a budget is full, so no later entry would make the checkpoint hurry.
+            self.shared.hurry_if_late();
             match command {
-                Err(RecvTimeoutError::Timeout) | Ok(CheckpointCommand::Early) => drop(self.checkpoint()),
+                Err(RecvTimeoutError::Timeout) => drop(self.end_interval(&mut progress)),
+                Ok(CheckpointCommand::Early) => drop(self.checkpoint()),
                 // A receiver that is gone gave up waiting.
                 Ok(CheckpointCommand::Now { reply }) => drop(reply.send(self.checkpoint())),
                 Ok(CheckpointCommand::Install { group, meta, snapshot, reply }) => {
@@ -127,6 +145,33 @@ impl Checkpointer {
         }
     }
 
+    /// Makes a checkpoint if one is due.
+    fn end_interval(&self, progress: &mut IntervalProgress) -> Result<(), StorageFailure> {
+        let shared = &self.shared;
+        let (checkpoints, applied) = (shared.stats.checkpoints.get(), shared.stats.applied.get());
+        let age_intervals = if checkpoints == progress.checkpoints { progress.age_intervals + 1 } else { 1 };
+        let is_backed_up = !shared.backup.lock().is_empty();
+        let groups: Vec<_> = shared.groups.read().values().cloned().collect();
+        let backlog = Backlog {
+            dirty_rows: groups.iter().map(|group| group.view.read().active.count()).sum(),
+            log_bytes: shared.budgets.uncovered_log_bytes(),
+            age_intervals,
+            fills_budget: shared.needs_checkpoint(),
+            is_idle: applied == progress.applied,
+            is_backed_up,
+            disk_free_bytes: shared.space.free_bytes(),
+        };
+        let is_due = backlog.is_due();
+        *progress = IntervalProgress { checkpoints, applied, age_intervals: if is_due { 0 } else { age_intervals } };
+        if is_due {
+            return self.checkpoint();
+        }
+        if age_intervals % JOURNAL_MARK_INTERVALS == 0 {
+            self.change(|write| put_journal_durable(write, shared.journal_durable.load(Ordering::Acquire)))?;
+        }
+        Ok(())
+    }
+
     /// Freezes, writes, publishes. A failure is for good.
     pub(super) fn checkpoint(&self) -> Result<(), StorageFailure> {
         self.shared.failure.check()?;
@@ -134,8 +179,11 @@ impl Checkpointer {
         let appended = self.shared.budgets.appended_bytes();
         let frozen = self.freeze();
         if !frozen.is_empty() {
-            let base = guarded(|| self.write(&frozen))
-                .map_err(|error| self.shared.failure.set_error(DataFileKind::State, &error))?;
+            let base = guarded(|| self.write(&frozen).and_then(|()| self.open_base())).map_err(|error| {
+                let failure = self.shared.failure.set_error(DataFileKind::State, &error);
+                self.database.abandon();
+                failure
+            })?;
             self.publish(frozen, base);
             self.shared.stats.checkpoints.add(1);
             self.shared.stats.checkpoint_latency.record(watch.elapsed());
@@ -167,58 +215,8 @@ impl Checkpointer {
         frozen
     }
 
-    /// Writes the frozen rows in key order, table by table, and opens the file anew.
-    fn write(&self, frozen: &[FrozenRows]) -> Result<CheckpointView, redb::Error> {
-        let mut write = self.database.begin_write()?;
-        write.set_quick_repair(true);
-        let mut key = Vec::new();
-        let (mut count, mut bytes) = (0, 0);
-        let mut watch = Stopwatch::start();
-        for family in Family::ALL {
-            if frozen.iter().all(|group| group.rows.is_empty(family)) {
-                continue;
-            }
-            let mut table = rows_for_writing(&write, family)?;
-            for group in frozen {
-                for (row, value) in group.rows.in_order(family) {
-                    put_row_key(&mut key, group.prefix, row);
-                    match value {
-                        Some(value) => drop(table.insert(key.as_slice(), &*self.sealed(family, &key, value))?),
-                        None => drop(table.remove(key.as_slice())?),
-                    }
-                    count += 1;
-                    bytes += (key.len() + value.as_ref().map_or(0, bytes::Bytes::len)) as u64;
-                    if count % PACE_ROWS == 0 {
-                        self.shared.pace.rest(watch.elapsed());
-                        watch = Stopwatch::start();
-                    }
-                }
-            }
-        }
-        {
-            let mut table = write.open_table(GROUPS)?;
-            for group in frozen {
-                table.insert(group.group.cell.get(), encode(&group.covered)?.as_slice())?;
-            }
-        }
-        for group in frozen.iter().filter(|group| group.prefix != group.group.cell.get()) {
-            prefixes::put_prefix(&write, group.group.cell.get(), group.prefix)?;
-        }
-        // **Invariant:** it is durable before it is written here, whatever of it the checkpoint covers. So a journal that ends before it,
-        // whenever the power went, is not the one that was beside this file.
-        put_journal_durable(&write, self.shared.journal_durable.load(Ordering::Acquire))?;
-        write.commit()?;
-        self.shared.stats.checkpoint_rows.add(count);
-        self.shared.stats.checkpoint_bytes.add(bytes);
-        self.open_base()
-    }
-
     pub(super) fn open_base(&self) -> Result<CheckpointView, redb::Error> {
         CheckpointView::open(&self.database, self.seal.clone(), self.shared.failure.clone())
-    }
-
-    fn sealed<'a>(&self, family: Family, key: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
-        sealed(self.seal.as_deref(), family, key, value)
     }
 
     /// Invariant: the new base first, then `frozen` goes, under the group's lock. A reader in between

@@ -1,6 +1,7 @@
 //! Rows that are applied and not yet in the file.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::BuildHasher as _;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use foldhash::quality::RandomState;
 
 use crate::entry::RowChange;
 use crate::families::{FAMILY_COUNT, Family};
-use crate::limits::DIRTY_ROW_OVERHEAD_BYTES;
+use crate::limits::{DIRTY_HOT_SHARDS, DIRTY_ROW_OVERHEAD_BYTES};
 
 /// A row in the layer: its key, and its value unless it was deleted.
 pub(super) type DirtyRow<'a> = (&'a Bytes, &'a Option<Bytes>);
@@ -19,7 +20,8 @@ pub(super) type DirtyRow<'a> = (&'a Bytes, &'a Option<Bytes>);
 /// families are kept in order. The hash is keyed, as ids come from outside.
 #[derive(Debug, Default)]
 pub(super) struct DirtyRows {
-    hot: HashMap<Bytes, Option<Bytes>, RandomState>,
+    hot: [HashMap<Bytes, Option<Bytes>, RandomState>; DIRTY_HOT_SHARDS],
+    shard_hasher: RandomState,
     others: [BTreeMap<Bytes, Option<Bytes>>; FAMILY_COUNT],
     bytes: u64,
 }
@@ -52,16 +54,28 @@ impl DirtyRows {
         self.bytes
     }
 
+    /// Number of rows.
+    pub(super) fn count(&self) -> u64 {
+        self.hot.iter().map(HashMap::len).chain(self.others.iter().map(BTreeMap::len)).sum::<usize>() as u64
+    }
+
+    fn hot_shard(&self, key: &[u8]) -> usize {
+        self.shard_hasher.hash_one(key) as usize % DIRTY_HOT_SHARDS
+    }
+
     /// The row as changed; says by how much the cost rose, or fell.
     pub(super) fn put(&mut self, row: &RowChange, buffers: BufferOwnership) -> i64 {
         let added = cost(&row.key, row.value.as_ref());
         let value = row.value.as_ref().map(|value| buffers.keep(value));
         // The key that is there stays: it is not touched if it need not be.
         let before = match row.family {
-            Family::TwinHot => match self.hot.get_mut(&row.key) {
-                Some(there) => Some(std::mem::replace(there, value)),
-                None => self.hot.insert(buffers.keep(&row.key), value),
-            },
+            Family::TwinHot => {
+                let shard = &mut self.hot[self.hot_shard(&row.key)];
+                match shard.get_mut(&row.key) {
+                    Some(there) => Some(std::mem::replace(there, value)),
+                    None => shard.insert(buffers.keep(&row.key), value),
+                }
+            }
             family => self.others[family.at()].insert(buffers.keep(&row.key), value),
         };
         let freed = before.map_or(0, |before| cost(&row.key, before.as_ref()));
@@ -72,15 +86,15 @@ impl DirtyRows {
     /// `None`: this layer says nothing of the row. `Some(None)`: it is deleted.
     pub(super) fn get(&self, family: Family, key: &[u8]) -> Option<&Option<Bytes>> {
         match family {
-            Family::TwinHot => self.hot.get(key),
+            Family::TwinHot => self.hot[self.hot_shard(key)].get(key),
             family => self.others[family.at()].get(key),
         }
     }
 
     /// Has the family no dirty row?
-    pub(super) fn is_empty(&self, family: Family) -> bool {
+    fn is_empty(&self, family: Family) -> bool {
         match family {
-            Family::TwinHot => self.hot.is_empty(),
+            Family::TwinHot => self.hot.iter().all(HashMap::is_empty),
             family => self.others[family.at()].is_empty(),
         }
     }
@@ -94,14 +108,14 @@ impl DirtyRows {
     pub(super) fn keys(&self) -> impl Iterator<Item = (Family, &Bytes)> {
         let others =
             Family::ALL.into_iter().flat_map(|family| self.others[family.at()].keys().map(move |key| (family, key)));
-        self.hot.keys().map(|key| (Family::TwinHot, key)).chain(others)
+        self.hot.iter().flat_map(HashMap::keys).map(|key| (Family::TwinHot, key)).chain(others)
     }
 
     /// The family's rows, in key order.
     pub(super) fn in_order(&self, family: Family) -> Box<dyn Iterator<Item = DirtyRow<'_>> + '_> {
         match family {
             Family::TwinHot => {
-                let mut rows: Vec<_> = self.hot.iter().collect();
+                let mut rows: Vec<_> = self.hot.iter().flatten().collect();
                 rows.sort_unstable_by_key(|(key, _)| *key);
                 Box::new(rows.into_iter())
             }
@@ -109,7 +123,7 @@ impl DirtyRows {
         }
     }
 
-    /// Rows from `start` on that begin with `prefix`, in key order.
+    /// Rows from `start` on that begin with `prefix`, in key order. Sorts all hot rows, so no request may scan that family.
     pub(super) fn range<'a>(
         &'a self,
         family: Family,

@@ -17,12 +17,13 @@ use super::checkpoint::CheckpointCommand;
 use super::dirty::{BufferOwnership, DirtyRows};
 use super::prefixes::GroupKeyPrefixes;
 use super::tables::CheckpointMetadata;
+use super::watch::KeyWatches;
 use crate::budgets::StorageBudgets;
 use crate::chain;
 use crate::consensus::{Entry, LogId, StoredMembership};
 use crate::entry::{ApplyOutcome, EntryChange};
 use crate::failure::FailureFlag;
-use crate::limits::{DIRTY_EARLY_CHECKPOINT_DIVISOR, DIRTY_HURRY_DIVISOR};
+use crate::limits::{DIRTY_CHECKPOINT_PERMILLE, DIRTY_HURRY_PERMILLE, LOG_CHECKPOINT_PERMILLE, LOG_HURRY_PERMILLE};
 use crate::pace::CheckpointPacer;
 use crate::space::DiskSpace;
 use crate::stats::StorageStats;
@@ -73,6 +74,7 @@ pub(super) struct GroupView {
     pub(super) covered: CheckpointMetadata,
     /// Whether anything was applied since the last freeze.
     pub(super) changed: bool,
+    pub(super) watches: KeyWatches,
 }
 
 impl StateShared {
@@ -84,28 +86,39 @@ impl StateShared {
         self.sender.lock().send(command).map_err(|_| io::Error::other("the storage is shut down"))
     }
 
-    /// Accounts for applied rows. Returns the dirty bytes of all groups, unless they shrank.
+    /// Accounts for applied rows.
     ///
     /// **Invariant:** the caller holds the group's lock. Otherwise a checkpoint could subtract the rows before they are added.
-    fn account(&self, bytes: i64) -> Option<u64> {
+    fn account(&self, bytes: i64) {
         if bytes < 0 {
             self.budgets.sub_dirty(bytes.unsigned_abs());
-            return None;
+        } else {
+            self.budgets.add_dirty(bytes.unsigned_abs());
         }
-        Some(self.budgets.add_dirty(bytes.unsigned_abs()))
     }
 
-    /// Asks for an early checkpoint when the dirty bytes have grown to a share of the budget.
-    fn grew_to(&self, dirty: u64) {
-        if dirty > self.budgets.dirty_bytes_max() / DIRTY_EARLY_CHECKPOINT_DIVISOR
-            && !self.asked_early.swap(true, Ordering::AcqRel)
-        {
+    /// Have the dirty rows or the log reached the share of their budget that starts a checkpoint?
+    pub(super) fn needs_checkpoint(&self) -> bool {
+        self.budgets.backlog_exceeds(DIRTY_CHECKPOINT_PERMILLE, LOG_CHECKPOINT_PERMILLE)
+    }
+
+    /// Ends the checkpointer's rests if rows or log grow faster than it writes.
+    pub(super) fn hurry_if_late(&self) {
+        if self.budgets.backlog_exceeds(DIRTY_HURRY_PERMILLE, LOG_HURRY_PERMILLE) {
+            self.pace.hurry();
+        }
+    }
+
+    /// Starts or hurries a checkpoint as the budgets fill.
+    fn check_backlog(&self) {
+        if !self.needs_checkpoint() {
+            return;
+        }
+        if !self.asked_early.swap(true, Ordering::AcqRel) {
             // If the thread is gone, the storage is shut down and there is nothing left to ask for.
             let _ = self.send(CheckpointCommand::Early);
         }
-        if dirty > self.budgets.dirty_bytes_max() / DIRTY_HURRY_DIVISOR || self.budgets.is_checkpoint_late() {
-            self.pace.hurry();
-        }
+        self.hurry_if_late();
     }
 }
 
@@ -148,6 +161,7 @@ impl GroupState {
                         if let EntryChange::Batch(rows) = data.change() {
                             grew = rows.iter().map(|row| view.active.put(row, buffers)).sum();
                             rows_applied = rows.len() as u64;
+                            view.watches.note(rows);
                         }
                         ApplyOutcome::Applied
                     }
@@ -155,16 +169,14 @@ impl GroupState {
                 },
             }
         };
-        let dirty = shared.account(grew);
+        shared.account(grew);
         drop(locked);
         shared.stats.applied.add(1);
         shared.stats.applied_rows.add(rows_applied);
         if matches!(applied, ApplyOutcome::ChainRefused { .. }) {
             shared.stats.chain_refused.add(1);
         }
-        if let Some(dirty) = dirty {
-            shared.grew_to(dirty);
-        }
+        shared.check_backlog();
         applied
     }
 }

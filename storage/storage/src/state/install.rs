@@ -1,8 +1,7 @@
 //! Replaces a group's rows by those of a snapshot, on the checkpointer's thread.
 //!
-//! A node with one cell does so in one transaction. With several, that would keep the checkpoints of all others waiting, and soon their writes:
-//! the rows go in parts under a [number](super::prefixes) that the file lists as a leftover, with checkpoints in between, and the last part makes
-//! that number the group's.
+//! The rows go in parts under a [number](super::prefixes) that the file lists as a leftover, with the other groups' checkpoints in between, and
+//! the last part makes that number the group's.
 //!
 //! **Invariant:** a stream that is not whole, or a crash, leaves the group as it was.
 
@@ -12,17 +11,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use redb::WriteTransaction;
 
-use super::checkpoint::{Checkpointer, group_range, sealed};
+use super::checkpoint::{Checkpointer, sealed};
 use super::group::GroupState;
 use super::prefixes;
 use super::snapshot::{SnapshotData, SnapshotError, SnapshotParser};
-use super::tables::{CheckpointMetadata, GROUPS, encode, put_row_key, rows, rows_for_writing};
+use super::tables::{CheckpointMetadata, put_covered, put_row_key, rows_for_writing};
+use super::watch::KeyWatches;
 use crate::consensus::SnapshotMeta;
 use crate::failure::DataFileKind;
 use crate::families::Family;
 use crate::guard::{contradiction, quietly};
-use crate::limits::{INSTALL_PART_BYTES, INSTALL_PART_ROWS};
-use crate::open::has_format_for_cells;
+use crate::limits::{INSTALL_PART_BYTES, INSTALL_PART_ROWS, PACE_ROWS};
+use crate::stopwatch::Stopwatch;
 
 /// The rows of a snapshot that are not written yet.
 struct UnwrittenSnapshotRows {
@@ -46,13 +46,7 @@ impl Checkpointer {
         let mut remaining = UnwrittenSnapshotRows { next: parser.row()?, parser };
         let (number, before) = (group.cell.get(), group.view.read().prefix);
         let installed = quietly(|| {
-            let has_several_cells = has_format_for_cells(&self.database).map_err(|error| self.failed(error))?;
-            let prefix = if has_several_cells {
-                self.install_in_parts((number, before), &covered, &mut remaining)?
-            } else {
-                self.transact(|write| self.replace(write, (number, before), &covered, &mut remaining))?;
-                before
-            };
+            let prefix = self.install_in_parts((number, before), &covered, &mut remaining)?;
             Ok::<_, io::Error>((self.open_base().map_err(|error| self.failed(error))?, prefix))
         });
         let (base, prefix) = installed.unwrap_or_else(|panic| Err(self.failed(contradiction(&*panic).into())))?;
@@ -63,6 +57,7 @@ impl Checkpointer {
             }
             let mut view = group.view.write();
             *self.shared.base.write() = Arc::new(base);
+            view.watches = KeyWatches::default();
             let dirty = std::mem::take(&mut view.active);
             self.shared.budgets.sub_dirty(dirty.bytes());
             (view.frozen, view.prefix, view.covered, view.changed) = (None, prefix, covered, false);
@@ -88,11 +83,11 @@ impl Checkpointer {
         })?;
         loop {
             self.transact(|write| {
-                self.insert(write, prefix, remaining, (INSTALL_PART_ROWS, INSTALL_PART_BYTES))?;
+                self.insert(write, prefix, remaining)?;
                 if remaining.next.is_some() {
                     return prefixes::put_leftover(write, prefix).map_err(io::Error::other);
                 }
-                put_covered(write, group, covered)?;
+                put_covered(write, group, covered).map_err(io::Error::other)?;
                 prefixes::replace_prefix(write, group, before, prefix).map_err(io::Error::other)
             })?;
             if remaining.next.is_none() {
@@ -104,40 +99,15 @@ impl Checkpointer {
         }
     }
 
-    /// Writes the rows in the place of the group's own.
-    fn replace(
-        &self,
-        write: &WriteTransaction,
-        (group, prefix): (u32, u32),
-        covered: &CheckpointMetadata,
-        remaining: &mut UnwrittenSnapshotRows,
-    ) -> io::Result<()> {
-        for family in Family::ALL {
-            let range = group_range(prefix);
-            let mut table = write.open_table(rows(family)).map_err(io::Error::other)?;
-            table.retain_in(range.start.as_slice()..range.end.as_slice(), |_, _| false).map_err(io::Error::other)?;
-        }
-        self.insert(write, prefix, remaining, (usize::MAX, usize::MAX))?;
-        put_covered(write, group, covered)?;
-        if prefix != group {
-            prefixes::put_prefix(write, group, prefix).map_err(io::Error::other)?;
-        }
-        Ok(())
-    }
-
-    /// Writes rows until there are none left, or so many rows or bytes are written.
-    fn insert(
-        &self,
-        write: &WriteTransaction,
-        prefix: u32,
-        remaining: &mut UnwrittenSnapshotRows,
-        (rows_max, bytes_max): (usize, usize),
-    ) -> io::Result<()> {
+    /// Writes the rows of one part.
+    fn insert(&self, write: &WriteTransaction, prefix: u32, remaining: &mut UnwrittenSnapshotRows) -> io::Result<()> {
+        let bytes_max = INSTALL_PART_BYTES.min(self.part_bytes as usize);
         let (mut key, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let mut watch = Stopwatch::start();
         while let Some((family, _, _)) = remaining.next {
             let mut table = rows_for_writing(write, family).map_err(io::Error::other)?;
             while let Some((_, row, value)) = remaining.next.as_ref().filter(|(of, _, _)| *of == family) {
-                if count >= rows_max || bytes >= bytes_max {
+                if count >= INSTALL_PART_ROWS || bytes >= bytes_max {
                     return Ok(());
                 }
                 put_row_key(&mut key, prefix, row);
@@ -145,6 +115,10 @@ impl Checkpointer {
                 table.insert(key.as_slice(), &*value).map_err(io::Error::other)?;
                 (count, bytes) = (count + 1, bytes + key.len() + value.len());
                 remaining.next = remaining.parser.row()?;
+                if (count as u64).is_multiple_of(PACE_ROWS) {
+                    self.shared.pace.rest(watch.elapsed());
+                    watch = Stopwatch::start();
+                }
             }
         }
         Ok(())
@@ -162,10 +136,4 @@ impl Checkpointer {
     fn failed(&self, error: redb::Error) -> io::Error {
         self.shared.failure.set_error(DataFileKind::State, &error).into()
     }
-}
-
-fn put_covered(write: &WriteTransaction, group: u32, covered: &CheckpointMetadata) -> io::Result<()> {
-    let covered = encode(covered).map_err(io::Error::other)?;
-    let mut groups = write.open_table(GROUPS).map_err(io::Error::other)?;
-    groups.insert(group, covered.as_slice()).map(drop).map_err(io::Error::other)
 }

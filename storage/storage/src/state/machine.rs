@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
@@ -14,6 +15,7 @@ use super::dirty::BufferOwnership;
 use super::group::{GroupState, StateShared};
 use super::snapshot::{SnapshotData, meta_of};
 use crate::consensus::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::limits::BUDGET_RETRY_AFTER;
 
 /// The state of one group. Handed to openraft; one at a time per group.
 pub struct StateMachine {
@@ -38,6 +40,20 @@ impl StateMachine {
         let (reply, done) = oneshot::channel();
         self.shared.send(CheckpointCommand::Now { reply })?;
         Ok(done.await.map_err(|_| io::Error::other("the storage is shut down"))??)
+    }
+
+    /// Waits while the dirty rows exceed this node's budget. Only leaders check budgets, and each checks its own.
+    async fn wait_for_dirty_budget(&self) -> io::Result<()> {
+        let budgets = &self.shared.budgets;
+        let is_full = || budgets.dirty_bytes() > budgets.dirty_bytes_max();
+        let mut checkpoint = pin!(self.checkpoint());
+        // A checkpoint that is under way already, or one between the parts of an installation, may make room first.
+        while is_full() {
+            if let Ok(done) = tokio::time::timeout(BUDGET_RETRY_AFTER, &mut checkpoint).await {
+                return done;
+            }
+        }
+        Ok(())
     }
 
     /// The group as of the last durable checkpoint. Cheap: rows are read when the snapshot is sent.
@@ -74,6 +90,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             self.shared.failure.check()?;
+            if responder.is_none() {
+                self.wait_for_dirty_budget().await?;
+            }
             // An entry with a responder was proposed here, and its rows are the grains'. Others are read back from the log.
             let buffers = if responder.is_some() { BufferOwnership::OfRows } else { BufferOwnership::OfEntry };
             let applied = self.group.apply(&entry, buffers, &self.shared);

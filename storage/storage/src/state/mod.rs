@@ -1,7 +1,7 @@
 //! The state file: all groups' rows, applied to memory and written by one thread in checkpoints.
 //!
-//! Applying an entry touches memory only. About once a second the checkpointer freezes what every group
-//! changed and writes it, sorted, with each group's last applied id, in one durable transaction. A reader
+//! Applying an entry touches memory only. When a checkpoint is [due](schedule), the checkpointer freezes what every group
+//! changed and writes it, sorted and atomically, with each group's last applied id. A reader
 //! looks at three layers as one snapshot: active, frozen, file.
 
 mod backup;
@@ -13,16 +13,20 @@ mod install;
 mod joined;
 mod machine;
 mod merge;
+mod parts;
 mod prefixes;
 mod reader;
+mod schedule;
 mod snapshot;
 mod tables;
+mod watch;
 
 pub use backup::{Backup, BackupChunk, BackupError, BackupPart, BackupRow, BackupSource, read_rows, write_rows};
 pub use joined::{JoinedPage, RowBytes, SameKeyRows};
 pub use machine::{SnapshotBuilder, StateMachine};
 pub use reader::{GroupReader, ReadError, ScanPage, StateReader};
 pub use snapshot::{SnapshotChunks, SnapshotData, SnapshotError, SnapshotReceiver};
+pub use watch::KeyWatch;
 
 pub(crate) use base::CheckpointView;
 pub(crate) use checkpoint::{CheckpointCommand, Checkpointer, sealed, spawn};

@@ -19,7 +19,7 @@ use super::tables::{CheckpointMetadata, row_key};
 use crate::codec;
 use crate::consensus::SnapshotMeta;
 use crate::families::Family;
-use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_SYNC_BYTES};
 
 /// Name of the file for as long as it has one.
 const RECEIVED_FILE: &str = "snapshot.received";
@@ -197,7 +197,10 @@ impl CheckpointChunks {
 /// Gathers a snapshot that another replica sends, in a file: it may be larger than the memory. The file has no name, so that a crash leaves
 /// nothing behind.
 #[derive(Debug)]
-pub struct SnapshotReceiver(File);
+pub struct SnapshotReceiver {
+    file: File,
+    unsynced_bytes: usize,
+}
 
 impl SnapshotReceiver {
     /// Creates an empty receiver. The file takes its room on the disk of this folder.
@@ -210,19 +213,25 @@ impl SnapshotReceiver {
         let _ = fs::remove_file(&path);
         let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;
         fs::remove_file(&path)?;
-        Ok(Self(file))
+        Ok(Self { file, unsynced_bytes: 0 })
     }
 
     /// The next chunk, as [`SnapshotData::into_chunks`] of the sender gave it. Blocks.
     pub fn push(&mut self, chunk: &[u8]) -> io::Result<()> {
-        self.0.write_all(chunk)
+        self.file.write_all(chunk)?;
+        self.unsynced_bytes += chunk.len();
+        if self.unsynced_bytes >= SNAPSHOT_SYNC_BYTES {
+            self.unsynced_bytes = 0;
+            self.file.sync_data()?;
+        }
+        Ok(())
     }
 
     /// Finishes receiving, once all chunks are here. Whether they are whole is checked at install, before anything
     /// changes.
     pub fn finish(mut self) -> io::Result<SnapshotData> {
-        self.0.seek(SeekFrom::Start(0))?;
-        Ok(SnapshotData(SnapshotSource::Received(self.0)))
+        self.file.seek(SeekFrom::Start(0))?;
+        Ok(SnapshotData(SnapshotSource::Received(self.file)))
     }
 }
 

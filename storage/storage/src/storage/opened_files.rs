@@ -12,11 +12,11 @@ use parking_lot::{Mutex, RwLock};
 use twin_core::numbers::CellId;
 
 use super::Storage;
-use crate::budgets::StorageBudgets;
+use crate::budgets::{StorageBudgets, log_budget_on_disk};
 use crate::disk::Disk;
 use crate::failure::{DataFileKind, FailureFlag};
 use crate::guard::{OpenDatabase, guarded};
-use crate::limits::LOG_CACHE_BYTES;
+use crate::limits::{CHECKPOINT_PART_BYTES_MIN, LOG_CACHE_BYTES};
 use crate::log::{self, Journal, LogThread, SharedFile, StoredGroup};
 use crate::open::{FileOpenStats, claim, node_of, open_file};
 use crate::open_error::{FileLoss, OpenError};
@@ -213,7 +213,9 @@ impl OpenedFiles {
 
         // Now the directory is there.
         space.look();
-        let budgets = Arc::new(StorageBudgets::new(options.dirty_bytes_max, options.log_bytes_max, Arc::clone(&space)));
+        let log_room = space.free_bytes().map(|free| free.saturating_add(self.openings.log_bytes));
+        let log_bytes_max = log_budget_on_disk(options.log_bytes_max, log_room);
+        let budgets = Arc::new(StorageBudgets::new(options.dirty_bytes_max, log_bytes_max, Arc::clone(&space)));
         let (state_sender, state_receiver) = channel();
         let (log_sender, log_receiver) = channel();
         let file: SharedFile = Arc::new(RwLock::new(Some(journal.reader())));
@@ -264,7 +266,8 @@ impl OpenedFiles {
         let thread = |file: DataFileKind| move |cause| OpenError::Thread { file, cause };
         storage.threads.push(log::spawn(log_thread, log_receiver).map_err(thread(DataFileKind::Journal))?);
         let interval = options.checkpoint_interval;
-        let checkpointer = Checkpointer { database: state_file, seal: state_seal, shared: state, interval };
+        let part_bytes = (options.state_cache_bytes as u64 / 2).max(CHECKPOINT_PART_BYTES_MIN);
+        let checkpointer = Checkpointer { database: state_file, seal: state_seal, shared: state, interval, part_bytes };
         storage.threads.push(state::spawn(checkpointer, state_receiver).map_err(thread(DataFileKind::State))?);
         Ok(storage)
     }

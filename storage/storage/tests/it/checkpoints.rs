@@ -150,3 +150,28 @@ async fn groups_do_not_see_each_others_rows() {
     storage.checkpoint().await.expect("the disk works");
     check(storage.reader());
 }
+
+#[tokio::test]
+async fn a_replica_with_less_memory_than_its_leader_applies_within_its_own_budget() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let storage = Storage::open(StorageOptions { dirty_bytes_max: 20_000, ..options(directory.path()) }).expect("new");
+    let mut machine = storage.group(CELL).state_machine;
+    apply(&mut machine, vec![barrier(1, 0, 0)]).await;
+    for n in 1..100 {
+        apply(&mut machine, vec![batch(1, n, n, vec![put(&format!("k{n}"), &"v".repeat(4000))])]).await;
+        assert!(storage.budgets().dirty_bytes() < 25_000, "after entry {n}");
+    }
+}
+
+#[tokio::test]
+async fn a_watch_has_the_changed_keys_until_too_many_wait() {
+    let (_directory, storage) = fresh();
+    let mut machine = storage.group(CELL).state_machine;
+    let watch = storage.reader().group(CELL).expect("open").watch(vec![Family::TwinHot], bytes("a"), 2);
+    let rows = vec![put("a2", ""), put("b", ""), put("a1", ""), put("a2", "again")];
+    apply(&mut machine, vec![barrier(1, 0, 0), batch(1, 1, 1, rows)]).await;
+    assert_eq!(watch.drain(), Some(vec![bytes("a1"), bytes("a2")]));
+    assert_eq!(watch.drain(), Some(Vec::new()));
+    apply(&mut machine, vec![batch(1, 2, 2, vec![put("a1", ""), put("a2", ""), put("a3", "")])]).await;
+    assert_eq!(watch.drain(), None);
+}

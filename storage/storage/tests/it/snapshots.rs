@@ -36,7 +36,9 @@ async fn a_snapshot_replaces_a_groups_state_whole_and_durably() {
         chunks += 1;
     }
     assert!(chunks > 1, "500 KB came in one chunk");
+    let watch = target.reader().group(CELL).expect("open").watch(vec![Family::TwinHot], bytes(""), 1000);
     to.install_snapshot(&snapshot.meta, receiver.finish().expect("readable")).await.expect("installed");
+    assert_eq!(watch.drain(), None, "any row may have changed");
 
     let check = |storage: &twin_storage::Storage| {
         let reader = storage.reader();
@@ -57,7 +59,7 @@ async fn a_snapshot_replaces_a_groups_state_whole_and_durably() {
 }
 
 #[tokio::test]
-async fn among_several_cells_a_snapshot_is_installed_in_parts_between_which_the_others_have_checkpoints() {
+async fn a_snapshot_is_installed_in_parts_between_which_other_groups_have_checkpoints() {
     let (_source_directory, source) = fresh();
     let GroupStores { state_machine: mut from, .. } = source.group(CELL);
     let value = "v".repeat(16 * 1024);
@@ -82,7 +84,6 @@ async fn among_several_cells_a_snapshot_is_installed_in_parts_between_which_the_
         let has = |key: &str| group.get(Family::TwinHot, key.as_bytes()).expect("readable").is_some();
         (joined, [has("mine"), has("twin-0001"), has(&format!("twin-{count:04}"))])
     };
-    target.raise_format_for_cells().await.expect("the disk works");
     let GroupStores { mut log, state_machine: mut to, .. } = target.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     apply(&mut to, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("mine", "1"), head("mine")])]).await;

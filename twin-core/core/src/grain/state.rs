@@ -6,23 +6,24 @@ use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 
 use super::completion::CommitCompletion;
 use super::hook::HookState;
+use super::memory::{GrainMemory, MemoryCharge};
 use super::owner::{CommitTicket, OwningCell, TwinCommit};
 use crate::command::{CommandAnswer, MethodCallOutcome, TwinCommand};
 use crate::credentials::CredentialRegistration;
 use crate::later_writes::OpenChanges;
+use crate::limits::{GRAIN_OVERHEAD_BYTES, HOOK_STATE_BYTES};
 use crate::numbers::{Floor, WallTime};
 use crate::refusal::Refusal;
 use crate::twin::{HookedTurn, StepContext, Twin};
 
 /// An active twin, shared by all that bring it commands. Cheap to clone.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Grain(Arc<Mutex<GrainState>>);
 
 /// A seat that is held without borrowing its grain.
 pub type GrainGuard = ArcMutexGuard<RawMutex, GrainState>;
 
 /// An active grain's state: the loaded twin and its latest commit.
-#[derive(Default)]
 pub struct GrainState {
     /// The twin; `None` until it is loaded.
     twin: Option<Twin>,
@@ -34,6 +35,7 @@ pub struct GrainState {
     hook_states: Box<[HookState]>,
     /// A turn began and did not end: its step panicked, and what is in memory is worth nothing.
     is_broken: bool,
+    charge: MemoryCharge,
 }
 
 /// The result of a turn: the answer and any change.
@@ -43,6 +45,18 @@ pub(super) struct TurnResult {
 }
 
 impl Grain {
+    /// A grain whose twin is not loaded yet. Once it is, it counts in `memory`.
+    pub fn new(memory: &Arc<GrainMemory>) -> Self {
+        Self(Arc::new(Mutex::new(GrainState {
+            twin: None,
+            newest: CommitTicket::default(),
+            registered: None,
+            hook_states: Box::default(),
+            is_broken: false,
+            charge: MemoryCharge::new(memory),
+        })))
+    }
+
     /// Takes the seat, if the twin is loaded and nobody has it. To be asked only where no command waits: so nobody is overtaken.
     pub fn try_sit(&self) -> Option<GrainGuard> {
         self.0.try_lock_arc().filter(|seat| seat.twin.is_some() && !seat.is_broken)
@@ -190,11 +204,20 @@ impl GrainState {
                 .map(|(hook, state)| hook.copy_state(state))
                 .collect(),
             is_broken: self.is_broken,
+            charge: self.charge.sibling(),
         }
     }
 
-    /// Carries out one command.
+    /// Carries out one command, and leaves the twin packed and counted.
     pub(super) fn turn(&mut self, owner: &impl OwningCell, command: TwinCommand, now: WallTime) -> TurnResult {
+        let result = self.run(owner, command, now);
+        let twin_bytes = self.twin.as_mut().map_or(0, Twin::pack);
+        let hook_bytes = self.hook_states.iter().flatten().count() * HOOK_STATE_BYTES;
+        self.charge.set(GRAIN_OVERHEAD_BYTES + twin_bytes + hook_bytes);
+        result
+    }
+
+    fn run(&mut self, owner: &impl OwningCell, command: TwinCommand, now: WallTime) -> TurnResult {
         // Commands may still wait for a grain that broke meanwhile: on what it left nothing may be computed.
         let Some(twin) = self.twin.as_mut().filter(|_| !self.is_broken) else {
             let message = "the twin is being reloaded after an internal error".into();

@@ -94,7 +94,7 @@ fn put() -> TwinCommand {
 
 /// A grain whose twin is loaded.
 fn grain(owner: &Arc<Held>, id: &str) -> Grain {
-    let grain = Grain::default();
+    let grain = Grain::new(&Arc::default());
     assert!(!grain.is_loaded() && grain.try_sit().is_none());
     drop(grain.settle_in(&**owner, Twin::absent(TwinId::new(id).unwrap()), WallTime::new(1)));
     assert!(grain.is_loaded());

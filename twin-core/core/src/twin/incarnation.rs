@@ -6,7 +6,8 @@ use crate::ids::{GatewayId, SiteId};
 use crate::later_writes::LaterWrites;
 use crate::mark::HighWaterMarks;
 use crate::numbers::{AttachmentNo, CallNo, Floor, Incarnation, Version, WallTime};
-use crate::rows::{HeadRow, HotRow};
+use crate::packed::Packed;
+use crate::rows::{HeadRow, HotRow, RowKind};
 use crate::section::{PackedReported, Section};
 
 /// The rows of an existing twin, in memory.
@@ -14,9 +15,20 @@ use crate::section::{PackedReported, Section};
 pub(super) struct ExistingTwin {
     pub(super) hot: HotRow,
     pub(super) head: HeadRow,
-    pub(super) desired: Desired,
+    pub(super) desired: Packed<Desired>,
     pub(super) marks: HighWaterMarks,
     pub(super) alarms: Alarms,
+    pub(super) row_sizes: RowSizes,
+}
+
+/// The bytes of each [kind of row](crate::rows::RowKind) when it was last read or written. An estimate of memory, and no part of the twin's state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RowSizes(pub(super) [u32; RowKind::ALL.len()]);
+
+impl PartialEq for RowSizes {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl ExistingTwin {
@@ -34,7 +46,7 @@ impl ExistingTwin {
             head: HeadRow {
                 site,
                 incarnation: Incarnation::new(base).next(),
-                tags: Section::new(version, now),
+                tags: Section::new(version, now).into(),
                 delivered: Version::default(),
                 acked: Version::default(),
                 last_call: CallNo::new(base),
@@ -48,9 +60,10 @@ impl ExistingTwin {
                 later_writes: LaterWrites::default(),
                 availability: None,
             },
-            desired: Desired::new(version, now),
+            desired: Desired::new(version, now).into(),
             marks: HighWaterMarks::default(),
             alarms: Alarms::default(),
+            row_sizes: RowSizes::default(),
         }
     }
 

@@ -130,10 +130,10 @@ impl ExistingTwin {
             }
         }
         if let Some(filled) = first_version(tags, context)? {
-            life.head.tags = filled;
+            life.head.tags = filled.into();
         }
         if let Some(filled) = first_version(desired, context)? {
-            life.desired = Desired::with_first(filled);
+            life.desired = Desired::with_first(filled).into();
         }
         Ok(life)
     }

@@ -1,9 +1,10 @@
 //! Encodes a twin as rows, and loads it from them.
 
 use super::Twin;
-use super::incarnation::ExistingTwin;
+use super::incarnation::{ExistingTwin, RowSizes};
 use crate::alarm::Alarms;
 use crate::ids::TwinId;
+use crate::limits::{DECODED_BYTES_PER_ROW_BYTE, TWIN_OVERHEAD_BYTES};
 use crate::mark::HighWaterMarks;
 use crate::rows::{ChangedRows, HeadRow, HomeRow, HotRow, RowError, RowImages, RowKind, TwinRows, decode, encode};
 use bytes::Bytes;
@@ -32,6 +33,7 @@ impl Twin {
                 Some(alarms) => decode(RowKind::Alarms, alarms)?,
                 None => Alarms::default(),
             },
+            row_sizes: RowSizes(RowKind::ALL.map(|kind| size(rows.get(kind)))),
         };
         Ok(Self { id, life: Some(Box::new(life)), hook_row: None })
     }
@@ -48,8 +50,29 @@ impl Twin {
 
     /// After-images of the rows named; `None`: the row is gone.
     pub fn encode(&mut self, changed: ChangedRows) -> RowImages {
-        changed.iter().map(|kind| (kind, self.life.as_deref_mut().and_then(|life| life.row(kind)))).collect()
+        let mut row = |kind| {
+            let life = self.life.as_deref_mut()?;
+            let row = life.row(kind);
+            life.row_sizes.0[kind as usize] = size(row.as_ref());
+            row
+        };
+        changed.iter().map(|kind| (kind, row(kind))).collect()
     }
+
+    /// Frees the trees of `tags` and `desired` until a command needs them. Returns an estimate of the twin's memory, in bytes.
+    pub(crate) fn pack(&mut self) -> usize {
+        let own_bytes = self.id.as_str().len() + self.hook_row.as_ref().map_or(0, |row| row.len());
+        let Some(life) = self.life.as_deref_mut() else { return own_bytes };
+        let (tags, desired) = (life.head.tags.pack(), life.desired.pack());
+        let row = |kind: RowKind| life.row_sizes.0[kind as usize] as usize;
+        let decoded = row(RowKind::Head).saturating_sub(tags) + row(RowKind::Marks) + row(RowKind::Alarms);
+        let rows = row(RowKind::Hot) + tags + desired + decoded * DECODED_BYTES_PER_ROW_BYTE;
+        own_bytes + size_of::<ExistingTwin>() + TWIN_OVERHEAD_BYTES + rows
+    }
+}
+
+fn size(row: Option<&Bytes>) -> u32 {
+    row.map_or(0, |row| row.len() as u32)
 }
 
 impl ExistingTwin {

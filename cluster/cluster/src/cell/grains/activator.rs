@@ -100,6 +100,9 @@ impl<O: GrainOwner> ActivationWorker<O> {
     /// Reads the twins, and carries out what waits for them. Blocks.
     fn load(mut self) {
         let twins: Vec<TwinId> = self.grains.iter().map(|pending| pending.twin.clone()).collect();
+        for twin in &twins {
+            self.owner.grains().make_room(&self.owner, twin);
+        }
         let read = load_many(self.owner.reader(), &twins);
         let mut loaded = Vec::with_capacity(twins.len());
         let mut grains = std::mem::take(&mut self.grains).into_iter();

@@ -1,7 +1,7 @@
 //! The table of active grains: which twins are active, what waits for them, and which go when there is no room.
 //!
-//! Using a grain writes down when, and moves nothing: an order of use would cost every command some cache lines of its neighbours.
-//! Where there is no room, a hand goes round the table and of the next few grains the one goes that was not used for longest.
+//! A grain stays until the node's budget is used up. Then a random one goes: an order of use would cost every command some cache lines, and
+//! would miss every time when a fleet slightly larger than the budget reports in a cycle.
 //!
 //! **Invariants**
 //! - A grain leaves the table only when no command is being carried out on it or waits for it and its last commit is applied, so that the
@@ -10,9 +10,9 @@
 //!   shard. Of commands that waited a worker may still be carrying out the last (`ActiveGrain::waiting`).
 
 use std::collections::VecDeque;
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
@@ -24,7 +24,9 @@ use twin_consensus::CommitPermit;
 use twin_consensus::refusals::owner_changed;
 use twin_core::clock::Clock;
 use twin_core::command::TwinCommand;
-use twin_core::grain::{Grain, GrainGuard, LockedCommands, QueuedCommand, ReplyHandle, SEATED_MAX, TurnBatch};
+use twin_core::grain::{
+    Grain, GrainGuard, GrainMemory, LockedCommands, QueuedCommand, ReplyHandle, SEATED_MAX, TurnBatch,
+};
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 
@@ -34,7 +36,9 @@ use super::owner::GrainOwner;
 use super::supervisor::ActivatorSupervisor;
 use crate::cell::counters::ClusterCounters;
 use crate::cell::twin_hash::twin_hash;
-use crate::limits::{ACTIVATORS, GRAIN_SHARDS, RETRY_BUSY_MS, ROOM_CANDIDATES};
+use crate::limits::{
+    ACTIVATORS, EVICTION_CANDIDATES, EVICTIONS_PER_LOAD_MAX, GRAIN_MARGIN_PART, GRAIN_SHARDS, GRAINS_FREED_INLINE_MAX,
+};
 
 /// The admission permit and span that the commands of a batch share.
 pub(crate) struct BatchContext {
@@ -46,7 +50,6 @@ pub(crate) struct BatchContext {
 
 struct ActiveGrain {
     grain: Grain,
-    used_at: Duration,
     /// Commands that wait, in their order. `Some`: the grain is with its activator, which may still be carrying out the last of them.
     /// Boxed, as of most grains there are none.
     waiting: Option<Box<QueuedCommands>>,
@@ -74,15 +77,16 @@ type PendingGrains = [Vec<PendingGrain>; ACTIVATORS];
 #[derive(Default)]
 struct GrainShard {
     grains: IndexMap<TwinId, ActiveGrain, RandomState>,
-    /// The position at which the last search for a grain to evict stopped.
-    hand: usize,
+    /// Counts the searches for a grain to evict. Its hash is where the next one begins.
+    draws: u64,
 }
 
 /// The active grains of one owner.
 pub(crate) struct GrainTable<O: GrainOwner> {
     shards: Vec<Mutex<GrainShard>>,
     active: AtomicUsize,
-    shard_grains_max: usize,
+    memory: Arc<GrainMemory>,
+    runtime: Handle,
     /// The activators' queues, each with its share of the twins.
     queues: [Arc<ActivationQueue<O>>; ACTIVATORS],
     supervisor: ActorRef<()>,
@@ -91,9 +95,9 @@ pub(crate) struct GrainTable<O: GrainOwner> {
 }
 
 impl<O: GrainOwner> GrainTable<O> {
-    /// An empty table for at most `grains_max` grains (spread over the shards, each with its share), and its activators on the runtime.
+    /// An empty table whose grains count in `memory`, and its activators on the runtime.
     pub(crate) fn new(
-        grains_max: usize,
+        memory: Arc<GrainMemory>,
         clock: Arc<dyn Clock>,
         counters: Arc<ClusterCounters>,
         runtime: &Handle,
@@ -104,7 +108,8 @@ impl<O: GrainOwner> GrainTable<O> {
         Ok(Self {
             shards: (0..GRAIN_SHARDS).map(|_| Mutex::default()).collect(),
             active: AtomicUsize::new(0),
-            shard_grains_max: grains_max.div_ceil(GRAIN_SHARDS).max(1),
+            memory,
+            runtime: runtime.clone(),
             queues,
             supervisor,
             clock,
@@ -142,7 +147,6 @@ impl<O: GrainOwner> GrainTable<O> {
         commands: impl Iterator<Item = (TwinId, TwinCommand, ReplyHandle)>,
         BatchContext { admission, span }: BatchContext,
     ) {
-        let now = self.clock.monotonic();
         let mut turns = TurnBatch::new(owner, self.clock.wall());
         let mut seated = LockedCommands::new();
         let mut pending = PendingGrains::default();
@@ -153,12 +157,12 @@ impl<O: GrainOwner> GrainTable<O> {
             let shard = &self.shards[hash % GRAIN_SHARDS];
             // The grain is locked under the shard's lock: this is what orders the commands of one twin, and what keeps the grain in the
             // table.
-            let mut tried = shard.lock().try_sit(&twin, now, &is_current);
+            let mut tried = shard.lock().try_sit(&twin, &is_current);
             if matches!(tried, TryLockOutcome::Held) && !(seated.is_empty() && turns.is_empty()) {
                 // It may be this batch that has the grain.
                 turns.take_seated(&mut seated, &admission, &span);
                 turns.give();
-                tried = shard.lock().try_sit(&twin, now, &is_current);
+                tried = shard.lock().try_sit(&twin, &is_current);
             }
             if let TryLockOutcome::Taken(seat) = tried {
                 seated.push((seat, command, reply));
@@ -170,7 +174,7 @@ impl<O: GrainOwner> GrainTable<O> {
             let ask = QueuedCommand { command, reply, admission: admission.clone(), span: span.clone() };
             let mut shard = shard.lock();
             // Answers leave outside the lock.
-            match self.activated(&mut shard, owner, &is_current, &twin, now) {
+            match self.activated(&mut shard, owner, &is_current, &twin) {
                 Ok(active) => pending[hash / GRAIN_SHARDS % ACTIVATORS].extend(active.wait(twin, ask)),
                 Err(refusal) => {
                     drop(shard);
@@ -191,11 +195,10 @@ impl<O: GrainOwner> GrainTable<O> {
         twins: impl Iterator<Item = &'a TwinId>,
         is_current: impl Fn() -> bool,
     ) -> Result<Vec<GrainGuard>, Vec<TwinId>> {
-        let now = self.clock.monotonic();
         let (mut seats, mut unloaded, mut has_all) = (Vec::new(), Vec::new(), true);
         for twin in twins {
             let mut shard = self.shard(twin).lock();
-            if let TryLockOutcome::Taken(seat) = shard.try_sit(twin, now, &is_current) {
+            if let TryLockOutcome::Taken(seat) = shard.try_sit(twin, &is_current) {
                 seats.push(seat);
                 continue;
             }
@@ -227,7 +230,6 @@ impl<O: GrainOwner> GrainTable<O> {
         owner: &O,
         is_current: impl Fn() -> bool,
         twin: &TwinId,
-        now: Duration,
     ) -> Result<&'a mut ActiveGrain, Refusal> {
         if !is_current() {
             return Err(owner_changed());
@@ -235,9 +237,7 @@ impl<O: GrainOwner> GrainTable<O> {
         if shard.grains.get(twin).is_none_or(|active| active.grain.is_broken()) {
             self.put_new(shard, owner, twin)?;
         }
-        let active = shard.grains.get_mut(twin).ok_or_else(owner_changed)?;
-        active.used_at = now;
-        Ok(active)
+        shard.grains.get_mut(twin).ok_or_else(owner_changed)
     }
 
     /// Puts a new grain for the twin into the table.
@@ -251,13 +251,9 @@ impl<O: GrainOwner> GrainTable<O> {
             shard.grains.swap_remove(twin);
             self.active.fetch_sub(1, Ordering::Relaxed);
         }
-        if shard.grains.len() >= self.shard_grains_max && !self.make_room(shard, owner) {
-            let what = "too many twins are in use at once".into();
-            return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
-        }
         ClusterCounters::count(&self.counters.activations);
         self.active.fetch_add(1, Ordering::Relaxed);
-        let active = ActiveGrain { grain: Grain::default(), used_at: Duration::ZERO, waiting: None };
+        let active = ActiveGrain { grain: Grain::new(&self.memory), waiting: None };
         shard.grains.insert(twin.clone(), active);
         Ok(())
     }
@@ -317,29 +313,53 @@ impl<O: GrainOwner> GrainTable<O> {
         is_quiet
     }
 
-    /// Passivates a grain of the shard that is quiet and was not used for long.
-    fn make_room(&self, shard: &mut GrainShard, owner: &O) -> bool {
-        let GrainShard { grains, hand } = shard;
-        let mut looked_at = 0;
-        while looked_at < grains.len() {
-            let candidates = ROOM_CANDIDATES.min(grains.len() - looked_at);
-            looked_at += candidates;
-            let mut oldest: Option<(usize, Duration)> = None;
-            for _ in 0..candidates {
-                *hand = if *hand + 1 < grains.len() { *hand + 1 } else { 0 };
-                if let Some((_, active)) = grains.get_index(*hand)
-                    && oldest.is_none_or(|(_, used_at)| active.used_at < used_at)
-                    && is_quiet(active, owner)
-                {
-                    oldest = Some((*hand, active.used_at));
-                }
-            }
-            if oldest.and_then(|(at, _)| grains.swap_remove_index(at)).is_some() {
-                self.count_passivated();
-                return true;
+    /// Makes room for a twin that is about to be loaded, by evicting a few grains of its shard if the budget is used up.
+    pub(super) fn make_room(&self, owner: &O, twin: &TwinId) {
+        for _ in 0..EVICTIONS_PER_LOAD_MAX {
+            if self.memory.bytes() <= self.memory.bytes_max() || !self.evict(self.shard(twin), owner) {
+                return;
             }
         }
-        false
+    }
+
+    /// Has [`Self::trim`] anything to do?
+    pub(crate) fn needs_trim(&self) -> bool {
+        self.memory.bytes() > self.trim_target()
+    }
+
+    fn trim_target(&self) -> u64 {
+        self.memory.bytes_max() - self.memory.bytes_max() / GRAIN_MARGIN_PART
+    }
+
+    /// Evicts this cell's share of the grains that exceed the budget, less a margin. So twins that have grown stay within the budget, and a busy
+    /// cell gets memory from an idle one. Blocks.
+    pub(crate) fn trim(&self, owner: &O) {
+        let used = self.memory.bytes();
+        let share = (self.active() as u64 * used.saturating_sub(self.trim_target())).div_ceil(used.max(1));
+        for shard in self.shards.iter().cycle().take(share.next_multiple_of(GRAIN_SHARDS as u64) as usize) {
+            self.evict(shard, owner);
+        }
+    }
+
+    /// Evicts a random quiet grain of the shard, if it finds one. The last one stays, so that a transaction can load its twins under any budget.
+    fn evict(&self, shard: &Mutex<GrainShard>, owner: &O) -> bool {
+        let mut shard = shard.lock();
+        let GrainShard { grains, draws } = &mut *shard;
+        if grains.len() < 2 {
+            return false;
+        }
+        *draws += 1;
+        let first = grains.hasher().hash_one(*draws) as usize % grains.len();
+        let mut candidates = (first..).take(EVICTION_CANDIDATES.min(grains.len())).map(|at| at % grains.len());
+        let Some(at) = candidates.find(|at| is_quiet(&grains[*at], owner)) else { return false };
+        let gone = grains.swap_remove_index(at);
+        if grains.len() < grains.capacity() / 4 {
+            grains.shrink_to(2 * grains.len());
+        }
+        drop(shard);
+        drop(gone);
+        self.count_passivated();
+        true
     }
 
     fn count_passivated(&self) {
@@ -347,35 +367,17 @@ impl<O: GrainOwner> GrainTable<O> {
         ClusterCounters::count(&self.counters.passivations);
     }
 
-    /// Passivates grains that had no command for `idle_after`.
-    pub(crate) fn passivate_idle(&self, owner: &O, idle_after: Duration) {
-        let Some(before) = self.clock.monotonic().checked_sub(idle_after) else { return };
-        for shard in &self.shards {
-            // Freed outside the lock.
-            let mut gone = Vec::new();
-            let mut shard = shard.lock();
-            let grains = &mut shard.grains;
-            // Backwards: what takes the place of one that goes was looked at before.
-            for at in (0..grains.len()).rev() {
-                let is_idle =
-                    |(_, active): (&TwinId, &ActiveGrain)| active.used_at <= before && is_quiet(active, owner);
-                if grains.get_index(at).is_some_and(is_idle) {
-                    gone.extend(grains.swap_remove_index(at));
-                    self.count_passivated();
-                }
-            }
-            if grains.len() < grains.capacity() / 4 {
-                grains.shrink_to(2 * grains.len());
-            }
-            drop(shard);
-        }
-    }
-
     /// Throws every grain away, with whatever waits for it.
     pub(crate) fn throw_away(&self) {
+        let mut gone = Vec::with_capacity(GRAIN_SHARDS);
         for shard in &self.shards {
             let grains = std::mem::take(&mut shard.lock().grains);
             self.active.fetch_sub(grains.len(), Ordering::Relaxed);
+            gone.push(grains);
+        }
+        // Freeing a million grains takes a second, and the caller drives the next leadership.
+        if gone.iter().map(IndexMap::len).sum::<usize>() > GRAINS_FREED_INLINE_MAX {
+            self.runtime.spawn_blocking(move || drop(gone));
         }
     }
 }
@@ -387,11 +389,10 @@ impl<O: GrainOwner> Drop for GrainTable<O> {
 }
 
 impl GrainShard {
-    fn try_sit(&mut self, twin: &TwinId, now: Duration, is_current: impl Fn() -> bool) -> TryLockOutcome {
+    fn try_sit(&mut self, twin: &TwinId, is_current: impl Fn() -> bool) -> TryLockOutcome {
         let Some(active) = self.grains.get_mut(twin).filter(|active| active.waiting.is_none() && is_current()) else {
             return TryLockOutcome::Behind;
         };
-        active.used_at = now;
         active.grain.try_sit().map_or(TryLockOutcome::Held, TryLockOutcome::Taken)
     }
 }

@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
 
 use parking_lot::RwLock;
 use tokio::runtime::Handle;
@@ -33,7 +32,7 @@ use super::slots::{HomeSlotRow, VersionFloors};
 use crate::cell::counters::ClusterCounters;
 use crate::cell::events::replay::{EventPredicate, EventReplay, EventReplayer};
 use crate::cell::events::{EventBroadcaster, EventId, EventSubscription, ReportSelection, StreamResetReason};
-use crate::cell::grains::{BatchContext, GrainTable, sampled_span};
+use crate::cell::grains::{BatchContext, GrainOwner, GrainTable, sampled_span};
 use crate::feature::{CellHooks, HookContext};
 use crate::limits::{GRAIN_LOOK_INTERVAL, REPLAYS_READ_MAX, RETRY_BUSY_MS};
 use crate::refusals::unreadable;
@@ -346,11 +345,12 @@ impl Cell {
         self.grains.submit(leadership, is_current, commands, shared);
     }
 
-    /// Passivates grains that had no command for `idle_after`.
-    pub(crate) fn passivate_idle(&self, idle_after: Duration) {
+    /// Evicts this cell's share of the grains that exceed the node's budget.
+    pub(crate) async fn trim_grains(&self) {
         let leadership = self.leadership.read().clone();
-        if let Some(leadership) = leadership {
-            self.grains.passivate_idle(&leadership, idle_after);
+        if let Some(leadership) = leadership.filter(|_| self.grains.needs_trim()) {
+            // The task fails only when the runtime shuts down.
+            drop(tokio::task::spawn_blocking(move || GrainOwner::grains(&*leadership).trim(&leadership)).await);
         }
     }
 

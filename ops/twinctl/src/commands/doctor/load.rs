@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::finding::{DoctorFindings, FindingSeverity};
 use crate::failure::CommandError;
-use crate::limits::{BUDGET_SHARE_MAX, BUSY_SHARE_MAX, DISK_FREE_BYTES_MIN, UPTIME_S_MIN};
+use crate::limits::{BUDGET_SHARE_MAX, BUSY_SHARE_MAX, DISK_FREE_BYTES_MIN, EVICTED_SHARE_MAX, UPTIME_S_MIN};
 
 /// Sums of the samples, by name.
 #[derive(Debug, Default)]
@@ -44,6 +44,7 @@ pub(super) fn look(findings: &mut DoctorFindings, metrics: &MetricSums) -> Resul
         findings.fine("uptime", &format!("{:.1} h", uptime_s / 3600.0))?;
     }
     disk(findings, metrics)?;
+    memory(findings, metrics)?;
     let mut pressed = false;
     for (what, used, budget, remedy) in [
         (
@@ -103,6 +104,22 @@ pub(super) fn look(findings: &mut DoctorFindings, metrics: &MetricSums) -> Resul
         }
         _ => Ok(()),
     }
+}
+
+/// Warns if the twins that are in use do not fit the budget: it is full, and many commands had to load their twin.
+fn memory(findings: &mut DoctorFindings, metrics: &MetricSums) -> Result<(), CommandError> {
+    let get = |name| metrics.get(name).unwrap_or(0.0);
+    let budget = get("twinmesh_grain_bytes_max");
+    let evicted = get("twinmesh_grain_passivations_total");
+    let is_full = budget > 0.0 && get("twinmesh_grain_bytes") > BUDGET_SHARE_MAX * budget;
+    if !is_full || evicted <= EVICTED_SHARE_MAX * get("twinmesh_commands_total") {
+        return Ok(());
+    }
+    let found = format!(
+        "only {:.0} twins fit into memory, and {evicted:.0} were evicted since startup",
+        get("twinmesh_grains_active")
+    );
+    findings.add(FindingSeverity::Warning, "memory", &found, "restart twind with a larger --memory, or add cells")
 }
 
 fn disk(findings: &mut DoctorFindings, metrics: &MetricSums) -> Result<(), CommandError> {

@@ -2,5 +2,6 @@
 
 mod chance;
 mod cuts;
+mod parts;
 mod script;
 mod witness;

@@ -1,0 +1,78 @@
+//! Writes a checkpoint in parts that fit the page cache: redb writes a page twice if a transaction outgrows half of its cache.
+//!
+//! **Invariant:** only the last part is durable, and it carries what the checkpoint covers, so the checkpoint is atomic. A later durable commit
+//! or a clean close would persist earlier parts: nothing else is committed in between, no view is opened, and after a failure the file is
+//! abandoned.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use redb::{Durability, WriteTransaction};
+
+use super::checkpoint::{Checkpointer, FrozenRows, sealed};
+use super::prefixes;
+use super::tables::{put_covered, put_journal_durable, put_row_key, rows_for_writing};
+use crate::families::Family;
+use crate::limits::{PACE_ROWS, STATE_PAGE_BYTES};
+use crate::stopwatch::Stopwatch;
+
+impl Checkpointer {
+    /// Writes the frozen rows in key order, table by table.
+    pub(super) fn write(&self, frozen: &[FrozenRows]) -> Result<(), redb::Error> {
+        let mut write = self.database.begin_write()?;
+        let mut key = Vec::new();
+        let (mut count, mut bytes) = (0, 0);
+        let mut part_bytes = 0;
+        let mut watch = Stopwatch::start();
+        for family in Family::ALL {
+            let rows = frozen.iter().flat_map(|group| group.rows.in_order(family).map(|row| (group.prefix, row)));
+            let mut rows = rows.peekable();
+            while rows.peek().is_some() {
+                if part_bytes >= self.part_bytes {
+                    write.set_durability(Durability::None)?;
+                    write.commit()?;
+                    write = self.database.begin_write()?;
+                    part_bytes = 0;
+                }
+                let mut table = rows_for_writing(&write, family)?;
+                while part_bytes < self.part_bytes
+                    && let Some((prefix, (row, value))) = rows.next()
+                {
+                    put_row_key(&mut key, prefix, row);
+                    match value {
+                        Some(value) => {
+                            table.insert(key.as_slice(), &*sealed(self.seal.as_deref(), family, &key, value))?
+                        }
+                        None => table.remove(key.as_slice())?,
+                    };
+                    let row_bytes = (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
+                    count += 1;
+                    bytes += row_bytes;
+                    part_bytes += row_bytes.max(STATE_PAGE_BYTES);
+                    if count % PACE_ROWS == 0 {
+                        self.shared.pace.rest(watch.elapsed());
+                        watch = Stopwatch::start();
+                    }
+                }
+            }
+        }
+        self.commit_last_part(write, frozen)?;
+        self.shared.stats.checkpoint_rows.add(count);
+        self.shared.stats.checkpoint_bytes.add(bytes);
+        Ok(())
+    }
+
+    fn commit_last_part(&self, mut write: WriteTransaction, frozen: &[FrozenRows]) -> Result<(), redb::Error> {
+        for FrozenRows { group, prefix, covered, .. } in frozen {
+            put_covered(&write, group.cell.get(), covered)?;
+            if *prefix != group.cell.get() {
+                prefixes::put_prefix(&write, group.cell.get(), *prefix)?;
+            }
+        }
+        // **Invariant:** the frame is durable before it is written here, whatever of it the checkpoint covers. So a journal that ends before it,
+        // whenever the power went, is not the one that was beside this file.
+        put_journal_durable(&write, self.shared.journal_durable.load(Ordering::Acquire))?;
+        write.set_quick_repair(true);
+        Ok(write.commit()?)
+    }
+}

@@ -1,0 +1,67 @@
+//! When a checkpoint is due.
+//!
+//! A checkpoint rewrites a whole page for a single changed row, so it waits until it saves the disk more log than it costs, or until a bound
+//! forces it. Durability never depends on it: the log is synced before an ack, and is not purged past the checkpoint.
+
+use crate::limits::{CHECKPOINT_AGE_MAX_INTERVALS, CHECKPOINT_LOG_BYTES_PER_ROW, STATE_PAGE_BYTES};
+
+/// The work that waits for a checkpoint, at the end of an interval.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Backlog {
+    /// Rows that a checkpoint would write.
+    pub(super) dirty_rows: u64,
+    /// Log that it would cover.
+    pub(super) log_bytes: u64,
+    /// Intervals since the last checkpoint.
+    pub(super) age_intervals: u32,
+    /// Dirty rows or log have reached the share of their budget that starts a checkpoint.
+    pub(super) fills_budget: bool,
+    /// Nothing was applied during the interval, so no further change is about to share the pages.
+    pub(super) is_idle: bool,
+    /// A backup is under way. Its bounds assume a checkpoint in each interval.
+    pub(super) is_backed_up: bool,
+    /// Free disk space, if it is known.
+    pub(super) disk_free_bytes: Option<u64>,
+}
+
+impl Backlog {
+    /// Is a checkpoint due?
+    pub(super) fn is_due(&self) -> bool {
+        let pays = self.log_bytes >= self.dirty_rows * CHECKPOINT_LOG_BYTES_PER_ROW;
+        // Copy-on-write needs room for all rewritten pages, and a checkpoint that does not fit blocks the log's purge.
+        let fills_disk = self.disk_free_bytes.is_some_and(|free| self.dirty_rows * STATE_PAGE_BYTES >= free / 2);
+        let is_old = self.age_intervals >= CHECKPOINT_AGE_MAX_INTERVALS;
+        pays || fills_disk || is_old || self.fills_budget || self.is_idle || self.is_backed_up
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A minute of a million twins that each report every ten minutes.
+    fn cold_fleet() -> Backlog {
+        let disk_free_bytes = Some(50 << 30);
+        Backlog { dirty_rows: 100_000, log_bytes: 40_000_000, age_intervals: 60, disk_free_bytes, ..Backlog::default() }
+    }
+
+    #[test]
+    fn a_cold_fleet_waits_and_hot_twins_do_not() {
+        assert!(!cold_fleet().is_due());
+        assert!(!Backlog { disk_free_bytes: None, ..cold_fleet() }.is_due());
+        assert!(Backlog { dirty_rows: 10_000, age_intervals: 1, ..cold_fleet() }.is_due());
+    }
+
+    #[test]
+    fn each_bound_ends_the_wait() {
+        for backlog in [
+            Backlog { age_intervals: 600, ..cold_fleet() },
+            Backlog { disk_free_bytes: Some(800_000_000), ..cold_fleet() },
+            Backlog { fills_budget: true, ..cold_fleet() },
+            Backlog { is_idle: true, ..cold_fleet() },
+            Backlog { is_backed_up: true, ..cold_fleet() },
+        ] {
+            assert!(backlog.is_due(), "{backlog:?}");
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! A checkpoint and an installation that take several transactions, with the power cut at each call and with a full disk.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use twin_storage::consensus::{Entry, SnapshotMeta, openraft};
+use twin_storage::{Family, GroupStores, SnapshotReceiver, StateMachine, Storage, StorageOptions};
+use twin_testkit::until;
+
+use crate::faulty_disk::{FaultyDisk, PowerCuts};
+use crate::world::{CELL, append, apply, barrier, batch, fresh, put};
+
+/// With the smallest parts, these rows take five for a checkpoint, and three for an installation.
+const ROWS: usize = 150;
+const VALUE_BYTES: usize = 2000;
+
+#[derive(Clone, Copy, Debug)]
+enum Job {
+    Checkpoint,
+    Install,
+}
+
+fn options(disk: &FaultyDisk) -> StorageOptions {
+    let options = StorageOptions::on_disk(Arc::new(disk.clone()));
+    StorageOptions {
+        checkpoint_interval: Duration::from_secs(3600),
+        state_cache_bytes: 0,
+        log_slot_bytes: 32 * 1024,
+        ..options
+    }
+}
+
+/// The entry that sets every row to its own index.
+fn rewrite(index: u64) -> Entry {
+    let value = index.to_string().repeat(VALUE_BYTES);
+    batch(1, index, index, (0..ROWS).map(|n| put(&format!("twin-{n:03}"), &value)).collect())
+}
+
+/// The snapshot of a node that has applied entry 2.
+async fn snapshot() -> (SnapshotMeta, Vec<Bytes>) {
+    let (_directory, source) = fresh();
+    let mut machine = source.group(CELL).state_machine;
+    apply(&mut machine, vec![barrier(1, 0, 0), rewrite(1), rewrite(2)]).await;
+    let snapshot =
+        machine.try_create_snapshot_builder(true).await.expect("forced").build_snapshot().await.expect("read");
+    (snapshot.meta, snapshot.snapshot.into_chunks().map(|chunk| chunk.expect("read")).collect())
+}
+
+/// A storage whose file has entry 1.
+async fn prepared(disk: &FaultyDisk) -> (Storage, StateMachine) {
+    let storage = Storage::open(options(disk)).expect("a fresh disk");
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
+    append(&mut log, vec![barrier(1, 0, 0)]).await;
+    apply(&mut state_machine, vec![barrier(1, 0, 0), rewrite(1)]).await;
+    storage.checkpoint().await.expect("the disk works");
+    (storage, state_machine)
+}
+
+/// Brings the file to entry 2. Returns whether that succeeded.
+async fn run(
+    job: Job,
+    storage: &Storage,
+    machine: &mut StateMachine,
+    (meta, chunks): &(SnapshotMeta, Vec<Bytes>),
+) -> bool {
+    if matches!(job, Job::Checkpoint) {
+        apply(machine, vec![rewrite(2)]).await;
+        return storage.checkpoint().await.is_ok();
+    }
+    let folder = tempfile::tempdir().expect("a directory");
+    let mut receiver = SnapshotReceiver::create_in(folder.path()).expect("there is room");
+    for chunk in chunks {
+        receiver.push(chunk).expect("there is room");
+    }
+    machine.install_snapshot(meta, receiver.finish().expect("readable")).await.is_ok()
+}
+
+/// The entry that the file says it covers, after checking that every row is of that entry.
+fn covered(disk: &FaultyDisk, when: &str) -> u64 {
+    disk.power_on();
+    let storage = Storage::open(options(disk)).unwrap_or_else(|error| panic!("{when}: {error}"));
+    let index = storage.reader().applied(CELL).expect("open").expect("a checkpoint").index;
+    let rows = storage.reader().scan(CELL, Family::TwinHot, b"", None, 1000).expect("readable").rows;
+    let of_entry = rows.iter().filter(|(_, value)| *value == index.to_string().repeat(VALUE_BYTES)).count();
+    assert_eq!((rows.len(), of_entry), (ROWS, ROWS), "{when}: the file covers entry {index}");
+    index
+}
+
+#[tokio::test]
+async fn a_power_cut_between_parts_leaves_the_old_rows_or_the_new_ones() {
+    let (snapshot, cuts) = (snapshot().await, PowerCuts::from_environment(16));
+    for job in [Job::Checkpoint, Job::Install] {
+        let mut interrupted = 0;
+        'calls: for call in (cuts.first()..).step_by(cuts.stride as usize) {
+            for fate in cuts.fates(call) {
+                let disk = FaultyDisk::new();
+                let (storage, mut machine) = prepared(&disk).await;
+                disk.cut_at(disk.calls() + call, fate, cuts.seed ^ call);
+                let is_done = run(job, &storage, &mut machine, &snapshot).await;
+                drop((machine, storage));
+                let index = covered(&disk, &format!("{job:?}, {fate:?} at call {call}"));
+                if is_done {
+                    assert_eq!(index, 2, "{job:?} was reported as done");
+                    break 'calls;
+                }
+                interrupted += 1;
+            }
+        }
+        assert!(interrupted > 0, "{job:?} met no cut");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_fills_between_parts_delays_the_job_and_a_stop_keeps_the_old_rows() {
+    let snapshot = snapshot().await;
+    for (job, gets_room) in
+        [(Job::Checkpoint, true), (Job::Checkpoint, false), (Job::Install, true), (Job::Install, false)]
+    {
+        let disk = FaultyDisk::new();
+        let (storage, mut machine) = prepared(&disk).await;
+        disk.leave_room(Some(140_000));
+        let operator = async {
+            until("a write waits for room", || storage.stats().disk_waits.get() > 0).await;
+            if !gets_room {
+                storage.give_up_waiting();
+                return;
+            }
+            disk.leave_room(None);
+        };
+        let (is_done, ()) = tokio::join!(run(job, &storage, &mut machine, &snapshot), operator);
+        disk.leave_room(None);
+        drop((machine, storage));
+        let expected = (gets_room, if gets_room { 2 } else { 1 });
+        assert_eq!((is_done, covered(&disk, "after a full disk")), expected, "{job:?}");
+    }
+}

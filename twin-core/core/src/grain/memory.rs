@@ -1,0 +1,88 @@
+//! The memory that all grains of a node share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::limits::{GRAIN_BYTES_MAX, GRAIN_BYTES_STEP};
+
+/// The estimated memory of a node's grains, and its budget. Grains count themselves; their tables evict.
+#[derive(Debug)]
+pub struct GrainMemory {
+    bytes: AtomicU64,
+    bytes_max: u64,
+}
+
+impl GrainMemory {
+    /// An unused budget.
+    pub fn new(bytes_max: u64) -> Arc<Self> {
+        Arc::new(Self { bytes: AtomicU64::new(0), bytes_max })
+    }
+
+    /// The estimated bytes of all grains.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// The budget.
+    pub fn bytes_max(&self) -> u64 {
+        self.bytes_max
+    }
+}
+
+impl Default for GrainMemory {
+    fn default() -> Self {
+        Self { bytes: AtomicU64::new(0), bytes_max: GRAIN_BYTES_MAX }
+    }
+}
+
+/// The part of the count that one grain takes, or a cache that grains make room for, until it is dropped.
+pub struct MemoryCharge {
+    memory: Arc<GrainMemory>,
+    bytes: u64,
+}
+
+impl MemoryCharge {
+    /// An empty charge.
+    pub fn new(memory: &Arc<GrainMemory>) -> Self {
+        Self { memory: Arc::clone(memory), bytes: 0 }
+    }
+
+    /// An empty charge against the same budget.
+    pub(super) fn sibling(&self) -> Self {
+        Self::new(&self.memory)
+    }
+
+    /// Changes the charge to this size.
+    pub fn set(&mut self, bytes: usize) {
+        let bytes = bytes.next_multiple_of(GRAIN_BYTES_STEP) as u64;
+        if bytes != self.bytes {
+            // The addition wraps, and so also subtracts.
+            self.memory.bytes.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
+            self.bytes = bytes;
+        }
+    }
+}
+
+impl Drop for MemoryCharge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_count_follows_grains_that_grow_shrink_and_go() {
+        let memory = GrainMemory::new(1000);
+        let mut first = MemoryCharge::new(&memory);
+        let mut second = first.sibling();
+        first.set(640);
+        second.set(100);
+        first.set(320);
+        assert_eq!(memory.bytes(), 320 + 128);
+        drop(second);
+        assert_eq!(memory.bytes(), 320);
+    }
+}
