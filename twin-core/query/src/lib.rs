@@ -16,9 +16,10 @@
 //!
 //! With several cells, each cell returns its [`PartialGroup`]s or sorted rows, and these are merged into an exact result.
 //!
-//! [`ParsedQuery::reach`] tells which twins have to be scanned.
+//! [`ParsedQuery::reach`] tells which twins have to be scanned, and [`ParsedQuery::column_filters`] which values rule a twin out.
 
 mod arithmetic;
+mod column;
 mod condition;
 mod error;
 mod field;
@@ -38,6 +39,7 @@ mod token;
 pub mod truth;
 mod version;
 
+pub use column::{ColumnFilter, fingerprint};
 pub use error::{QueryParseError, QueryResultError};
 pub use field::{AvailabilityField, JobField, QueriedCollection, SectionPart, TwinField};
 pub use group::GroupAggregator;

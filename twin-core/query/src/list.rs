@@ -48,6 +48,12 @@ impl ValueList {
         Some(values.binary_search_by(order).is_ok())
     }
 
+    /// All values, in no particular order.
+    pub(crate) fn scalars(&self) -> impl Iterator<Item = Scalar<'_>> {
+        let values = self.texts.iter().chain(&self.numbers).chain(&self.bools).map(Scalar::from);
+        values.chain(self.times.iter().copied().map(Scalar::Time))
+    }
+
     /// The values, if all are texts.
     pub(crate) fn only_texts(&self) -> Option<impl Iterator<Item = &str>> {
         (self.numbers.is_empty() && self.bools.is_empty()).then(|| self.texts.iter().filter_map(Value::as_str))

@@ -11,9 +11,10 @@ use twin_core::view::{StoredTwin, TwinView};
 use twin_query::{GroupAggregator, ParsedQuery, QueryResultError, ResultShape, ScanScope, TopRows, row_bytes};
 use twin_storage::GroupReader;
 
-use crate::limits::ANSWER_PAGE_BYTES;
+use crate::columns::ColumnCache;
+use crate::limits::{ANSWER_PAGE_BYTES, COLUMNS_AFTER_TWINS, COLUMNS_SELECTIVITY};
 use crate::record::{TwinRecord, TwinRecordContext};
-use crate::scan::{NeededRows, TwinScan};
+use crate::scan::{NeededRows, TwinScan, is_wide};
 
 /// A question with its page and its site.
 #[derive(Clone, Debug)]
@@ -139,11 +140,27 @@ pub(crate) fn gather<'q>(
     let mut gathered = QueryAccumulator::new(question, cursor.as_ref().map_or(0, |cursor| cursor.given), *limit);
     let mut scan = TwinScan::new(reader, question, site.as_ref(), cursor.as_ref().map(|cursor| cursor.after.as_str()));
     let is_of_one_twin = matches!(question.reach(), ScanScope::Twins(ids) if ids.len() == 1);
+    let mut filters = if is_wide(&question.reach(), site.as_ref()) { question.column_filters() } else { Vec::new() };
+    let mut twins_read = 0;
     while !scan.is_over() && !gathered.is_all() {
+        let is_selective = twins_read >= COLUMNS_AFTER_TWINS && gathered.matches * COLUMNS_SELECTIVITY < twins_read;
+        if !filters.is_empty() && (twins_read == 0 || is_selective) {
+            if is_selective {
+                ColumnCache::build(beside.cell, &filters, cancel);
+            }
+            let candidates = ColumnCache::candidates(beside.cell, &filters);
+            if is_selective || candidates.is_some() {
+                filters.clear();
+            }
+            if let Some(ids) = candidates {
+                scan.narrow(ids);
+            }
+        }
         if cancel.is_cancelled() {
             return Err(cancelled().into());
         }
         for rows in &scan.next_page()? {
+            twins_read += 1;
             let id = String::from_utf8_lossy(&rows.key);
             let stored = needs.stored(rows);
             let record = TwinRecord::new(&id, stored, beside);
@@ -176,6 +193,8 @@ pub(crate) struct QueryAccumulator<'q> {
     /// Most rows of this page.
     room: usize,
     bytes: usize,
+    /// Twins for which the condition held.
+    matches: usize,
 }
 
 pub(crate) enum AccumulatedRows<'q> {
@@ -193,7 +212,7 @@ impl<'q> QueryAccumulator<'q> {
             _ => AccumulatedRows::Plain(Vec::new()),
         };
         let left = question.top().map_or(usize::MAX, |top| top.saturating_sub(given));
-        Self { question, rows, given, room: limit.min(left), bytes: 0 }
+        Self { question, rows, given, room: limit.min(left), bytes: 0, matches: 0 }
     }
 
     /// Id of the last twin that has a row here.
@@ -234,6 +253,7 @@ impl<'q> QueryAccumulator<'q> {
         if !self.question.holds(record)? {
             return Ok(true);
         }
+        self.matches += 1;
         if self.is_full() {
             return Ok(false);
         }

@@ -3,6 +3,7 @@
 //! **Invariant:** a scan holds a page of rows, however many twins there are, and no lock while it looks at them.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 use bytes::Bytes;
 use twin_cluster::limits::QUESTION_PAGE_TWINS;
@@ -33,8 +34,13 @@ impl NeededRows {
 
     /// The rows needed to evaluate only the question's condition.
     pub(crate) fn of_condition(question: &ParsedQuery) -> Self {
+        Self::of_fields(question.fields())
+    }
+
+    /// The rows that hold these fields.
+    pub(crate) fn of_fields(fields: &[TwinField]) -> Self {
         let mut needs = Self::default();
-        for field in question.fields() {
+        for field in fields {
             let (hot, desired) = match field {
                 TwinField::Gateway
                 | TwinField::ConnectionState
@@ -115,6 +121,11 @@ impl<'a> TwinScan<'a> {
         Self { reader, families: NeededRows::of(question).families(), way, after, is_over }
     }
 
+    /// Reads only these twins from here on.
+    pub(crate) fn narrow(&mut self, ids: BTreeSet<String>) {
+        self.way = ScanStrategy::Twins(ids);
+    }
+
     /// Has the scan reached its end?
     pub(crate) fn is_over(&self) -> bool {
         self.is_over
@@ -147,8 +158,9 @@ impl<'a> TwinScan<'a> {
                 (keys, next)
             }
             ScanStrategy::Twins(ids) => {
-                let behind = |id: &&String| self.after.as_ref().is_none_or(|after| id.as_bytes() > &after[..]);
-                let mut left = ids.iter().filter(behind);
+                let after = self.after.as_deref().map(String::from_utf8_lossy);
+                let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+                let mut left = ids.range::<str, _>((from, Bound::Unbounded));
                 let keys: Vec<Bytes> =
                     left.by_ref().take(QUESTION_PAGE_TWINS).map(|id| Bytes::copy_from_slice(id.as_bytes())).collect();
                 let next = keys.last().filter(|_| left.next().is_some()).cloned();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use twin_cluster_harness::changes::json;
 use twin_cluster_harness::world::World;
 use twin_core::command::{Precondition, TwinCommand};
+use twin_core::ids::TwinId;
 use twin_core::json::to_compact;
 use twin_core::value::Value;
 use twin_query::ParsedQuery;
@@ -91,4 +92,40 @@ async fn the_parts_of_two_cells_merge_into_one_answer() {
     for cell in cells {
         cell.cluster.node().shutdown().await;
     }
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn columns_give_the_answers_of_full_scans_while_twins_change() {
+    let world = World::new().await;
+    let put = |id: String, n: u64| {
+        let (tags, precondition) = (Some(json(&format!(r#"{{"n": {n}}}"#))), Precondition::None);
+        let put = TwinCommand::PutBriefly { site: None, tags, desired: None, precondition, credentials: None };
+        let cluster = world.cluster.clone();
+        tokio::spawn(async move { cluster.call(&TwinId::new(&id).unwrap(), put, 10).await.unwrap() })
+    };
+    let puts: Vec<_> = (0..1400).map(|n| put(format!("t{n:04}"), n)).collect();
+    for put in puts {
+        put.await.unwrap();
+    }
+    let world = [world.restart().await];
+    let memory = world[0].cluster.feature_context().grain_memory().clone();
+    for round in 0..4_u64 {
+        for condition in ["tags.n >= 1390", "tags.n IN [3, 1391.0]", "tags.n > 5 AND 9 > tags.n", "tags.n > 100"] {
+            // No column serves a condition below `OR`.
+            let [narrowed, scanned] = ["", " OR tags.none = 1"]
+                .map(|tail| format!("SELECT TOP 30 deviceId FROM devices WHERE ({condition}){tail}"));
+            let expected = merged(&world, &scanned).await;
+            assert_eq!(merged(&world, &narrowed).await, expected, "round {round}: {condition}");
+        }
+        assert!(memory.bytes() > 1400 * 56, "columns count as memory");
+        // A twin enters the results, one leaves them, one is new and one is deleted.
+        for (id, n) in [(round * 61, 1391), (1399 - round, 50), (2000 + round, 7)] {
+            let (tags, precondition) = (Some(json(&format!(r#"{{"n": {n}}}"#))), Precondition::None);
+            let put = TwinCommand::PutBriefly { site: None, tags, desired: None, precondition, credentials: None };
+            world[0].call(&format!("t{id:04}"), &put).await.unwrap();
+        }
+        let delete = TwinCommand::Delete { precondition: Precondition::None };
+        world[0].call(&format!("t{:04}", round + 1), &delete).await.unwrap();
+    }
+    world[0].cluster.node().shutdown().await;
 }
