@@ -15,7 +15,7 @@ const FRIDGES = "tags.kind = 'fridge'";
 const KINDS = {
   rules: { noun: 'rule', example: { where: FRIDGES, when: 'properties.reported.temperature > 8', for: 'PT5M', alarm: { severity: 'critical' } } },
   filters: { noun: 'filter', example: { where: "tags.kind = 'label'", desired: { properties: { price: { type: 'number', minimum: 0 } } } } },
-  series: { noun: 'series', example: { where: FRIDGES, path: 'properties.reported.temperature', step: 'PT5M' } },
+  series: { noun: 'series', example: { where: FRIDGES, path: 'properties.reported.temperature', step: 'PT5M', keep: 'P365D', decimals: 1 } },
   sinks: { noun: 'sink', example: { format: 'webhook', url: 'https://ops.example/hook', send: ['alarm'] } },
 };
 

@@ -1,13 +1,13 @@
 // A device: its desired and reported properties, charts, alarms, reminders and history, and method calls.
 import { alarmDetails, alarmTable } from './alarms.js';
 import { ageOfValues, connectionText, offlineNotice, unknownValue } from './availability.js';
-import { chart } from './timeline.js';
 import { isLive } from './live.js';
 import { Refusal, ask, get, may, ownStore, path } from './node.js';
 import { criticalHeadline } from './open-alarms.js';
 import { enable, facts, h, link, notice, say, section, setText, stacking, state, table, to, when } from './parts.js';
 import { fault } from './rules.js';
 import { convergence, keys, plain, properties } from './progress.js';
+import { charts, inPeriod } from './series.js';
 import { swapSections } from './swap.js';
 import { loadTitles, storeLink } from './trouble.js';
 import { isEditable, valueField } from './value-field.js';
@@ -38,7 +38,7 @@ export const device = {
     try {
       const [twin, { alarms }, history, openAlarms, series, reminders, behaviour] = await Promise.all([
         get(path`/twins/${id}`), kept('alarm') ?? get(path`/twins/${id}/alarms`), kept('desired', 'tags')?.history ?? loadHistory(id),
-        kept('alarm')?.openAlarms ?? items(path`/alarms?twin=${id}`), items(path`/twins/${id}/series`), kept()?.reminders ?? items(path`/twins/${id}/reminders`),
+        kept('alarm')?.openAlarms ?? items(path`/alarms?twin=${id}`), items(path`/twins/${id}/series`).then(latest => inPeriod(id, latest)), kept()?.reminders ?? items(path`/twins/${id}/reminders`),
         get(path`/twins/${id}/behaviour`), loadTitles(),
       ]);
       return { twin, alarms, history, openAlarms, series, reminders, behaviour };
@@ -66,7 +66,7 @@ export const device = {
         twin.lastActivityTime ? `, last active ${when(twin.lastActivityTime)}.` : ', no activity yet.'),
       offlineNotice(twin),
       data.openAlarms.length > 0 && section('Open alarms', alarmTable(data.openAlarms, visit.again)),
-      data.series.length > 0 && h('div', { class: 'even' }, data.series.map(chart)),
+      ...charts(data.series, visit.again),
       section('Properties', pointers.length ? stacking(table('Properties', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
         const one = progress.get(pointer), value = desired.get(pointer);
         const differs = reported.has(pointer) && JSON.stringify(value) !== JSON.stringify(reported.get(pointer));

@@ -46,14 +46,14 @@ const MARGIN = 4, STEPS_MIN = 24;
 const number = new Intl.NumberFormat('en', { maximumSignificantDigits: 5 });
 
 /** Converts a duration of ISO 8601 to milliseconds. @param {string} text */
-function milliseconds(text) {
+export function milliseconds(text) {
   const [days = 0, hours = 0, minutes = 0, seconds = 0] = ['D', 'H', 'M', 'S'].map(unit => Number(text.match(`(\\d+)${unit}`)?.[1] ?? 0));
   return (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000;
 }
 
 /** A series as a band from each step's minimum to its maximum. Steps without a report stay empty. @param {import('./types.d.ts').Series} series */
 export function chart({ name, step, points, approximate }) {
-  if (!points.length) return section(name, h('p', { class: 'soft' }, 'No value has been reported yet.'));
+  if (!points.length) return section(name, h('p', { class: 'soft' }, 'No value was reported in this period.'));
   const stepMs = milliseconds(step), steps = points.map(([start, min, max]) => ({ start: Date.parse(start), min, max }));
   const until = steps[steps.length - 1].start + stepMs, from = Math.min(steps[0].start, until - STEPS_MIN * stepMs);
   const low = Math.min(...steps.map(one => one.min)), high = Math.max(...steps.map(one => one.max));

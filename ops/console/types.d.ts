@@ -56,7 +56,7 @@ export type AlarmOccurrence = {
 };
 /** The most severe first. */
 export type OpenAlarms = { items: AlarmOccurrence[]; isComplete: boolean };
-export type Series = { name: string; step: string; points: [string, number, number][]; approximate?: string[] };
+export type Series = { name: string; step: string; keep?: string; points: [string, number, number][]; approximate?: string[] };
 export type TwinBehaviour = { behaviour: string | null; state: unknown; turns: number; lastError: string | null; lastErrorAt: string | null };
 export type Reminder = { name: string; dueAt: string; every: string | null };
 export type Device = {

@@ -24,6 +24,8 @@ impl ClusterFeature {
 
     /// Rules, filters, series, reminders and sinks.
     pub const AUTOMATION: Self = Self::named("automation");
+    /// Series with `keep` or `decimals`, and the tasks of a move that copy their blocks.
+    pub const SERIES_BLOCKS: Self = Self::named("series-blocks");
     /// Edits of `desired` on a store's boxes, with the tokens and rules that make them.
     pub const STORE_EDITS: Self = Self::named("store-edits");
     /// Limits of the rate at which a site receives contents.

@@ -8,6 +8,7 @@
 mod agenda;
 mod alarm;
 mod behaviour;
+mod block;
 mod body;
 mod definitions;
 mod evaluator;
@@ -17,6 +18,7 @@ pub mod limits;
 mod phase;
 mod points;
 mod request;
+mod series_read;
 pub mod store;
 mod time;
 mod turn;
@@ -27,6 +29,7 @@ pub use behaviour::{
     Activation, BehaviourCause, BehaviourOutput, CauseKind, Completion, MailItem, Message, MessageOrigin, OutputAlarm,
     OutputMessage, TwinSnapshot,
 };
+pub use block::{BlockLayout, SeriesBlock};
 pub use body::invalid;
 pub use definitions::{
     Behaviour, DefinitionKind, DefinitionSet, Definitions, FILTER_CODE_PREFIX, Rule, Sink, SinkFormat, SinkTarget,
@@ -36,6 +39,7 @@ pub use fields::{LocalFields, TwinFields};
 pub use item::{Item, ItemContent, ItemOrigin};
 pub use points::{Point, SeriesPoints};
 pub use request::{BehaviourView, HOOK_NAME, NewReminder, ReminderView, SeriesView, TwinRequest, TwinResponse};
+pub use series_read::SeriesRange;
 pub use time::SiteTime;
 pub use turn::{
     Effects, Environment, GatewayConnection, HeldValue, MailBytes, OfflineGateway, OutageChange, TurnCounts,

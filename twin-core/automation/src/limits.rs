@@ -65,11 +65,19 @@ pub const ALARM_DETAILS_BYTES_MAX: usize = 256;
 
 /// Most series of a twin; the first by name count.
 pub const TWIN_SERIES_MAX: usize = 4;
-/// Points that a series keeps: a day at the default step.
+/// Points that a series without `keep` has, and that a read without a range returns: a day at the default step.
 pub const SERIES_POINTS_MAX: usize = 288;
+/// Steps in a block. Stored keys depend on it.
+pub const BLOCK_STEPS: i64 = 288;
+/// Most blocks that `keep` may span: three years at the default step.
+pub const SERIES_BLOCKS_MAX: u64 = 1100;
+/// Most `decimals` of a series.
+pub const SERIES_DECIMALS_MAX: u8 = 6;
+/// Most points of one read: a year at the default step, in 5 MB of JSON.
+pub const SERIES_READ_POINTS_MAX: usize = 110_000;
 /// Default step of a series.
 pub const SERIES_STEP_MS: u64 = 5 * MINUTE_MS;
-/// Steps that a series may have. Each step rewrites the twin's points.
+/// Steps that a series may have.
 pub const SERIES_STEPS_MS: std::ops::RangeInclusive<u64> = 10 * SECOND_MS..=DAY_MS;
 
 /// Most readings of a sink.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use twin_core::command::{CommandAnswer, HookRequest, HookRequestClass, TwinCommand};
 use twin_core::ids::{DefinitionName, GatewayName, IdempotencyKey, SiteId};
 use twin_core::json::compact_len;
-use twin_core::numbers::WallTime;
+use twin_core::numbers::{Incarnation, WallTime};
 use twin_core::once::RequestFingerprint;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -13,6 +13,7 @@ use twin_core::value::Value;
 
 use crate::alarm::{Alarm, AlarmAction, AlarmSelector};
 use crate::behaviour::{Completion, Message};
+use crate::block::BlockLayout;
 use crate::body::{Body, beyond};
 use crate::limits::{DURATION_MS_MAX, REMINDER_PAYLOAD_BYTES_MAX, REMINDER_PERIOD_MS_MIN};
 use crate::points::Point;
@@ -140,6 +141,12 @@ pub struct SeriesView {
     pub step_ms: u64,
     /// The points, oldest first. The twin itself knows only the current one.
     pub points: Vec<Point>,
+    /// How the series is stored, if it has `keep` or `decimals`.
+    pub blocks: Option<BlockLayout>,
+    /// The twin's site, which owns the blocks.
+    pub site: SiteId,
+    /// The twin's incarnation.
+    pub incarnation: Incarnation,
 }
 
 impl NewReminder {

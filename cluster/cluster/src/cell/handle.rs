@@ -51,6 +51,8 @@ pub struct CellState {
     pub(crate) listing_devices: tokio::sync::Mutex<()>,
     pub(crate) transfer_locks: TransferLocks,
     pub(crate) moving_sites: SiteMoveLocks,
+    /// Follows the series blocks of sites that are leaving.
+    pub(crate) block_watches: crate::registry::moves::BlockWatches,
     /// Rises when a site brings wills from another cell.
     pub(crate) arrivals_of_wills: std::sync::atomic::AtomicU64,
     pub(crate) nearness: DistanceMeasurements,

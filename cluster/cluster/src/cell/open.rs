@@ -29,7 +29,7 @@ use crate::node::routing::LeaderRoute;
 use crate::node::{ClusterOptions, SharedNodeState, StartError, leading_bytes, random_bytes};
 use crate::registry::auto_placement::DistanceMeasurements;
 use crate::registry::directory::{Directory, MemberRoster, SiteGates, gateway_address};
-use crate::registry::moves::SiteMoveLocks;
+use crate::registry::moves::{BlockWatches, SiteMoveLocks};
 
 /// A cell on this node whose replica does not run yet.
 pub(crate) struct OpenedCell {
@@ -165,6 +165,7 @@ impl RunningCell {
             listing_devices: tokio::sync::Mutex::default(),
             transfer_locks: TransferLocks::default(),
             moving_sites: SiteMoveLocks::default(),
+            block_watches: BlockWatches::default(),
             arrivals_of_wills: 0.into(),
             nearness: DistanceMeasurements::default(),
             observers: hosts.observers.clone(),

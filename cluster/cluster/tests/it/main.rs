@@ -22,6 +22,7 @@ mod join_tokens;
 mod kept_events;
 mod lead_lost;
 mod moved_attachments;
+mod moved_blocks;
 mod moves;
 mod moves_in_outages;
 mod numbering;

@@ -41,7 +41,10 @@ fn present(cell: &CellHandle) -> Vec<&'static str> {
 async fn fill(cell: &CellHandle) -> Result<(), Refusal> {
     let (site, twin) = (SiteId::new(SITE).unwrap(), twin(TWIN));
     // A node that has just joined announces its features a moment later.
-    let require = async || cell.registry().require_feature(ClusterFeature::AUTOMATION).await;
+    let require = async || {
+        cell.registry().require_feature(ClusterFeature::AUTOMATION).await?;
+        cell.registry().require_feature(ClusterFeature::SERIES_BLOCKS).await
+    };
     let is_announced = |result: &Result<(), FeatureError>| !matches!(result, Err(FeatureError::NodesTooOld { .. }));
     if let Err(FeatureError::Refusal(refusal)) = wait_for("all nodes support automation", require, is_announced).await {
         return Err(refusal);

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use twin_automation::limits::{EDIT_BYTES_MAX, SERIES_POINTS_MAX};
 use twin_automation::store::EditRecord;
 use twin_automation::{
-    Agenda, Alarm, Effects, Environment as _, OfflineGateway, OutageChange, Point, SeriesPoints, SiteTime, TurnCounts,
+    Agenda, Alarm, Effects, Environment as _, OfflineGateway, OutageChange, Point, SiteTime, TurnCounts,
 };
 use twin_cluster::rows::encode;
 use twin_consensus::CommitCallback;
@@ -28,6 +28,7 @@ use crate::behaviours::mailbox::{Addressees, TurnMail};
 use crate::keys::{self, FAMILY};
 use crate::queues::{ItemClass, QueueRow, SinkQueues};
 use crate::runtime::Runtime;
+use crate::series::TwinLife;
 
 /// Upper bound of a small row with its key, such as a clock's or a queue's counters.
 const SMALL_ROW_BYTES: usize = 200;
@@ -67,6 +68,7 @@ pub(crate) struct TurnRows {
     rows: Vec<RowChange>,
     wake_added: Option<SiteTime>,
     points: Vec<(u64, Option<Point>)>,
+    life: TwinLife,
     /// Encoded items, each with its class and its sinks.
     items: Vec<(Bytes, ItemClass, Vec<u64>)>,
     offline_gateways: Vec<OfflineGateway>,
@@ -77,7 +79,7 @@ pub(crate) struct TurnRows {
 }
 
 impl TurnRows {
-    pub(crate) fn new(site: SiteId, twin: &TwinId, agenda: &Agenda, mut effects: Effects) -> Self {
+    pub(crate) fn new(site: SiteId, twin: &TwinId, life: TwinLife, agenda: &Agenda, mut effects: Effects) -> Self {
         let mail = TurnMail::take_from(&mut effects);
         let Effects {
             is_agenda_changed,
@@ -107,6 +109,7 @@ impl TurnRows {
             rows,
             wake_added,
             points,
+            life,
             items: items.collect(),
             offline_gateways,
             outages,
@@ -174,7 +177,7 @@ impl<'a> Batch<'a> {
 
     pub(crate) fn add_turn(
         &mut self,
-        TurnRows { site, twin, rows, wake_added, points, items, offline_gateways, outages, edit, mail, .. }: TurnRows,
+        TurnRows { site, twin, rows, wake_added, points, life, items, offline_gateways, outages, edit, mail, .. }: TurnRows,
     ) {
         // With each change of an agenda, so that a new leader's clock is never behind by more than the failover.
         if !rows.is_empty() && !self.clocks.contains(&site) {
@@ -185,7 +188,7 @@ impl<'a> Batch<'a> {
             self.runtime.signals.deadline.notify_one();
         }
         if !points.is_empty() {
-            self.change_points(&twin, points);
+            self.change_points(&site, &twin, life, points);
         }
         for (item, class, sinks) in items {
             for sink in sinks {
@@ -202,18 +205,6 @@ impl<'a> Batch<'a> {
             self.change_outage(&site, &twin, &cause, change);
         }
         self.add_mail(&site, &twin, mail);
-    }
-
-    fn change_points(&mut self, twin: &TwinId, changes: Vec<(u64, Option<Point>)>) {
-        let key = RowType::SERIES.twin_key(twin);
-        let mut points: SeriesPoints = self.get(&key).unwrap_or_default();
-        for (series, point) in changes {
-            match point {
-                Some(point) => points.add(series, point),
-                None => points.remove(series),
-            }
-        }
-        self.set(key, (!points.is_empty()).then(|| encode(&points)));
     }
 
     /// Passes all rows to `commit`, and releases the lock after it.

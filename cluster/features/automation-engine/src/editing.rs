@@ -73,6 +73,9 @@ impl Automation {
         if tried.definition.body.as_object().is_some_and(|members| members.contains_key("run")) {
             self.cell.require(ClusterFeature::STORE_EDITS).await?;
         }
+        if tried.definition.uses_blocks() {
+            self.cell.require(ClusterFeature::SERIES_BLOCKS).await?;
+        }
         if kind == DefinitionKind::Sink && SinkTls::of(&tried.definition.body)? != SinkTls::default() {
             self.cell.require(SINK_TLS).await?;
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twin_automation::store::{BoxRequest, FEATURE_NAME};
-use twin_automation::{Agenda, DefinitionSet, Item, MailItem, Message, StoredDefinition};
+use twin_automation::{Agenda, DefinitionSet, Item, MailItem, Message, SeriesBlock, StoredDefinition};
 use twin_cluster::feature::{CellHook, Feature, FeatureContext, HookContext, async_trait};
 use twin_cluster::rows::{RowError, decode, encode};
 use twin_consensus::LeaderHandle;
@@ -86,7 +86,7 @@ pub(crate) const SINK_TLS: ClusterFeature = ClusterFeature::named("sink-tls");
 impl Feature for Automation {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::AUTOMATION;
     const ADDED_FEATURES: &'static [ClusterFeature] =
-        &[ClusterFeature::STORE_EDITS, ClusterFeature::BEHAVIOURS, SINK_TLS];
+        &[ClusterFeature::STORE_EDITS, ClusterFeature::BEHAVIOURS, ClusterFeature::SERIES_BLOCKS, SINK_TLS];
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;
 
@@ -148,6 +148,8 @@ impl Feature for Automation {
             encode(&raise.number(decode(name, &value)?))
         } else if *row_type == RowType::AGENDA {
             encode(&decode::<Agenda>(name, &value)?.restored(raise))
+        } else if *row_type == RowType::SERIES_BLOCK {
+            encode(&decode::<SeriesBlock>(name, &value)?.restored(raise))
         } else if *row_type == RowType::MAIL_ITEM {
             encode(&decode::<MailItem>(name, &value)?.restored(raise))
         } else if *row_type == RowType::REMOTE_MESSAGE {

@@ -18,7 +18,7 @@ use twin_transports::server::SubmittedMessage;
 
 use crate::behaviours::{courier, worker};
 use crate::runtime::Runtime;
-use crate::{scheduler, sender, sweep};
+use crate::{expiry, scheduler, sender, sweep};
 
 /// A cell and its present leadership, as an actor has them. Cheap to clone.
 #[derive(Clone)]
@@ -31,6 +31,7 @@ pub(crate) struct Leader {
 pub(crate) enum Job {
     Scheduler,
     Sweep,
+    Expiry,
     /// Delivers a sink's items, or deletes those of a removed sink.
     Sink(u64),
     /// Runs behaviours on one of the node's runners.
@@ -44,6 +45,7 @@ impl fmt::Display for Job {
         match self {
             Self::Scheduler => f.write_str("scheduler"),
             Self::Sweep => f.write_str("sweep"),
+            Self::Expiry => f.write_str("expiry"),
             Self::Sink(number) => write!(f, "sink {number}"),
             Self::Runner(index) => write!(f, "runner {index}"),
             Self::Courier => f.write_str("courier"),
@@ -61,7 +63,7 @@ impl Driver for Leader {
         if !self.runtime.is_active() {
             return Ok(Vec::new());
         }
-        let mut jobs = vec![Job::Scheduler, Job::Sweep, Job::Courier];
+        let mut jobs = vec![Job::Scheduler, Job::Sweep, Job::Expiry, Job::Courier];
         jobs.extend((0..self.runtime.settings.runners.count()).map(Job::Runner));
         jobs.extend(self.runtime.definitions().sinks.iter().map(|sink| Job::Sink(sink.number)));
         let ledger = self.runtime.ledger.lock();
@@ -75,6 +77,7 @@ impl Driver for Leader {
         match job {
             Job::Scheduler => scheduler::run(self).await,
             Job::Sweep => sweep::run(self).await,
+            Job::Expiry => expiry::run(self).await,
             Job::Sink(number) => sender::run(self, *number).await,
             Job::Runner(index) => worker::run(self, *index).await,
             Job::Courier => courier::run(self).await,

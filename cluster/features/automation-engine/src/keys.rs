@@ -59,6 +59,21 @@ pub(crate) fn edit(site: &SiteId, is_overruled: bool, slot: Option<u64>) -> Byte
     joined(&RowType::SITE_EDIT, site, &[&[u8::from(is_overruled)], slot.as_ref().map_or(&[], |slot| &slot[..])])
 }
 
+/// Site, series, block number, twin. Without the twin, the prefix of that block of all twins. Time comes before the twin so that pages fill.
+pub(crate) fn block(site: &SiteId, series: u64, block: u32, twin: Option<&TwinId>) -> Bytes {
+    let twin = twin.map_or("", TwinId::as_str).as_bytes();
+    joined(&RowType::SERIES_BLOCK, site, &[&series.to_be_bytes(), &block.to_be_bytes(), twin])
+}
+
+/// The series, block number and twin in a block's key.
+pub(crate) fn parse_block(key: &[u8]) -> Result<(u64, u32, TwinId), Refusal> {
+    let parsed = after_site(key).split_first_chunk().and_then(|(series, rest)| {
+        let (block, twin) = rest.split_first_chunk()?;
+        Some((u64::from_be_bytes(*series), u32::from_be_bytes(*block), twin_id(twin)?))
+    });
+    parsed.ok_or_else(|| malformed(key))
+}
+
 /// Site, sink.
 pub(crate) fn queue(site: &SiteId, sink: u64) -> Bytes {
     joined(&RowType::QUEUE, site, &[&sink.to_be_bytes()])

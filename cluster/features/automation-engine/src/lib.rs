@@ -5,6 +5,7 @@
 //!
 //! - `scheduler` wakes twins at their deadlines, and stores the sites' clocks;
 //! - `sweep` wakes the twins that an edited definition affects;
+//! - `expiry` deletes the blocks of `series` that are no longer kept;
 //! - `sender`, one for each sink, drains that sink's `queues`;
 //! - in `behaviours`, a worker for each runner process runs the twins' mailboxes, and a courier forwards messages to other sites.
 //!
@@ -15,6 +16,7 @@ mod batch;
 mod behaviours;
 mod boxes;
 mod editing;
+mod expiry;
 mod feature;
 mod gateway_alarms;
 mod handover;
@@ -27,6 +29,7 @@ mod queues;
 mod runtime;
 mod scheduler;
 mod sender;
+mod series;
 mod settings;
 mod site_alarms;
 mod site_edits;

@@ -123,3 +123,8 @@ pub const OUTAGES_MAX: usize = 16;
 pub const OUTAGE_DEVICES_NAMED_MAX: usize = 16;
 /// Bytes of the reason in a site's alarm, which leaves half of the details to names.
 pub const ALARM_REASON_BYTES_MAX: usize = 100;
+
+/// Interval at which expired blocks of series are deleted. A block spans at least 48 minutes.
+pub const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
+/// Block numbers of a series without an expired block, after which the younger ones are not read. A wrong clock may have written a few.
+pub const EXPIRY_LIVE_BLOCKS: u32 = 8;

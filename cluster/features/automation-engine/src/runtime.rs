@@ -28,6 +28,7 @@ use crate::batch::{Batch, Ledger, TurnRows};
 use crate::behaviours::Behaviours;
 use crate::boxes::CachedEditTokens;
 use crate::keys;
+use crate::series::TwinLife;
 use crate::settings::{AutomationSettings, count};
 
 /// Automation in a cell while this node leads it.
@@ -59,6 +60,8 @@ pub(crate) struct Signals {
     pub(crate) reload: Notify,
     /// Sites may need a sweep.
     pub(crate) sweep: Notify,
+    /// Blocks of series may be due for deletion.
+    pub(crate) expiry: Notify,
 }
 
 impl Runtime {
@@ -115,6 +118,7 @@ impl Runtime {
         }
         self.signals.jobs.notify_one();
         self.signals.sweep.notify_one();
+        self.signals.expiry.notify_one();
         Ok(())
     }
 
@@ -216,8 +220,11 @@ impl TurnHook for Runtime {
             return None;
         }
         let state = self.state_of(turn, state);
+        let before = turn.twin().incarnation();
         let (site, effects) = state.take_turn(turn, command, self)?;
-        let rows = TurnRows::new(site, turn.twin().id(), state.agenda(), effects);
+        let after = turn.twin().incarnation();
+        let life = TwinLife { incarnation: after.or(before).unwrap_or_default(), has_ended: after.is_none() };
+        let rows = TurnRows::new(site, turn.twin().id(), life, state.agenda(), effects);
         Some(HookEffects { bytes: rows.bytes(), changes: Box::new(rows) })
     }
 

@@ -1,22 +1,17 @@
-//! The reminders, series and alarms of single twins and sites, on the leader of their cell.
+//! The reminders and alarms of single twins and sites, on the leader of their cell.
 //!
 //! With a `limit`, twins of other sites do not exist.
 
-use twin_automation::{
-    AlarmAction, AlarmSelector, HeldValue, NewReminder, ReminderView, SeriesPoints, SeriesView, TwinRequest,
-    TwinResponse,
-};
+use twin_automation::{AlarmAction, AlarmSelector, HeldValue, NewReminder, ReminderView, TwinRequest, TwinResponse};
 use twin_cluster::FeatureError;
 use twin_consensus::refusals::owner_changed;
 use twin_core::grain::TurnHook as _;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
-use twin_storage::families::RowType;
 
 use crate::alarm_list::{AlarmQuery, ListedAlarm};
 use crate::batch::Batch;
 use crate::feature::Automation;
-use crate::keys;
 
 /// The weight of a request for admission: a reminder with its largest payload.
 const REQUEST_BYTES: usize = 1024;
@@ -64,25 +59,6 @@ impl Automation {
     ) -> Result<bool, Refusal> {
         let request = if self.is_active()? { TwinRequest::DeleteReminder(name) } else { TwinRequest::Reminders };
         Ok(self.ask_twin(twin, limit, request).await? == TwinResponse::Done)
-    }
-
-    /// Reads all series of a twin, with their points.
-    pub async fn series(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<SeriesView>, Refusal> {
-        let TwinResponse::Series(mut all) = self.ask_twin(twin, limit, TwinRequest::Series).await? else {
-            return Err(owner_changed());
-        };
-        // Read after the current steps: a step that was completed in between is in both, and merges with itself.
-        let key = RowType::SERIES.twin_key(twin);
-        let stored =
-            self.leader()?.blocking(move |leader| keys::read::<SeriesPoints>(leader.cell.reader(), &key)).await?;
-        // The site may have left meanwhile, or the id may have passed to another site.
-        self.reminders(twin, limit).await?;
-        let mut points = stored.unwrap_or_default();
-        for series in &mut all {
-            series.points.iter().for_each(|current| points.add(series.number, *current));
-            series.points = points.of(series.number).to_vec();
-        }
-        Ok(all)
     }
 
     /// Acknowledges or clears a twin's alarm in the name of a token. `None`: no such alarm is open.

@@ -18,8 +18,15 @@ use crate::requests::{ContentRequest, ContentResponse, unexpected_response};
 
 /// Excludes records of the past, and large tables that hold no values of twins.
 fn can_name_content(row_type: &RowType) -> bool {
-    let excluded =
-        [RowType::HISTORY, RowType::SERIES, RowType::HOME, RowType::TWIN_MARKS, RowType::CLUSTER, RowType::CONTENT];
+    let excluded = [
+        RowType::HISTORY,
+        RowType::SERIES,
+        RowType::SERIES_BLOCK,
+        RowType::HOME,
+        RowType::TWIN_MARKS,
+        RowType::CLUSTER,
+        RowType::CONTENT,
+    ];
     !matches!(row_type.owner, RowOwner::Cell | RowOwner::Placement | RowOwner::SiteIndex)
         && !excluded.contains(row_type)
 }

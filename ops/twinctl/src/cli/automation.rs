@@ -49,10 +49,26 @@ pub(crate) enum SeriesCommand {
     Definition(DefinitionCommand),
     /// Show the data points of a twin's time series.
     #[command(alias = "show")]
-    Points {
-        /// The twin's id.
-        twin: String,
-    },
+    Points(PointsArgs),
+}
+
+/// `twinctl series points`
+#[derive(Debug, Args)]
+pub(crate) struct PointsArgs {
+    /// The twin's id.
+    pub(crate) twin: String,
+    /// Show points from this date or time on, such as 2026-12-24 or 2026-12-24T18:00:00Z [default: the latest 288 points]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) from: Option<String>,
+    /// Show points before this date or time.
+    #[arg(long, value_name = "TIME")]
+    pub(crate) to: Option<String>,
+    /// Merge points into steps of this length, such as 1h or 1d.
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    pub(crate) step: Option<u64>,
+    /// Print CSV with a header row.
+    #[arg(long, conflicts_with = "json")]
+    pub(crate) csv: bool,
 }
 
 /// `twinctl sink ...`

@@ -19,7 +19,7 @@ mod verbs;
 
 pub(crate) use audit::{AuditArgs, AuditKind};
 pub(crate) use automation::{
-    AlarmArgs, AlarmCommand, DefinitionCommand, ReminderCommand, RuleCommand, SeriesCommand, SinkCommand,
+    AlarmArgs, AlarmCommand, DefinitionCommand, PointsArgs, ReminderCommand, RuleCommand, SeriesCommand, SinkCommand,
 };
 pub(crate) use aws::AwsCommand;
 pub(crate) use azure::AzureCommand;

@@ -131,7 +131,7 @@ fn csv_cell(value: Option<&Value>) -> String {
 }
 
 /// Puts an apostrophe before a text that a spreadsheet would take for a formula, or that already looks escaped. Price lists remove it again.
-fn text_cell(text: &str) -> String {
+pub(super) fn text_cell(text: &str) -> String {
     if text.trim_start_matches('\'').starts_with(['=', '+', '-', '@', '\t', '\r']) {
         format!("'{text}")
     } else {

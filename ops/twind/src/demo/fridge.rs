@@ -42,7 +42,8 @@ pub(crate) fn define(rest: &Client) -> Result<(), twin_client::Error> {
         "where": selector, "when": format!("{temperature} > 8"), "for": "PT2S", "until": format!("{temperature} < 5"),
         "desired": {"fan": true}, "otherwise": {"fan": false}, "alarm": {"severity": "critical"},
     });
-    let series = json!({"where": "tags.kind = 'fridge'", "path": temperature, "step": "PT10S"});
+    let series =
+        json!({"where": "tags.kind = 'fridge'", "path": temperature, "step": "PT10S", "keep": "P7D", "decimals": 1});
     for (kind, name, body) in [(DefinitionKind::Rule, "warm", rule), (DefinitionKind::Series, "temperature", series)] {
         if rest.definition(kind, name)?.is_none() {
             rest.put_definition(kind, name, &body)?;

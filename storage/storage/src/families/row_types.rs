@@ -195,6 +195,8 @@ row_types! {
     MAIL_ITEM = Self::automation("MailItem", &[16], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::BEHAVIOURS);
     /// A message on its way to another site.
     REMOTE_MESSAGE = Self::automation("RemoteMessage", &[17], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::BEHAVIOURS);
+    /// A block of a series' points. A move copies these before it seals the site, so a cell may hold some of a site that it does not have.
+    SERIES_BLOCK = Self::automation("SeriesBlock", &[64], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::SERIES_BLOCKS);
 }
 
 impl RowType {

@@ -11,6 +11,7 @@ use super::series::Series;
 use super::{Behaviour, DefinitionKind, DefinitionSet, Rule, Sink, Trigger, for_store};
 use crate::agenda::Agenda;
 use crate::alarm::AlarmSource;
+use crate::block::BlockLayout;
 use crate::body::invalid;
 use crate::fields::{Selector, TwinFields, dotted};
 use crate::limits::TWIN_SERIES_MAX;
@@ -126,6 +127,11 @@ impl Definitions {
     /// The numbers of all series.
     pub fn series_numbers(&self) -> impl Iterator<Item = u64> {
         self.series.iter().map(|series| series.number)
+    }
+
+    /// The series that are stored in blocks, by number.
+    pub fn block_layouts(&self) -> impl Iterator<Item = (u64, BlockLayout)> {
+        self.series.iter().filter_map(|series| Some((series.number, series.blocks?)))
     }
 
     /// Finds a sink by its number.

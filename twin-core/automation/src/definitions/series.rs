@@ -3,11 +3,15 @@
 use twin_core::ids::DefinitionName;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
+use twin_core::value::Value;
 
-use super::StoredDefinition;
-use crate::body::Body;
+use super::{DefinitionKind, StoredDefinition};
+use crate::block::BlockLayout;
+use crate::body::{Body, invalid};
 use crate::fields::{Selector, reported_path};
-use crate::limits::{SERIES_STEP_MS, SERIES_STEPS_MS};
+use crate::limits::{
+    BLOCK_STEPS, DURATION_MS_MAX, SERIES_BLOCKS_MAX, SERIES_DECIMALS_MAX, SERIES_STEP_MS, SERIES_STEPS_MS,
+};
 
 /// Keeps the minimum and maximum of a reported number for each step of time.
 #[derive(Clone, Debug)]
@@ -17,17 +21,51 @@ pub(crate) struct Series {
     pub(crate) selector: Selector,
     pub(crate) path: Path,
     pub(crate) step_ms: u64,
+    /// `None`: the latest 288 points are kept in one row.
+    pub(crate) blocks: Option<BlockLayout>,
 }
 
 impl Series {
     pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
-        let body = Body::new(&stored.body, Path::root(), "a series", &["where", "path", "step"])?;
+        let body = Body::new(&stored.body, Path::root(), "a series", &["where", "path", "step", "keep", "decimals"])?;
+        let step_ms = body.duration_ms("step", SERIES_STEPS_MS)?.unwrap_or(SERIES_STEP_MS);
+        let block_ms = step_ms * BLOCK_STEPS as u64;
+        let keep_ms = body.duration_ms("keep", step_ms..=DURATION_MS_MAX.min(SERIES_BLOCKS_MAX * block_ms))?;
+        let decimals = body.read("decimals", &format!("an integer from 0 to {SERIES_DECIMALS_MAX}"), |value| {
+            (0..=SERIES_DECIMALS_MAX).find(|decimals| *value == Value::from(i64::from(*decimals)))
+        })?;
+        let layout =
+            BlockLayout { step_s: (step_ms / 1000).cast_signed(), keep_ms: keep_ms.unwrap_or(block_ms), decimals };
         Ok(Self {
             name: stored.name.clone(),
             number: stored.number,
             selector: Selector::parse(&body)?,
             path: reported_path(&body, "path", body.text("path")?.ok_or_else(|| body.missing("path"))?)?,
-            step_ms: body.duration_ms("step", SERIES_STEPS_MS)?.unwrap_or(SERIES_STEP_MS),
+            step_ms,
+            blocks: stored.uses_blocks().then_some(layout),
         })
+    }
+}
+
+impl StoredDefinition {
+    /// Is this a series whose points are stored in blocks, which earlier releases cannot read?
+    pub fn uses_blocks(&self) -> bool {
+        self.kind == DefinitionKind::Series && (self.has_member("keep") || self.has_member("decimals"))
+    }
+
+    /// Refuses an edit of a series that would discard its stored points only because it omits a member.
+    pub(super) fn check_keeps_blocks(&self, old: &Self) -> Result<(), Refusal> {
+        let omits_keep = old.has_member("keep") && !self.has_member("keep");
+        if old.number == self.number && old.uses_blocks() && (omits_keep || !self.uses_blocks()) {
+            return Err(invalid(
+                "/keep",
+                "keep is required, since the series has stored points: shorten it, or delete the series",
+            ));
+        }
+        Ok(())
+    }
+
+    fn has_member(&self, name: &str) -> bool {
+        self.body.as_object().is_some_and(|members| members.contains_key(name))
     }
 }

@@ -128,6 +128,7 @@ impl DefinitionSet {
 
         let mut next = self.clone();
         let definition = StoredDefinition { kind, name, number, revision, body, target, paused };
+        old.map_or(Ok(()), |old| definition.check_keeps_blocks(old))?;
         match self.position(kind, &definition.name) {
             Ok(at) => next.all[at] = definition,
             Err(at) => next.all.insert(at, definition),

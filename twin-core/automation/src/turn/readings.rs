@@ -25,6 +25,9 @@ impl Turn<'_, '_> {
                 path: format!("{}.{}", section_name(SectionKind::Reported), dotted(&series.path)),
                 step_ms: series.step_ms,
                 points: current.map(|(_, point)| *point).collect(),
+                blocks: series.blocks,
+                site: self.site.clone(),
+                incarnation: self.hooked.twin().incarnation().unwrap_or_default(),
             }
         };
         self.selection.series.iter().map(view).collect()

@@ -10,7 +10,7 @@ use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::refusal::Refusal;
 use twin_core::report::PackedReport;
 use twin_core::rows::RowKind;
-use twin_core::section::{Section, SectionKind};
+use twin_core::section::SectionKind;
 use twin_core::twin::{HookedTurn, Twin, WriteCheck};
 use twin_core::will::{WillChange, WillMessage};
 
@@ -136,7 +136,7 @@ impl TwinAutomation {
 
     /// Brings the selection up to date, and returns the twin's site; `None`: the twin does not exist.
     fn select<'a>(&mut self, twin: &'a Twin) -> Option<&'a SiteId> {
-        let version = twin.tags().map(Section::version);
+        let version = twin.tags_version();
         if self.selected_for != version {
             (self.selection, self.selected_for) = (self.definitions.select(twin), version);
         }

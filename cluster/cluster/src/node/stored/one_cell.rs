@@ -98,6 +98,8 @@ impl CellMerger {
     fn site_elsewhere(&self, from: CellId, row: &BackupRow) -> Result<Option<SiteId>, RecoveryError> {
         let row_type = RowType::of(row.family, &row.key)?;
         let site = match row_type.owner {
+            // A cancelled move deletes the blocks that it has copied.
+            _ if *row_type == RowType::SERIES_BLOCK => return Ok(None),
             RowOwner::SiteIndex | RowOwner::Site(SiteLocator::Key) => row_type.site_of(&row.key)?,
             _ if row.family == Family::Site => site::decode(&row.key)?,
             _ => return Ok(None),
@@ -167,6 +169,8 @@ impl CellMerger {
         let cell_of = |site: &SiteId| self.registry.cell_of_site(site).ok().flatten();
         Ok(match (row_type.owner, value) {
             _ if !row_type.is_backed_up => false,
+            // Another cell's blocks are the copy of a move.
+            _ if *row_type == RowType::SERIES_BLOCK => cell_of(&row_type.site_of(key)?).is_none_or(|cell| cell == from),
             (RowOwner::Twin | RowOwner::Device, Some(_)) => !self.is_left_over(from, &row_type.twin_of(key)?),
             (RowOwner::SiteIndex | RowOwner::Site(SiteLocator::Key), _)
             | (RowOwner::Twin | RowOwner::Device | RowOwner::Site(SiteLocator::Value), None) => true,

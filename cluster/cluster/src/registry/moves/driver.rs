@@ -7,7 +7,9 @@ use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
+use twin_storage::ClusterFeature;
 
+use super::blocks::BlockCursor;
 use super::tasks::{MoveTask, MoveTaskOutcome};
 use crate::FIRST_CELL;
 use crate::cell::CellHandle;
@@ -32,6 +34,7 @@ pub(crate) struct MoveSignals {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveBreakpoint {
     Begun,
+    BlocksCopied,
     Sealed,
     Copied,
     Committed,
@@ -65,7 +68,7 @@ impl Driver for MoveDriver {
 
     async fn drive(&self, site: &SiteId) {
         let (directory, lead) = (&self.cell.directory, &self.lead);
-        let mut drive = MoveDriverState { progressed_at: Instant::now(), claimed: 0 };
+        let mut drive = MoveDriverState { progressed_at: Instant::now(), claimed: 0, blocks: (0, BlockCursor::Start) };
         let mut refused_before = false;
         loop {
             let row = match directory.latest_move(site) {
@@ -108,6 +111,8 @@ impl MoveDriver {
         drive: &mut MoveDriverState,
     ) -> Result<(), Refusal> {
         self.breakpoint(MoveBreakpoint::Begun, drive).await;
+        self.copy_blocks(site, row, drive, false).await?;
+        self.breakpoint(MoveBreakpoint::BlocksCopied, drive).await;
         let sealed =
             timeout(MOVE_PATIENCE, self.cell.site_moves().run_task_in(row.from, site, row.number, MoveTask::Seal))
                 .await;
@@ -115,6 +120,7 @@ impl MoveDriver {
             return Err(owner_changed());
         };
         self.breakpoint(MoveBreakpoint::Sealed, drive).await;
+        self.copy_blocks(site, row, drive, true).await?;
         if row.from == FIRST_CELL && drive.claimed != row.number {
             self.claim_twins(lead, site).await?;
             drive.claimed = row.number;
@@ -128,6 +134,33 @@ impl MoveDriver {
         self.cell.directory.commit_move(lead, site, row, epoch).await?;
         self.breakpoint(MoveBreakpoint::Committed, drive).await;
         Ok(())
+    }
+
+    /// Has the site's series blocks copied, as far as that is possible before the seal, or all of them.
+    async fn copy_blocks(
+        &self,
+        site: &SiteId,
+        row: &MoveRow,
+        drive: &mut MoveDriverState,
+        is_sealed: bool,
+    ) -> Result<(), Refusal> {
+        if !self.cell.directory.node_table().is_in_use(ClusterFeature::SERIES_BLOCKS)? {
+            return Ok(());
+        }
+        if drive.blocks.0 != row.number {
+            drive.blocks = (row.number, BlockCursor::Start);
+        }
+        loop {
+            let task = match &drive.blocks.1 {
+                BlockCursor::Done => return Ok(()),
+                BlockCursor::Changed { .. } if !is_sealed => return Ok(()),
+                cursor => MoveTask::CopyBlocks(row.from, cursor.clone()),
+            };
+            let copied = self.cell.site_moves().run_task_in(row.to, site, row.number, task).await?;
+            let MoveTaskOutcome::Blocks(_, next) = copied else { return Err(owner_changed()) };
+            drive.blocks.1 = next;
+            drive.progressed_at = Instant::now();
+        }
     }
 
     /// Claims the ids of a sealed site's twins for it, which it needs in a further cell.
@@ -208,4 +241,6 @@ struct MoveDriverState {
     progressed_at: Instant,
     /// Number of the move for which the twins' ids are claimed.
     claimed: u64,
+    /// The number of a move, and how far its series blocks are copied.
+    blocks: (u64, BlockCursor),
 }

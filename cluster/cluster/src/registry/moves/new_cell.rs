@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::Instant;
 use twin_consensus::LeaderHandle;
@@ -9,10 +10,10 @@ use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{GatewayId, SiteId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
-use twin_storage::RowChange;
 use twin_storage::consensus::LogId;
 use twin_storage::families::home_slot::HomeSlot;
 use twin_storage::families::{Family, RowType, cluster as cluster_family};
+use twin_storage::{ClusterFeature, RowChange};
 
 use super::tasks::{MoveTask, MoveTaskOutcome, SiteCopyCursor, SiteMoves, SiteRowsPart, outdated};
 use crate::cell::events::EventId;
@@ -26,8 +27,8 @@ use crate::registry::directory::{Directory, twins_of_rows};
 use crate::rows::{decode, encode};
 
 impl SiteMoves {
-    /// Copies parts of a sealed site for a while. `true`: all are here. Asked again it goes on behind the last.
-    pub(super) async fn copy_site(&self, site: &SiteId, number: u64, from: CellId) -> Result<bool, Refusal> {
+    /// Marks a site as coming, unless its move is over. Returns the leadership under which its rows may be copied.
+    pub(super) async fn expect_site(&self, site: &SiteId, number: u64) -> Result<LeaderHandle, Refusal> {
         let directory = &self.cell.directory;
         let lead = directory.lead()?;
         lead.confirmed().await?;
@@ -36,6 +37,12 @@ impl SiteMoves {
             self.drop_parts(&lead, site).await?;
             lead.commit_rows(vec![Directory::mark_change(site, &mark)]).await?;
         }
+        Ok(lead)
+    }
+
+    /// Copies parts of a sealed site for a while. `true`: all are here. Asked again it goes on behind the last.
+    pub(super) async fn copy_site(&self, site: &SiteId, number: u64, from: CellId) -> Result<bool, Refusal> {
+        let lead = self.expect_site(site, number).await?;
         let (mut count, after) = match self.latest_part(site)? {
             None => (0, None),
             Some((_, SiteRowsPart { next: None, .. })) => return Ok(true),
@@ -74,6 +81,12 @@ impl SiteMoves {
             return Ok(None);
         }
         let (mut rows, mut after) = (Vec::new(), None);
+        if registry.node_table().is_in_use(ClusterFeature::SERIES_BLOCKS)? {
+            rows = match self.fetch_all_blocks(site, given.number, given.from).await {
+                Err(Refusal::Invalid { .. }) => return Ok(None),
+                blocks => blocks?,
+            };
+        }
         loop {
             let part = match self.fetch(site, given.number, given.from, after).await {
                 Err(Refusal::Invalid { .. }) => return Ok(None),
@@ -237,6 +250,9 @@ impl SiteMoves {
         let lead = directory.lead()?;
         lead.confirmed().await?;
         if let Some(mark) = MarkRow::stay_away(directory.mark(site)?, number).map_err(outdated(site))? {
+            if directory.placed(site)?.is_none_or(|row| row.cell != self.cell.id) {
+                self.delete_blocks(&lead, site, (Bytes::new(), None), |_| false).await?;
+            }
             self.drop_parts(&lead, site).await?;
             lead.commit_rows(vec![Directory::mark_change(site, &mark)]).await?;
         }

@@ -142,6 +142,7 @@ impl SiteMoves {
             return Ok(());
         };
         self.redirect_sessions(site, to.1);
+        self.cell.block_watches.end(site);
         self.delete_twin_rows(&lead, site).await?;
         for row_type in site_row_types().filter(|row_type| row_type.owner != RowOwner::SiteIndex) {
             self.delete_site_rows(&lead, site, row_type).await?;
@@ -211,6 +212,7 @@ impl SiteMoves {
             writing.commit(vec![Directory::mark_change(site, &mark)]).await?;
         }
         directory.sealed.remove(site);
+        self.cell.block_watches.end(site);
         Ok(())
     }
 }

@@ -37,7 +37,9 @@ pub(super) fn read_site_part(
     let rows_per_twin = 1 + twin_row_types().count();
     let (mut rows, mut bytes, mut seen) = (Vec::new(), 0, 0);
     let mut after = Some(after).filter(|key| !key.is_empty());
-    for row_type in site_row_types().skip_while(|row_type| row_type.name != name) {
+    // Series blocks are copied by themselves.
+    let row_types = site_row_types().filter(|row_type| **row_type != RowType::SERIES_BLOCK);
+    for row_type in row_types.skip_while(|row_type| row_type.name != name) {
         loop {
             let page = directory.site_rows(row_type, site, after.as_deref(), LOAD_TWINS_MAX)?;
             let mut of_twins = match row_type.owner {

@@ -10,6 +10,7 @@ use twin_core::record;
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 
+use super::blocks::BlockCursor;
 use crate::cell::CellHandle;
 use crate::cell::store::HomeSlotRow;
 use crate::node::MemberRequest;
@@ -36,6 +37,10 @@ pub(crate) enum MoveTask {
     Reopen,
     /// New cell: forget what was copied.
     StayAway,
+    /// Old cell: read a page of the site's series blocks.
+    ReadBlocks(BlockCursor),
+    /// New cell: copy a page of the site's series blocks from this cell.
+    CopyBlocks(CellId, BlockCursor),
 }
 
 /// Outcome of a task.
@@ -49,6 +54,8 @@ pub(crate) enum MoveTaskOutcome {
     Copied(bool),
     /// The part that was asked for.
     Part(SiteRowsPart),
+    /// The series blocks that were asked for, or none if they were copied, and where the next page begins.
+    Blocks(Vec<RowChange>, BlockCursor),
 }
 
 /// The start of a site's next part: the name of a [row type](twin_storage::families::RowType), and the key after which its rows continue.
@@ -118,7 +125,11 @@ impl SiteMoves {
         if self.cell.node.registry.is_retired(cell)? {
             // The group that it was recovered as serves the sites that the registry had there, whole, and has nothing of others.
             return match task {
-                MoveTask::Seal | MoveTask::Read(_) | MoveTask::Copy(_) => Err(outdated(site)(StaleMoveRequest)),
+                MoveTask::Seal
+                | MoveTask::Read(_)
+                | MoveTask::Copy(_)
+                | MoveTask::ReadBlocks(_)
+                | MoveTask::CopyBlocks(..) => Err(outdated(site)(StaleMoveRequest)),
                 MoveTask::Open(_)
                 | MoveTask::SendOn(_)
                 | MoveTask::Spread
@@ -144,10 +155,17 @@ impl SiteMoves {
         if let MoveTask::Read(after) = task {
             return self.read_part(site, number, after).await.map(MoveTaskOutcome::Part);
         }
+        if let MoveTask::ReadBlocks(cursor) = task {
+            let (rows, next) = self.read_blocks(site, number, cursor).await?;
+            return Ok(MoveTaskOutcome::Blocks(rows, next));
+        }
         let _one_at_a_time = self.cell.moving_sites.lock(site).await;
         match task {
             MoveTask::Seal => self.seal_site(site, number).await.map(MoveTaskOutcome::Sealed),
-            MoveTask::Read(_) => Err(owner_changed()),
+            MoveTask::Read(_) | MoveTask::ReadBlocks(_) => Err(owner_changed()),
+            MoveTask::CopyBlocks(from, cursor) => {
+                Ok(MoveTaskOutcome::Blocks(Vec::new(), self.copy_blocks(site, number, from, cursor).await?))
+            }
             MoveTask::Copy(from) => self.copy_site(site, number, from).await.map(MoveTaskOutcome::Copied),
             MoveTask::Open(epoch) => self.open_moved(site, number, epoch).await.map(|()| MoveTaskOutcome::Done),
             MoveTask::SendOn(to) => self.redirect_gateways(site, number, to).await.map(|()| MoveTaskOutcome::Done),

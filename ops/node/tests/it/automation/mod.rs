@@ -6,6 +6,7 @@ mod cells;
 mod dead_bus;
 mod delivery;
 mod outages;
+mod series;
 mod servers;
 mod sinks;
 mod twins;

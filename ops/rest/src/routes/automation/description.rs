@@ -70,7 +70,7 @@ pub(super) struct FilterInput {
     require: Option<String>,
 }
 
-/// Records the minimum and maximum of a numeric reported property for each of the last 288 time steps.
+/// Records the minimum and maximum of a numeric reported property for each time step.
 #[derive(ToSchema)]
 pub(super) struct SeriesInput {
     /// Selects the twins by their id, site and tags; all by default.
@@ -82,6 +82,17 @@ pub(super) struct SeriesInput {
     /// The length of a step, from 10 seconds to a day; `PT5M` by default.
     #[schema(nullable = false, max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
     step: Option<String>,
+    /// How long points are kept, up to 316,800 steps; the latest 288 steps by default.
+    #[schema(
+        nullable = false,
+        max_length = 32,
+        example = "P365D",
+        pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$"
+    )]
+    keep: Option<String>,
+    /// Rounds values to this many decimal places, which makes them smaller to store; exact by default.
+    #[schema(nullable = false, maximum = 6)]
+    decimals: Option<u8>,
 }
 
 /// Delivers alarms, events, reminders and readings to another system.

@@ -73,6 +73,7 @@ const FILES: &[ConsoleAsset] = &files! {
     "store.js": SCRIPT;
     "stores.js": SCRIPT;
     "swap.js": SCRIPT;
+    "series.js": SCRIPT;
     "timeline.js": SCRIPT;
     "transfers.js": SCRIPT;
     "trouble.js": SCRIPT;

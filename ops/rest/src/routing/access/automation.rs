@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use twin_automation::store::{EditPolicy, EditRecord, PolicyChange};
-use twin_automation::{AlarmAction, AlarmSelector, BehaviourView, HeldValue, NewReminder, ReminderView, SeriesView};
+use twin_automation::{
+    AlarmAction, AlarmSelector, BehaviourView, HeldValue, NewReminder, ReminderView, SeriesRange, SeriesView,
+};
 use twin_automation_engine::{AlarmPage, AlarmQuery, Automation, AutomationSettings, ListedAlarm};
 use twin_cluster::FeatureError;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
@@ -122,7 +124,12 @@ impl AutomationAccess<'_> {
         self.automation.held_values(twin, self.access.site_limit()).await
     }
 
-    pub(crate) async fn series(&self, twin: &TwinId) -> Result<Vec<SeriesView>, Refusal> {
-        self.automation.series(twin, self.access.site_limit()).await
+    pub(crate) async fn series(
+        &self,
+        twin: &TwinId,
+        name: Option<&DefinitionName>,
+        range: SeriesRange,
+    ) -> Result<Vec<SeriesView>, Refusal> {
+        self.automation.series(twin, self.access.site_limit(), name, range).await
     }
 }

@@ -6,9 +6,10 @@ use twin_client::{ApiPath, Definition, DefinitionKind, Method, Request, RuleTest
 
 use super::pem_files::with_pem_files;
 use super::{list, report};
-use crate::cli::{DefinitionCommand, RuleCommand, SeriesCommand, SinkCommand};
+use crate::cli::{DefinitionCommand, PointsArgs, RuleCommand, SeriesCommand, SinkCommand};
 use crate::client::{Client, SuccessResponse};
 use crate::commands::body;
+use crate::commands::query::text_cell;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
@@ -102,15 +103,38 @@ pub(in crate::commands) fn series(
     output: ResultPrinter,
     command: SeriesCommand,
 ) -> Result<(), CommandError> {
-    let path = match command {
+    let PointsArgs { twin, from, to, step, csv } = match command {
         SeriesCommand::Definition(command) => return SERIES.run(client, output, command),
-        SeriesCommand::Points { twin } => ApiPath::new("twins").segment(&twin)?.segment("series")?,
+        SeriesCommand::Points(args) => args,
     };
+    let step = step.map(|seconds| format!("PT{seconds}S"));
+    let path = ApiPath::new("twins").segment(&twin)?.segment("series")?;
+    let path = path.query_if("from", from.as_deref()).query_if("to", to.as_deref()).query_if("step", step.as_deref());
+    if csv {
+        return series_csv(client, path);
+    }
     list(client, output, &path, &["SERIES", "TIME", "MIN", "MAX"], |table, series: Series| {
         for point in series.points {
             table.row([series.name.clone(), point.start, point.min.to_string(), point.max.to_string()]);
         }
     })
+}
+
+fn series_csv(client: &Client, path: ApiPath) -> Result<(), CommandError> {
+    #[derive(serde::Deserialize)]
+    struct SeriesList {
+        items: Vec<Series>,
+    }
+    let list: SeriesList = client.get(path)?.read()?;
+    output::line("series,time,min,max")?;
+    for series in list.items {
+        // A name has no comma or quote.
+        let name = text_cell(&series.name);
+        for point in &series.points {
+            output::line(&format!("{name},{},{},{}", point.start, point.min, point.max))?;
+        }
+    }
+    Ok(())
 }
 
 /// Carries out `twinctl sink ...`.

@@ -1,0 +1,247 @@
+//! Copies the blocks of a site's series before the seal, so that the site is closed no longer for a year of readings than for none.
+//!
+//! The old cell's leader watches the blocks, and the new cell puts all of them directly into their places, where nobody reads them until the
+//! site opens. After the seal it copies those that have changed. If the watch is gone by then, the copy starts again.
+//!
+//! **Invariant:** a task reads the old cell when it runs, and makes a range of keys equal to what it read. So a task that comes late or twice
+//! only brings the copy up to date.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Bound;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use twin_consensus::refusals::owner_changed;
+use twin_consensus::{LeaderHandle, boxed_future};
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::families::RowType;
+use twin_storage::{GroupReader, KeyWatch, RowChange};
+
+use super::tasks::{MoveTask, MoveTaskOutcome, SiteMoves, outdated};
+use crate::limits::{MOVE_PART_BYTES, MOVE_PART_ROWS, MOVE_WATCHED_BLOCKS_MAX};
+use crate::node::{MemberRequest, leading_bytes, random_bytes};
+use crate::refusals::unreadable;
+use crate::registry::directory::moves::{SiteMoveMark, StaleMoveRequest};
+use crate::run_blocking;
+
+const BLOCKS: &RowType = &RowType::SERIES_BLOCK;
+
+/// How far a site's blocks are copied. `watch` identifies the old cell's watch, and `after` is the last key that was copied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum BlockCursor {
+    Start,
+    /// All blocks are being copied.
+    All {
+        watch: u64,
+        after: Bytes,
+    },
+    /// The changed blocks are next, which needs the seal.
+    Changed {
+        watch: u64,
+        after: Bytes,
+    },
+    Done,
+}
+
+/// The watches of the sites that are leaving a cell.
+#[derive(Default)]
+pub(crate) struct BlockWatches(Mutex<HashMap<SiteId, BlockWatch>>);
+
+struct BlockWatch {
+    id: u64,
+    move_number: u64,
+    watch: KeyWatch,
+    changed: BTreeSet<Bytes>,
+}
+
+impl BlockWatches {
+    pub(super) fn end(&self, site: &SiteId) {
+        self.0.lock().remove(site);
+    }
+
+    /// The next changed keys; `None`: the watch is gone.
+    fn changed(&self, site: &SiteId, id: u64, after: Bytes) -> Option<Vec<Bytes>> {
+        let mut watches = self.0.lock();
+        let watch = watches.get_mut(site).filter(|watch| watch.id == id)?;
+        let Some(keys) = watch.watch.drain() else {
+            watches.remove(site);
+            return None;
+        };
+        watch.changed.extend(keys);
+        Some(
+            watch.changed.range((Bound::Excluded(after), Bound::Unbounded)).take(MOVE_PART_ROWS / 4).cloned().collect(),
+        )
+    }
+}
+
+/// The old cell.
+impl SiteMoves {
+    /// Reads the page at a cursor, and returns it with the next cursor.
+    #[boxed_future]
+    pub(super) async fn read_blocks(
+        &self,
+        site: &SiteId,
+        number: u64,
+        cursor: BlockCursor,
+    ) -> Result<(Vec<RowChange>, BlockCursor), Refusal> {
+        let directory = &self.cell.directory;
+        directory.lead()?.confirmed().await?;
+        let is_sealed =
+            directory.mark(site)?.is_some_and(|mark| mark.number == number && mark.mark == SiteMoveMark::Sealed);
+        let is_here = directory.placed(site)?.is_some_and(|row| row.cell == self.cell.id);
+        let reader = directory.reader().clone();
+        let (watch, after) = match cursor {
+            BlockCursor::Start if is_here || is_sealed => (self.watch_blocks(site, number), Bytes::new()),
+            BlockCursor::All { watch, after } if is_here || is_sealed => (watch, after),
+            BlockCursor::Changed { watch, after } if is_sealed => {
+                let Some(keys) = self.cell.block_watches.changed(site, watch, after) else {
+                    return Ok((Vec::new(), BlockCursor::Start));
+                };
+                let rows = run_blocking(move || read_keys(&reader, keys)).await?;
+                let next =
+                    rows.last().map_or(BlockCursor::Done, |row| BlockCursor::Changed { watch, after: row.key.clone() });
+                return Ok((rows, next));
+            }
+            _ => return Err(outdated(site)(StaleMoveRequest)),
+        };
+        let prefix = BLOCKS.site_prefix(None, site);
+        let scan = move || {
+            reader.scan_within(BLOCKS.family, &prefix, Some(&after), (MOVE_PART_ROWS, MOVE_PART_BYTES)).map_err(broken)
+        };
+        let page = run_blocking(scan).await?;
+        let next = match page.rows.last() {
+            Some((last, _)) if page.more => BlockCursor::All { watch, after: last.clone() },
+            _ => BlockCursor::Changed { watch, after: Bytes::new() },
+        };
+        Ok((page.rows.into_iter().map(|(key, value)| RowChange::put(BLOCKS.family, key, value)).collect(), next))
+    }
+
+    /// Begins to watch a site's blocks for a move, unless this node does so already.
+    fn watch_blocks(&self, site: &SiteId, move_number: u64) -> u64 {
+        let mut watches = self.cell.block_watches.0.lock();
+        // A former leader does not hear that a move has ended.
+        watches.retain(|site, watch| {
+            let latest = self.cell.directory.latest_move(site).ok().flatten();
+            latest.is_none_or(|row| {
+                row.number < watch.move_number || row.number == watch.move_number && row.is_under_way()
+            })
+        });
+        if let Some(watch) = watches.get(site).filter(|watch| watch.move_number >= move_number) {
+            return watch.id;
+        }
+        let id = u64::from_be_bytes(leading_bytes(&random_bytes(&*self.cell.node.options.random)));
+        let prefix = BLOCKS.site_prefix(None, site);
+        let watch = self.cell.directory.reader().watch(vec![BLOCKS.family], prefix, MOVE_WATCHED_BLOCKS_MAX);
+        watches.insert(site.clone(), BlockWatch { id, move_number, watch, changed: BTreeSet::new() });
+        id
+    }
+}
+
+/// The new cell.
+impl SiteMoves {
+    /// Copies the page at a cursor, and returns the next cursor.
+    #[boxed_future]
+    pub(super) async fn copy_blocks(
+        &self,
+        site: &SiteId,
+        number: u64,
+        from: CellId,
+        cursor: BlockCursor,
+    ) -> Result<BlockCursor, Refusal> {
+        let lead = self.expect_site(site, number).await?;
+        let (rows, next) = self.fetch_blocks(site, number, from, cursor.clone()).await?;
+        let after = match cursor {
+            BlockCursor::Start => Some(Bytes::new()),
+            BlockCursor::All { after, .. } => Some(after),
+            BlockCursor::Changed { .. } | BlockCursor::Done => None,
+        };
+        if let Some(after) = after {
+            let upto = if let BlockCursor::All { after, .. } = &next { Some(after) } else { None };
+            let is_copied = |key: &Bytes| rows.binary_search_by(|row| row.key.cmp(key)).is_ok();
+            self.delete_blocks(&lead, site, (after, upto), is_copied).await?;
+        }
+        if !rows.is_empty() {
+            lead.commit_rows(rows).await?;
+        }
+        Ok(next)
+    }
+
+    /// All blocks of a sealed site.
+    pub(super) async fn fetch_all_blocks(
+        &self,
+        site: &SiteId,
+        number: u64,
+        from: CellId,
+    ) -> Result<Vec<RowChange>, Refusal> {
+        let mut all = Vec::new();
+        let mut cursor = BlockCursor::All { watch: 0, after: Bytes::new() };
+        while matches!(cursor, BlockCursor::All { .. }) {
+            let (rows, next) = self.fetch_blocks(site, number, from, cursor).await?;
+            all.extend(rows);
+            cursor = next;
+        }
+        Ok(all)
+    }
+
+    async fn fetch_blocks(
+        &self,
+        site: &SiteId,
+        number: u64,
+        from: CellId,
+        cursor: BlockCursor,
+    ) -> Result<(Vec<RowChange>, BlockCursor), Refusal> {
+        if let Some(old) = self.cell.node().cell(from).filter(|old| old.role().is_active()) {
+            return old.site_moves().read_blocks(site, number, cursor).await;
+        }
+        let request = MemberRequest::MoveTask(from, site.clone(), number, MoveTask::ReadBlocks(cursor));
+        match self.cell.node().ask_leader(from, &request).await? {
+            MoveTaskOutcome::Blocks(rows, next) => Ok((rows, next)),
+            _ => Err(owner_changed()),
+        }
+    }
+
+    /// Deletes this cell's blocks of a site behind `after` and up to `upto`, except those to keep.
+    pub(super) async fn delete_blocks(
+        &self,
+        lead: &LeaderHandle,
+        site: &SiteId,
+        (after, upto): (Bytes, Option<&Bytes>),
+        is_kept: impl Fn(&Bytes) -> bool,
+    ) -> Result<(), Refusal> {
+        let is_in_range = |key: &Bytes| upto.is_none_or(|upto| key <= upto);
+        let mut next = Some(after);
+        while let Some(after) = next {
+            let page = self.cell.directory.read_site_rows(BLOCKS, site, Some(after), MOVE_PART_ROWS / 4).await?;
+            let gone = page.rows.into_iter().filter(|(key, _)| is_in_range(key) && !is_kept(key));
+            let gone: Vec<RowChange> = gone.map(|(key, _)| RowChange::delete(BLOCKS.family, key)).collect();
+            if !gone.is_empty() {
+                lead.commit_rows(gone).await?;
+            }
+            next = page.next.filter(is_in_range);
+        }
+        Ok(())
+    }
+}
+
+/// The present rows of as many of these keys as fit into a part. Blocks.
+fn read_keys(reader: &GroupReader, keys: Vec<Bytes>) -> Result<Vec<RowChange>, Refusal> {
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    for key in keys {
+        let value = reader.get(BLOCKS.family, &key).map_err(broken)?;
+        let row = RowChange { family: BLOCKS.family, key, value };
+        bytes += row.size_bytes() as usize;
+        rows.push(row);
+        if bytes >= MOVE_PART_BYTES {
+            break;
+        }
+    }
+    Ok(rows)
+}
+
+fn broken(error: impl std::fmt::Display) -> Refusal {
+    unreadable("the series of a moving site", error)
+}

@@ -1,0 +1,144 @@
+//! Deletes the blocks of series that are older than `keep`, of removed series, and of deleted twins.
+
+use bytes::Bytes;
+use tokio::time::{Instant, timeout};
+use twin_automation::{Definitions, SeriesBlock};
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_storage::GroupReader;
+use twin_storage::families::RowType;
+
+use crate::jobs::{Leader, pause};
+use crate::keys;
+use crate::limits::{EXPIRY_INTERVAL, EXPIRY_LIVE_BLOCKS, PAGE};
+use crate::series::DELETED_TWINS;
+
+/// Never returns.
+pub(crate) async fn run(leader: &Leader) {
+    loop {
+        if let Err(refusal) = expire_all(leader).await {
+            tracing::warn!(%refusal, "failed to delete expired points of time series; retrying later");
+        }
+        // Either ending of the wait begins the next round.
+        let _ = timeout(EXPIRY_INTERVAL, leader.runtime.signals.expiry.notified()).await;
+    }
+}
+
+async fn expire_all(leader: &Leader) -> Result<(), Refusal> {
+    let mut after = Bytes::new();
+    let mut result = Ok(());
+    loop {
+        let first = move |leader: &Leader| first_key(leader.cell.reader(), RowType::SERIES_BLOCK.prefix, &after);
+        let Some(key) = leader.blocking(first).await? else { return result };
+        let site = keys::site_of(&key)?;
+        if leader.is_open(&site) {
+            let begun = Instant::now();
+            result = result.and(expire_site(leader, &site).await);
+            // Half of the time is left to other work.
+            pause(begun.elapsed()).await;
+        }
+        after = behind(&keys::of_site(&RowType::SERIES_BLOCK, &site));
+    }
+}
+
+/// Visits the site's blocks in key order, skipping the block numbers that cannot be due.
+async fn expire_site(leader: &Leader, site: &SiteId) -> Result<(), Refusal> {
+    // Blocks may have arrived from a cell with newer definitions.
+    leader.cell.confirm_registry().await?;
+    leader.runtime.refresh()?;
+    let definitions = leader.runtime.definitions();
+    let prefix = keys::of_site(&RowType::SERIES_BLOCK, site);
+    let mut after = Bytes::new();
+    let mut live = (DELETED_TWINS, 0);
+    loop {
+        let (own_prefix, own_after) = (prefix.clone(), after.clone());
+        let page = leader.blocking(move |leader| keys::scan(leader.cell.reader(), &own_prefix, Some(&own_after), PAGE));
+        let page: Vec<Bytes> = page.await?.rows.into_iter().map(|(key, _)| key).collect();
+        let Some(first) = page.first() else { return Ok(()) };
+        let (series, number, twin) = keys::parse_block(first)?;
+        if series == DELETED_TWINS {
+            delete_twin(leader, site, &twin).await?;
+            after = first.clone();
+            continue;
+        }
+        let block = keys::block(site, series, number, None);
+        let of_block: Vec<Bytes> = page.into_iter().take_while(|key| key.starts_with(&block)).collect();
+        after = of_block.last().cloned().unwrap_or_default();
+        if delete(leader, site, of_block, |block| is_due(leader, &definitions, (site, series), block)).await? > 0 {
+            continue;
+        }
+        after = behind(&block);
+        live = (series, if live.0 == series { live.1 + 1 } else { 1 });
+        if live.1 == EXPIRY_LIVE_BLOCKS
+            && let Some((_, layout)) = definitions.block_layouts().find(|(number, _)| *number == series)
+        {
+            // The following blocks are younger, except those that a wrong clock has dated into the future.
+            let today = u32::try_from(layout.block_at(leader.cell.clock().wall().get() / 1000)).unwrap_or(0);
+            after = after.max(behind(&keys::block(site, series, today, None)));
+        }
+    }
+}
+
+fn is_due(leader: &Leader, definitions: &Definitions, (site, series): (&SiteId, u64), block: &SeriesBlock) -> bool {
+    match definitions.block_layouts().find(|(number, _)| *number == series) {
+        Some((_, layout)) => leader.runtime.running_time(site).is_some_and(|now| block.is_expired(layout.keep_ms, now)),
+        // A series' number is the revision that created it.
+        None => series <= definitions.revision && definitions.series_numbers().all(|number| number != series),
+    }
+}
+
+/// Deletes the blocks of a deleted twin, and then its mark.
+async fn delete_twin(leader: &Leader, site: &SiteId, twin: &TwinId) -> Result<(), Refusal> {
+    let mark = keys::block(site, DELETED_TWINS, 0, Some(twin));
+    let (own_site, own_twin) = (site.clone(), twin.clone());
+    let find = move |Leader { cell, .. }: &Leader| {
+        let prefix = keys::of_site(&RowType::SERIES_BLOCK, &own_site);
+        let mut found = Vec::new();
+        let mut after = behind(&keys::block(&own_site, DELETED_TWINS, 0, None));
+        while let Some(key) = first_key(cell.reader(), &prefix, &after)? {
+            let (series, number, _) = keys::parse_block(&key)?;
+            found.push(keys::block(&own_site, series, number, Some(&own_twin)));
+            after = behind(&keys::block(&own_site, series, number, None));
+        }
+        Ok(found)
+    };
+    let Some(deleted) = keys::read::<SeriesBlock>(leader.cell.reader(), &mark)? else { return Ok(()) };
+    let mut blocks = leader.blocking(find).await?;
+    blocks.push(mark);
+    for blocks in blocks.chunks(PAGE) {
+        delete(leader, site, blocks.to_vec(), |block| block.incarnation <= deleted.incarnation).await?;
+    }
+    Ok(())
+}
+
+/// Deletes those of the blocks that are due, and counts them. They are judged inside the batch, so a point that arrives meanwhile is kept.
+async fn delete(
+    leader: &Leader,
+    site: &SiteId,
+    keys: Vec<Bytes>,
+    is_due: impl Fn(&SeriesBlock) -> bool,
+) -> Result<usize, Refusal> {
+    let deleted = leader.runtime.write(|batch| {
+        if !leader.is_open(site) {
+            return Err(owner_changed());
+        }
+        let due: Vec<Bytes> =
+            keys.into_iter().filter(|key| batch.get(key).is_some_and(|block| is_due(&block))).collect();
+        let count = due.len();
+        for key in due {
+            batch.set(key, None);
+        }
+        Ok(count)
+    });
+    deleted.await?
+}
+
+fn first_key(reader: &GroupReader, prefix: &[u8], after: &[u8]) -> Result<Option<Bytes>, Refusal> {
+    Ok(keys::scan(reader, prefix, Some(after), 1)?.rows.pop().map(|(key, _)| key))
+}
+
+/// A key behind all that have this prefix. Twin ids are ASCII, and no series has the highest number.
+fn behind(prefix: &[u8]) -> Bytes {
+    [prefix, &[0xff; 8]].concat().into()
+}
