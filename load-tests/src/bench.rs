@@ -31,7 +31,7 @@ pub(crate) struct BenchmarkContext {
     pub(crate) peers: bool,
     /// The write rate that W1 measured in this run, or that was given instead, for scenarios that run at half of it.
     pub(crate) writes_per_s: Option<f64>,
-    /// The builds that V1 compares.
+    /// The builds that V1 and S2 compare.
     pub(crate) twinds: Vec<PathBuf>,
     pub(crate) figures: Vec<MeasuredFigure>,
     pub(crate) plots: Vec<Plot>,
@@ -156,7 +156,7 @@ impl BenchmarkContext {
         }
         let mut spec = self.node()?;
         self.doing(format!("registering {twins} twins"));
-        let twins_of = Arc::new(seed(&mut spec, site, twins, documents)?);
+        let twins_of = Arc::new(seed(&mut spec, site, (twins, false), documents)?);
         let seeded = (spec, twins_of);
         self.seeded.insert(twins, seeded.clone());
         Ok(seeded)

@@ -59,6 +59,9 @@ pub(crate) fn run(args: NodeArgs) -> anyhow::Result<()> {
     runtime.block_on(async {
         let _telemetry = log_to_stderr()?;
         let mut options = NodeOptions::local(args.data_dir);
+        if let Ok(bytes) = std::env::var("TWIND_MEMORY") {
+            options.set_memory(bytes.parse().context("TWIND_MEMORY")?);
+        }
         options.disk = Some(Arc::new(disk));
         options.peer = args.member.options()?;
         options.advertise = args.member.advertise.map(|host| host.to_string());

@@ -25,6 +25,9 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a graceful stop may take: sessions that end, and a last checkpoint.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The memory budget of a node, unless its scenario sets one: several nodes share the machine.
+const MEMORY_BYTES: u64 = 512 * 1024 * 1024;
+
 /// How a node is started.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeSpec {
@@ -46,6 +49,8 @@ pub(crate) struct NodeSpec {
     pub(crate) sink_host: Option<SocketAddr>,
     /// The bug it is given.
     pub(crate) plant: Option<PlantedBugArg>,
+    /// The node's `--memory`, in bytes. Releases that lack the flag ignore it.
+    pub(crate) memory_bytes: u64,
     /// Is what it writes sealed?
     pub(crate) sealed: bool,
     /// The rate of a planted memory leak.
@@ -68,6 +73,7 @@ impl NodeSpec {
             member,
             sink_host: None,
             plant: None,
+            memory_bytes: MEMORY_BYTES,
             sealed: false,
             leak_bytes_per_s: None,
         }
@@ -83,7 +89,7 @@ impl NodeSpec {
             None => (std::env::current_exe()?, "node"),
         };
         let mut command = Command::new(program);
-        command.arg(subcommand);
+        command.arg(subcommand).env("TWIND_MEMORY", self.memory_bytes.to_string());
         command.arg("--data-dir").arg(&self.data_dir);
         command.arg("--http").arg(self.http.to_string()).arg("--quic").arg(self.quic.to_string());
         if let Some(mqtt) = self.mqtt {

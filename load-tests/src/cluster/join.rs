@@ -81,7 +81,7 @@ fn two_nodes(bench: &mut BenchmarkContext, twins: u64) -> anyhow::Result<Cluster
     bench.doing(format!("registering {twins} twins"));
     let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     let mut founder = bench.node()?;
-    seed(&mut founder, CHAIN, twins, &documents)?;
+    seed(&mut founder, CHAIN, (twins, false), &documents)?;
     let mut members = ClusterNodes::found(founder, None)?;
     // The twins were copied into its state, so a log that goes back to the first ones would give another node these only.
     wait("a log without the first twins", || {

@@ -66,6 +66,21 @@ fn status_bytes(pid: u32, field: &str) -> anyhow::Result<u64> {
 /// Bytes that a process gave to disks, since it began.
 pub(crate) fn written_bytes(pid: u32) -> anyhow::Result<u64> {
     let io = fs::read_to_string(format!("/proc/{pid}/io")).with_context(|| format!("process {pid}"))?;
+    write_bytes_of(&io)
+}
+
+/// Bytes that the process's threads of this name gave to disks.
+pub(crate) fn written_by_thread(pid: u32, name: &str) -> anyhow::Result<u64> {
+    let mut bytes = 0;
+    for task in fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
+        if fs::read_to_string(task.path().join("comm")).is_ok_and(|comm| comm.trim() == name) {
+            bytes += write_bytes_of(&fs::read_to_string(task.path().join("io"))?)?;
+        }
+    }
+    Ok(bytes)
+}
+
+fn write_bytes_of(io: &str) -> anyhow::Result<u64> {
     let line = io.lines().find_map(|line| line.strip_prefix("write_bytes:")).context("no write_bytes")?;
     line.trim().parse().context("odd write_bytes")
 }

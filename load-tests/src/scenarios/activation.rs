@@ -1,7 +1,7 @@
 //! A1: cold activations.
 //!
 //! A node that was just started on a directory with registered twins; distinct twins are read through the SDK, in an order that is
-//! none. More twins than may be active, so that each read activates one, and passivates another once the table is full; the node's
+//! none. Each read activates a twin, and evicts another once the memory budget is used up; the node's
 //! own count of activations is the figure. What is due at the same time on a gateway is read in one call. "Cold" is the node: what the system keeps of its file in memory is not thrown out.
 
 use twin_core::ids::TwinId;

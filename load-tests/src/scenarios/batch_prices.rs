@@ -69,7 +69,7 @@ pub(super) fn change_prices(
     let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     let chain = bench.plan.changed;
     let mut spec = bench.node()?;
-    seed(&mut spec, SITE, 0, &documents)?;
+    seed(&mut spec, SITE, (0, false), &documents)?;
     let stage = NodeWithFleet::on(bench, spec, 1, OTHER_DEVICES, &documents)?;
     // Other boxes in life: their work is not in the way of the other traffic's tasks, but on the same two cores.
     let stores = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("stores").build()?;

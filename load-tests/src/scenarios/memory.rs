@@ -20,8 +20,9 @@ use crate::stage::NodeWithFleet;
 /// Quiet before memory is looked at.
 const IDLE_FOR: Duration = Duration::from_secs(3);
 const IDLE_MB_MAX: f64 = 30.0;
-const GRAIN_BYTES_MAX: f64 = 9_000.0;
-const FULL_MB_MAX: f64 = 1_500.0;
+const GRAIN_BYTES_MAX: f64 = 1_600.0;
+/// The share of its budget that a node may take, besides the memory of an empty one.
+const BUDGET_SHARE_MAX: f64 = 1.25;
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let mut spec = bench.node()?;
@@ -70,7 +71,8 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         bench.figures.push(if is_last { figure.target(FigureTarget::AtMost(GRAIN_BYTES_MAX)) } else { figure });
         let name = format!("{registered} registered, {all} active, resident");
         let figure = MeasuredFigure::once("M1", name, "MB", peak_mb.max(all_mb)).note("the highest that was seen");
-        bench.figures.push(if is_last { figure.target(FigureTarget::AtMost(FULL_MB_MAX)) } else { figure });
+        let full_mb_max = idle_mb + BUDGET_SHARE_MAX * stage.spec.memory_bytes as f64 / 1e6;
+        bench.figures.push(if is_last { figure.target(FigureTarget::AtMost(full_mb_max)) } else { figure });
         stage.end(bench)?;
     }
     if let [fewest, .., most] = resting[..] {

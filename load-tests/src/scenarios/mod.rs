@@ -7,6 +7,7 @@ mod backup;
 mod batch_prices;
 mod behaviours;
 mod change_prices;
+mod cold_fleet;
 mod connections;
 mod consoles;
 mod encryption;
@@ -38,8 +39,8 @@ pub(crate) struct Scenario {
 }
 
 /// These run only when asked for, by name or with `--full`: a quick run has its five minutes full without them.
-const FULL_ONLY: [&str; 16] =
-    ["W3", "G1", "G2", "F1", "D2", "L1", "E1", "K1", "O1", "O2", "Q1", "U1", "U2", "U3", "V1", "X1"];
+const FULL_ONLY: [&str; 19] =
+    ["W3", "G1", "G2", "F1", "D2", "L1", "E1", "K1", "O1", "O2", "Q1", "Q2", "S2", "S3", "U1", "U2", "U3", "V1", "X1"];
 
 impl Scenario {
     /// Is it part of a quick run?
@@ -96,6 +97,21 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         name: "S1",
         about: "update and read rates as the number of registered twins grows",
         run: fleet_size::run,
+    },
+    Scenario {
+        name: "S2",
+        about: "a million twins that report in random order: rate, bytes written, memory and restart",
+        run: cold_fleet::laps,
+    },
+    Scenario {
+        name: "S3",
+        about: "bytes written when each of a million twins reports once in ten minutes",
+        run: cold_fleet::trickle,
+    },
+    Scenario {
+        name: "Q2",
+        about: "a query for 500 of a million twins, and a full scan, compared with PostgreSQL",
+        run: cold_fleet::queries,
     },
     Scenario {
         name: "T1",

@@ -21,9 +21,9 @@ use crate::rest::NodeRestClient;
 use crate::stage::NodeWithFleet;
 use crate::write_load::write_slice;
 
-const QUESTION: &str = "SELECT properties.reported.page AS page, COUNT() AS labels, AVG(properties.reported.temperature) AS temperature \
+pub(super) const QUESTION: &str = "SELECT properties.reported.page AS page, COUNT() AS labels, AVG(properties.reported.temperature) AS temperature \
                         FROM devices WHERE properties.reported.battery < 2.75 GROUP BY properties.reported.page";
-const SQL: &str = "SELECT twin->'reported'->>'page', count(*), avg((twin->'reported'->>'temperature')::float) FROM twins \
+pub(super) const SQL: &str = "SELECT twin->'reported'->>'page', count(*), avg((twin->'reported'->>'temperature')::float) FROM twins \
                    WHERE (twin->'reported'->>'battery')::float < 2.75 GROUP BY 1";
 /// Growth of the acks' p99 that is allowed.
 const P99_TIMES_MAX: f64 = 2.0;

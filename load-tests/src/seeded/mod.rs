@@ -12,7 +12,7 @@ mod reports;
 mod seed;
 mod shuffled;
 
-pub(crate) use reports::reporters;
+pub(crate) use reports::{SeededTwinReporter, reporters};
 pub(crate) use seed::{SEEDERS, SeededTwins, seed};
 pub(crate) use shuffled::SeededPermutation;
 

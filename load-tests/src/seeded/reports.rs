@@ -172,6 +172,13 @@ pub(crate) async fn reporters(
     Ok(reporters)
 }
 
+impl SeededTwinReporter {
+    /// The reports of one step.
+    pub(crate) const fn batch(&self) -> u64 {
+        self.batch as u64
+    }
+}
+
 impl ClosedLoopClient for SeededTwinReporter {
     async fn step(&mut self) -> anyhow::Result<u64> {
         let mut open: Vec<_> = (0..self.batch).map(|_| self.twins.next_of(self.seeder)).collect();

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::Context as _;
+use http::Method;
+use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{AttachmentNo, Boot, OutboxId, Seq, Stay, Version};
 use twin_gateway::Credentials;
@@ -75,10 +77,11 @@ impl SeededTwins {
 }
 
 /// Registers `twins` twins with a reported document in `site`, on a node that does not run; of none, only the site is made.
+/// With `is_steered`, each also has four tags and four desired properties.
 pub(crate) fn seed(
     spec: &mut NodeSpec,
     site: &str,
-    twins: u64,
+    (twins, is_steered): (u64, bool),
     documents: &Arc<ReportDocuments>,
 ) -> anyhow::Result<SeededTwins> {
     let node = spec.start()?;
@@ -101,6 +104,14 @@ pub(crate) fn seed(
         }
         anyhow::Ok(())
     })?;
+    for seeder in (0..SEEDERS.min(twins)).filter(|_| is_steered) {
+        let tags = json!({"kind": "label", "aisle": seeder, "model": "esl-290", "product": "4006381333931"});
+        let desired = json!({"price": 1.99, "currency": "EUR", "title": "Organic whole milk, 1 l", "page": 1});
+        let body = json!({"tags": tags, "desired": desired});
+        let (status, answer) =
+            rest.ask(Method::PATCH, &format!("/api/v1/twins/{}", seeded_id(seeder)), Some(&body), None)?;
+        anyhow::ensure!(status == 200, "{status}: {answer}");
+    }
     node.stop()?;
     let copied = if twins > SEEDERS { copy(&spec.data_dir.join("state.redb"), SEEDERS, twins)? } else { Vec::new() };
     let hot = copied.into_iter().find(|template| template.table == HOT_TABLE).map(|TemplateTwinRows { rows, .. }| rows);

@@ -61,7 +61,7 @@ impl SoakPeriod {
     ) -> anyhow::Result<Self> {
         let mut spec = bench.node()?;
         bench.doing(format!("registering {} twins", args.registered));
-        seed(&mut spec, SITE, args.registered, documents)?;
+        seed(&mut spec, SITE, (args.registered, false), documents)?;
         spec.leak_bytes_per_s = args.leak_bytes_per_s;
         bench.quiet();
         say(format_args!("{rate_per_s:.0} reports a second for {:.0} s", lasting.as_secs_f64()));
