@@ -136,8 +136,8 @@ pub(crate) struct ServeArgs {
     /// Disk quota for all uploaded content files, such as 500GiB or 20MB. By default half of the disk
     #[arg(long, value_name = "SIZE", env = "TWIND_CONTENT_MAX", value_parser = byte_size)]
     pub(crate) content_max: Option<u64>,
-    /// Memory for active twins, unwritten changes and the page cache, such as 256MiB or 4GiB [default: a quarter of the machine's
-    /// memory or of the cgroup's limit]
+    /// Memory for active twins, unwritten changes and the page cache, such as 256MiB or 4GiB. By default a quarter of the machine's
+    /// memory or of the cgroup's limit
     #[arg(long, value_name = "SIZE", env = "TWIND_MEMORY", value_parser = crate::memory::parse)]
     pub(crate) memory: Option<u64>,
     /// Hosts that sinks (webhooks and other outputs) may connect to, separated by commas: HOST for the default port of a URL's scheme,

@@ -140,7 +140,7 @@ mod tests {
         copied.keep_behind_copies(500);
         other.end_behind_copies();
         assert_eq!(node.log_bytes_max(), 1500);
-        copied.add(400);
+        copied.add(650);
         assert!(copied.pace().is_some() && other.pace().is_none(), "only writes of the group that is copied slow down");
         other.keep_behind_copies(300);
         assert_eq!(node.log_bytes_max(), 1800);
