@@ -18,12 +18,21 @@ pub(crate) fn parse(text: &str) -> Result<u64, String> {
     Ok(bytes)
 }
 
-/// The budget of a node that is given none.
-pub(crate) fn default_budget() -> u64 {
+/// The node's budget: the one that is given, or the default.
+pub(crate) fn budget(given: Option<u64>) -> u64 {
     let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let limit = cgroup_limit(Path::new("/sys/fs/cgroup"), &cgroups);
-    let memory = machine_bytes().into_iter().chain(limit).min();
-    memory.map_or(DEFAULT_BYTES_MIN, |bytes| (bytes / DEFAULT_PART).max(DEFAULT_BYTES_MIN))
+    let available = machine_bytes().into_iter().chain(limit).min();
+    let default = available.map_or(DEFAULT_BYTES_MIN, |bytes| (bytes / DEFAULT_PART).max(DEFAULT_BYTES_MIN));
+    let budget_bytes = given.unwrap_or(default);
+    if let Some(available_bytes) = available.filter(|available| *available < budget_bytes) {
+        tracing::warn!(
+            budget_bytes,
+            available_bytes,
+            "--memory exceeds the memory that is available; the node may be killed under load"
+        );
+    }
+    budget_bytes
 }
 
 /// Asks the kernel, because the systemd unit hides `/proc/meminfo`.

@@ -90,7 +90,7 @@ pub(crate) async fn run(args: ServeArgs, files: u64) -> anyhow::Result<()> {
 pub(crate) fn options(args: ServeArgs) -> anyhow::Result<NodeOptions> {
     let peer = peer(&args)?;
     let mut options = NodeOptions::local(args.data_dir);
-    options.set_memory(args.memory.unwrap_or_else(crate::memory::default_budget));
+    options.set_memory(crate::memory::budget(args.memory));
     options.peer = peer;
     options.advertise = args.advertise;
     options.begin_empty = args.begin_empty;
