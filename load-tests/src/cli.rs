@@ -386,8 +386,6 @@ pub(crate) struct NodeArgs {
     /// Seals what is on the disk, with a key that everybody knows
     #[arg(long)]
     pub(crate) sealed: bool,
-    #[arg(long)]
-    pub(crate) leak_bytes_per_s: Option<u64>,
 }
 
 #[derive(Debug, Args)]

@@ -18,6 +18,8 @@ pub(crate) const STOP: &str = "stop";
 
 /// The fixed key of a sealed node: a measurement has no secrets.
 const SEALED_WITH: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+/// Starts a planted leak, when it is followed by the bytes a second on standard input.
+pub(crate) const LEAK: &str = "leak ";
 /// Interval between the allocations of a planted leak.
 const LEAK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -49,6 +51,8 @@ pub(crate) fn run(args: NodeArgs) -> anyhow::Result<()> {
                 });
             } else if line == CHATTER[1] {
                 chatters.store(false, Ordering::Relaxed);
+            } else if let Some(bytes_per_s) = line.strip_prefix(LEAK).and_then(|rate| rate.parse().ok()) {
+                std::thread::spawn(move || leak(bytes_per_s));
             } else if let Some(is) = DiskCondition::from_word(&line) {
                 commanded.becomes(is);
             }
@@ -74,9 +78,6 @@ pub(crate) fn run(args: NodeArgs) -> anyhow::Result<()> {
         if args.sealed {
             options.state_key = Some(StateKey::from_text(SEALED_WITH).context("the key of the measurements")?);
             options.encrypt_state = true;
-        }
-        if let Some(bytes_per_s) = args.leak_bytes_per_s {
-            std::thread::spawn(move || leak(bytes_per_s));
         }
         let mut is_announced = false;
         let served = twin_node::serve(options, async |phase| {

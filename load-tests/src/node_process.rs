@@ -53,8 +53,6 @@ pub(crate) struct NodeSpec {
     pub(crate) memory_bytes: u64,
     /// Is what it writes sealed?
     pub(crate) sealed: bool,
-    /// The rate of a planted memory leak.
-    pub(crate) leak_bytes_per_s: Option<u64>,
 }
 
 impl NodeSpec {
@@ -75,7 +73,6 @@ impl NodeSpec {
             plant: None,
             memory_bytes: MEMORY_BYTES,
             sealed: false,
-            leak_bytes_per_s: None,
         }
     }
 
@@ -95,7 +92,7 @@ impl NodeSpec {
         if let Some(mqtt) = self.mqtt {
             command.arg("--mqtt").arg(mqtt.to_string());
         }
-        if self.twind.is_some() && (self.plant.is_some() || self.sealed || self.leak_bytes_per_s.is_some()) {
+        if self.twind.is_some() && (self.plant.is_some() || self.sealed) {
             bail!("only this binary's own node can be given a bug or a key, not twind");
         }
         self.member.append_to(&mut command);
@@ -107,9 +104,6 @@ impl NodeSpec {
         }
         if self.sealed {
             command.arg("--sealed");
-        }
-        if let Some(bytes_per_s) = self.leak_bytes_per_s {
-            command.arg("--leak-bytes-per-s").arg(bytes_per_s.to_string());
         }
         let log = OpenOptions::new().create(true).append(true).open(&self.log).context("the node's log")?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped());

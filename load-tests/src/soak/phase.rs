@@ -18,6 +18,7 @@ use crate::bench::BenchmarkContext;
 use crate::cli::SoakArgs;
 use crate::document::ReportDocuments;
 use crate::measure::{CpuTimeMeter, CpuUse};
+use crate::node::LEAK;
 use crate::node_process::NodeSpec;
 use crate::output::say;
 use crate::rest::{MetricsSnapshot, NodeRestClient};
@@ -62,12 +63,11 @@ impl SoakPeriod {
         let mut spec = bench.node()?;
         bench.doing(format!("registering {} twins", args.registered));
         seed(&mut spec, SITE, (args.registered, false), documents)?;
-        spec.leak_bytes_per_s = args.leak_bytes_per_s;
         bench.quiet();
         say(format_args!("{rate_per_s:.0} reports a second for {:.0} s", lasting.as_secs_f64()));
         let dir = bench.directory("clients")?;
 
-        let node = spec.start()?;
+        let mut node = spec.start()?;
         let rest = spec.rest()?;
         bench.doing("changing and reading all of them".to_owned());
         bench.runtime.block_on(age(rest.clone(), spec.http, args.registered))?;
@@ -77,6 +77,10 @@ impl SoakPeriod {
         let passing =
             register(&rest, &passers_dir, transient_gateways::POLITE + transient_gateways::VANISHING, PASSERS_PER_SITE)
                 .context("those who pass by")?;
+        // Only now: a leak during the preparation, which takes long on a busy machine, would dwarf the rise that the soak looks for.
+        if let Some(bytes_per_s) = args.leak_bytes_per_s {
+            node.tell(&format!("{LEAK}{bytes_per_s}"))?;
+        }
         let (end, over) = watch::channel(false);
         let scene = Arc::new(scene(args, &spec, &rest, dir, documents, over));
         let interval = Duration::from_secs_f64((lasting.as_secs_f64() / LOOKS_MIN).min(1.0));
