@@ -14,6 +14,7 @@ use std::sync::{Arc, Once};
 use redb::Database;
 use twin_summed_file::FirstChecksumMismatch;
 
+use crate::deferred_writes::DeferringFile;
 use crate::failure::DataFileKind;
 use crate::pace::CheckpointPacer;
 
@@ -67,6 +68,8 @@ pub(crate) struct OpenDatabase {
     damage: FirstChecksumMismatch,
     /// Paces the file's writes.
     pace: Arc<CheckpointPacer>,
+    /// `None`: the file has no checksums, and is never written in parts.
+    deferring: Option<DeferringFile>,
 }
 
 impl OpenDatabase {
@@ -76,8 +79,13 @@ impl OpenDatabase {
         over: Arc<AtomicBool>,
         damage: FirstChecksumMismatch,
         pace: Arc<CheckpointPacer>,
+        deferring: Option<DeferringFile>,
     ) -> Self {
-        Self { file, database: Some(database), over, damage, pace }
+        Self { file, database: Some(database), over, damage, pace, deferring }
+    }
+
+    pub(crate) fn deferring(&self) -> Option<&DeferringFile> {
+        self.deferring.as_ref()
     }
 
     pub(crate) fn pace(&self) -> Arc<CheckpointPacer> {

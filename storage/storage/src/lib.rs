@@ -21,6 +21,7 @@ mod chain;
 mod cluster_feature;
 mod codec;
 mod compaction;
+mod deferred_writes;
 mod disk;
 mod entry;
 mod failure;

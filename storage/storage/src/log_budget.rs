@@ -74,7 +74,8 @@ impl LogBudget {
         if !self.is_awaited.load(Ordering::Relaxed) {
             return None;
         }
-        let (used, max) = (self.excess_bytes(), self.behind_copies_max.load(Ordering::Relaxed));
+        let used = self.excess_bytes();
+        let max = self.behind_copies_max.load(Ordering::Relaxed);
         // From nothing at half of the room to all of it.
         let slowed = used.saturating_mul(2).checked_sub(max).filter(|slowed| *slowed > 0)?;
         let left = max.saturating_sub(used) / LOG_LASTS_S;

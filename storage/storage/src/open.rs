@@ -11,6 +11,7 @@ use redb::{Database, DatabaseError, ReadableDatabase, StorageBackend, TableDefin
 use twin_summed_file::{ChecksumMismatch, ChecksummedFile, FirstChecksumMismatch, is_plain};
 use twin_waiting_file::SpaceWaitingFile;
 
+use crate::deferred_writes::DeferringFile;
 use crate::disk::Disk;
 use crate::failure::DataFileKind;
 use crate::guard::{OpenDatabase, contradiction, guarded, quietly};
@@ -133,12 +134,13 @@ fn database(
             over,
             FirstChecksumMismatch::default(),
             pace,
+            None,
         ));
     }
-    let steady = PacedFile::new(waiting, Arc::clone(&pace));
-    let summed = ChecksummedFile::new(Box::new(steady)).map_err(redb::StorageError::from)?;
+    let deferring = DeferringFile::new(PacedFile::new(waiting, Arc::clone(&pace)));
+    let summed = ChecksummedFile::new(Box::new(deferring.clone())).map_err(redb::StorageError::from)?;
     let damage = summed.damage();
-    Ok(OpenDatabase::new(file, builder.create_with_backend(summed)?, over, damage, pace))
+    Ok(OpenDatabase::new(file, builder.create_with_backend(summed)?, over, damage, pace, Some(deferring)))
 }
 
 fn refused(path: PathBuf, error: DatabaseError) -> OpenError {

@@ -21,7 +21,7 @@ pub struct StorageOptions {
     pub checkpoint_interval: Duration,
     /// Bytes of a slot of the journal, where one is made. A multiple of 512; an entry must fit.
     pub log_slot_bytes: u64,
-    /// Page cache of `state.redb`.
+    /// Memory for pages of `state.redb`: two thirds are its cache, and the rest holds pages that a checkpoint is writing.
     pub state_cache_bytes: usize,
     /// Budget of applied rows that are not in a checkpoint.
     pub dirty_bytes_max: u64,

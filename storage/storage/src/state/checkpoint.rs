@@ -148,7 +148,8 @@ impl Checkpointer {
     /// Makes a checkpoint if one is due.
     fn end_interval(&self, progress: &mut IntervalProgress) -> Result<(), StorageFailure> {
         let shared = &self.shared;
-        let (checkpoints, applied) = (shared.stats.checkpoints.get(), shared.stats.applied.get());
+        let checkpoints = shared.stats.checkpoints.get();
+        let applied = shared.stats.applied.get();
         let age_intervals = if checkpoints == progress.checkpoints { progress.age_intervals + 1 } else { 1 };
         let is_backed_up = !shared.backup.lock().is_empty();
         let groups: Vec<_> = shared.groups.read().values().cloned().collect();

@@ -6,10 +6,13 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use foldhash::quality::RandomState;
+use itertools::Itertools as _;
 
 use crate::entry::RowChange;
 use crate::families::{FAMILY_COUNT, Family};
 use crate::limits::{DIRTY_HOT_SHARDS, DIRTY_ROW_OVERHEAD_BYTES};
+use crate::pace::CheckpointPacer;
+use crate::stopwatch::Stopwatch;
 
 /// A row in the layer: its key, and its value unless it was deleted.
 pub(super) type DirtyRow<'a> = (&'a Bytes, &'a Option<Bytes>);
@@ -111,13 +114,21 @@ impl DirtyRows {
         self.hot.iter().flat_map(HashMap::keys).map(|key| (Family::TwinHot, key)).chain(others)
     }
 
-    /// The family's rows, in key order.
-    pub(super) fn in_order(&self, family: Family) -> Box<dyn Iterator<Item = DirtyRow<'_>> + '_> {
+    /// The family's rows, in key order. Hot rows are sorted shard by shard, with a rest after each: a million take a second.
+    pub(super) fn in_order<'a>(
+        &'a self,
+        family: Family,
+        pace: &CheckpointPacer,
+    ) -> Box<dyn Iterator<Item = DirtyRow<'a>> + 'a> {
         match family {
             Family::TwinHot => {
-                let mut rows: Vec<_> = self.hot.iter().flatten().collect();
-                rows.sort_unstable_by_key(|(key, _)| *key);
-                Box::new(rows.into_iter())
+                let mut shards = Vec::new();
+                for shard in self.hot.iter().filter(|shard| !shard.is_empty()) {
+                    let watch = Stopwatch::start();
+                    shards.push(shard.iter().sorted_unstable_by_key(|(key, _)| *key));
+                    pace.rest(watch.elapsed());
+                }
+                Box::new(shards.into_iter().kmerge_by(|a: &DirtyRow<'a>, b: &DirtyRow<'a>| a.0 < b.0))
             }
             family => Box::new(self.others[family.at()].iter()),
         }
@@ -130,12 +141,15 @@ impl DirtyRows {
         start: Bound<&'a [u8]>,
         prefix: &'a [u8],
     ) -> Box<dyn Iterator<Item = DirtyRow<'a>> + 'a> {
+        let without_rests = CheckpointPacer::default();
         let from: Box<dyn Iterator<Item = DirtyRow<'a>>> = match family {
-            Family::TwinHot => Box::new(self.in_order(family).skip_while(move |(key, _)| match start {
-                Bound::Included(start) => &key[..] < start,
-                Bound::Excluded(start) => &key[..] <= start,
-                Bound::Unbounded => false,
-            })),
+            Family::TwinHot => {
+                Box::new(self.in_order(family, &without_rests).skip_while(move |(key, _)| match start {
+                    Bound::Included(start) => &key[..] < start,
+                    Bound::Excluded(start) => &key[..] <= start,
+                    Bound::Unbounded => false,
+                }))
+            }
             family => Box::new(self.others[family.at()].range::<[u8], _>((start, Bound::Unbounded))),
         };
         Box::new(from.take_while(move |(key, _)| key.starts_with(prefix)))

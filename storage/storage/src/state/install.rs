@@ -6,6 +6,7 @@
 //! **Invariant:** a stream that is not whole, or a crash, leaves the group as it was.
 
 use std::io;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -102,17 +103,22 @@ impl Checkpointer {
     /// Writes the rows of one part.
     fn insert(&self, write: &WriteTransaction, prefix: u32, remaining: &mut UnwrittenSnapshotRows) -> io::Result<()> {
         let bytes_max = INSTALL_PART_BYTES.min(self.part_bytes as usize);
-        let (mut key, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let mut key = Vec::new();
+        let mut count = 0;
+        let mut bytes = 0;
         let mut watch = Stopwatch::start();
-        while let Some((family, _, _)) = remaining.next {
+        while let Some((family, first, _)) = remaining.next.clone() {
             let mut table = rows_for_writing(write, family).map_err(io::Error::other)?;
+            // Rows come in key order, so a cursor saves a search for each. It refuses a stream that is out of order.
+            put_row_key(&mut key, prefix, &first);
+            let mut cursor = table.upper_bound_mut(Bound::Included(key.as_slice())).map_err(io::Error::other)?;
             while let Some((_, row, value)) = remaining.next.as_ref().filter(|(of, _, _)| *of == family) {
                 if count >= INSTALL_PART_ROWS || bytes >= bytes_max {
-                    return Ok(());
+                    return cursor.close().map_err(io::Error::other);
                 }
                 put_row_key(&mut key, prefix, row);
                 let value = sealed(self.seal.as_deref(), family, &key, value);
-                table.insert(key.as_slice(), &*value).map_err(io::Error::other)?;
+                cursor.insert_before(key.as_slice(), &*value).map_err(io::Error::other)?;
                 (count, bytes) = (count + 1, bytes + key.len() + value.len());
                 remaining.next = remaining.parser.row()?;
                 if (count as u64).is_multiple_of(PACE_ROWS) {
@@ -120,6 +126,7 @@ impl Checkpointer {
                     watch = Stopwatch::start();
                 }
             }
+            cursor.close().map_err(io::Error::other)?;
         }
         Ok(())
     }

@@ -19,18 +19,24 @@ use crate::stopwatch::Stopwatch;
 impl Checkpointer {
     /// Writes the frozen rows in key order, table by table.
     pub(super) fn write(&self, frozen: &[FrozenRows]) -> Result<(), redb::Error> {
+        let Some(file) = self.database.deferring() else { unreachable!("the state file has checksums") };
         let mut write = self.database.begin_write()?;
         let mut key = Vec::new();
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         let mut part_bytes = 0;
         let mut watch = Stopwatch::start();
         for family in Family::ALL {
-            let rows = frozen.iter().flat_map(|group| group.rows.in_order(family).map(|row| (group.prefix, row)));
+            let pace = &*self.shared.pace;
+            let rows = frozen.iter().flat_map(|group| group.rows.in_order(family, pace).map(|row| (group.prefix, row)));
             let mut rows = rows.peekable();
             while rows.peek().is_some() {
                 if part_bytes >= self.part_bytes {
+                    file.defer();
                     write.set_durability(Durability::None)?;
                     write.commit()?;
+                    file.write_held()?;
+                    watch = Stopwatch::start();
                     write = self.database.begin_write()?;
                     part_bytes = 0;
                 }
@@ -51,12 +57,14 @@ impl Checkpointer {
                     part_bytes += row_bytes.max(STATE_PAGE_BYTES);
                     if count % PACE_ROWS == 0 {
                         self.shared.pace.rest(watch.elapsed());
+                        file.write_held()?;
                         watch = Stopwatch::start();
                     }
                 }
             }
         }
         self.commit_last_part(write, frozen)?;
+        file.stop_deferring()?;
         self.shared.stats.checkpoint_rows.add(count);
         self.shared.stats.checkpoint_bytes.add(bytes);
         Ok(())

@@ -98,7 +98,8 @@ impl OpenedFiles {
             disk,
             &space,
             DataFileKind::State,
-            options.state_cache_bytes,
+            // redb's write buffer is half of its cache, and deferred writes can hold as much again.
+            options.state_cache_bytes / 3 * 2,
             state_options.as_ref(),
             state::make_tables,
         )
@@ -266,7 +267,7 @@ impl OpenedFiles {
         let thread = |file: DataFileKind| move |cause| OpenError::Thread { file, cause };
         storage.threads.push(log::spawn(log_thread, log_receiver).map_err(thread(DataFileKind::Journal))?);
         let interval = options.checkpoint_interval;
-        let part_bytes = (options.state_cache_bytes as u64 / 2).max(CHECKPOINT_PART_BYTES_MIN);
+        let part_bytes = (options.state_cache_bytes as u64 / 3).max(CHECKPOINT_PART_BYTES_MIN);
         let checkpointer = Checkpointer { database: state_file, seal: state_seal, shared: state, interval, part_bytes };
         storage.threads.push(state::spawn(checkpointer, state_receiver).map_err(thread(DataFileKind::State))?);
         Ok(storage)

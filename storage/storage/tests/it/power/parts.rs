@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use twin_storage::consensus::{Entry, SnapshotMeta, openraft};
-use twin_storage::{Family, GroupStores, SnapshotReceiver, StateMachine, Storage, StorageOptions};
+use twin_storage::{Family, GroupStores, RowChange, SnapshotReceiver, StateMachine, Storage, StorageOptions};
 use twin_testkit::until;
 
 use crate::faulty_disk::{FaultyDisk, PowerCuts};
-use crate::world::{CELL, append, apply, barrier, batch, fresh, put};
+use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, fresh, put};
 
 /// With the smallest parts, these rows take five for a checkpoint, and three for an installation.
 const ROWS: usize = 150;
@@ -90,7 +90,8 @@ fn covered(disk: &FaultyDisk, when: &str) -> u64 {
 
 #[tokio::test]
 async fn a_power_cut_between_parts_leaves_the_old_rows_or_the_new_ones() {
-    let (snapshot, cuts) = (snapshot().await, PowerCuts::from_environment(16));
+    let snapshot = snapshot().await;
+    let cuts = PowerCuts::from_environment(16);
     for job in [Job::Checkpoint, Job::Install] {
         let mut interrupted = 0;
         'calls: for call in (cuts.first()..).step_by(cuts.stride as usize) {
@@ -135,4 +136,31 @@ async fn a_disk_that_fills_between_parts_delays_the_job_and_a_stop_keeps_the_old
         let expected = (gets_room, if gets_room { 2 } else { 1 });
         assert_eq!((is_done, covered(&disk, "after a full disk")), expected, "{job:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_file_is_read_while_a_checkpoint_in_parts_waits_for_room() {
+    let disk = FaultyDisk::new();
+    let storage = Storage::open(StorageOptions { state_cache_bytes: 300_000, ..options(&disk) }).expect("a fresh disk");
+    let mut machine = storage.group(CELL).state_machine;
+    let key = |n: usize| bytes(&format!("twin-{n:03}"));
+    let value = bytes(&"h".repeat(VALUE_BYTES));
+    let heads = (0..4 * ROWS).map(|n| RowChange::put(Family::TwinHead, key(n), value.clone())).collect::<Vec<_>>();
+    let entries = heads.chunks(ROWS).zip(1..).map(|(rows, index)| batch(1, index, index, rows.to_vec()));
+    apply(&mut machine, std::iter::once(barrier(1, 0, 0)).chain(entries).collect()).await;
+    storage.checkpoint().await.expect("there is room yet");
+    // Enough for the first parts.
+    disk.leave_room(Some(140_000));
+    apply(&mut machine, vec![rewrite(5)]).await;
+    let reads = async {
+        until("a write waits for room", || storage.stats().disk_waits.get() > 0).await;
+        let reader = storage.reader();
+        let count = move || (0..4 * ROWS).filter_map(|n| reader.get(CELL, Family::TwinHead, &key(n)).ok()?).count();
+        let found = tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(count)).await;
+        disk.leave_room(None);
+        found
+    };
+    let (written, found) = tokio::join!(storage.checkpoint(), reads);
+    assert_eq!(found.expect("no read waits for the disk").expect("no panic"), 4 * ROWS);
+    written.expect("there is room again");
 }
