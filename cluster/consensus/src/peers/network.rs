@@ -27,6 +27,10 @@ use crate::limits::{APPEND_RETRY_PAUSE, SET_BACK_PAUSE_MAX, SET_BACK_PAUSE_MIN};
 
 /// Priority of the stream that carries a copy; all others have 0: QUIC sends what is of higher priority first.
 const COPY_PRIORITY: i32 = -1;
+/// After reading a chunk of a copy, the sender rests this many times as long, which leaves the cores to its clients.
+const COPY_RESTS_PER_WORK: u32 = 3;
+/// The longest such rest. It keeps a copy above 40 MB/s where the disk and the line allow it, so the log behind the copy stays short.
+const COPY_REST_MAX: Duration = Duration::from_millis(5);
 
 /// Stands for a replica's last index until its first answer on a stream.
 const UNANSWERED: u64 = u64::MAX;
@@ -236,10 +240,14 @@ impl ReplicaClient {
         wire::write(&mut send, &SnapshotHead { vote, meta: snapshot.meta }).await?;
         let (read, mut chunks) = mpsc::channel(2);
         tokio::task::spawn_blocking(move || {
+            let mut begun = Instant::now();
             for chunk in snapshot.snapshot.into_chunks() {
+                let worked = begun.elapsed();
                 if read.blocking_send(chunk).is_err() {
                     return;
                 }
+                std::thread::sleep((worked * COPY_RESTS_PER_WORK).min(COPY_REST_MAX));
+                begun = Instant::now();
             }
         });
         while let Some(chunk) = chunks.recv().await {
