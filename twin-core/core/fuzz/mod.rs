@@ -124,6 +124,7 @@ fn read_fields(rows: &TwinRows) {
     for at in [Path::root(), Path::from_keys(["a"]), Path::from_keys(["a", "b"])] {
         let _ = stored.convergence(&at);
         for kind in [SectionKind::Tags, SectionKind::Desired, SectionKind::Reported] {
+            let _ = stored.walk(kind).and_then(|mut walk| walk.scalar(&at).and(walk.scalar(&at)));
             let _ = (stored.scalar(kind, &at), stored.value(kind, &at), stored.version(kind));
             let _ = (stored.changed_at(kind, &at), stored.changed_by(kind, &at));
         }

@@ -16,6 +16,7 @@ mod json;
 mod pack;
 mod plain;
 mod stored;
+mod walk;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -36,6 +37,7 @@ pub use converge::UnappliedDesired;
 pub use fields::{Scalar, StoredTwin};
 pub(crate) use pack::{ViewFields, pack};
 use stored::{StoredSection, StoredSectionKind};
+pub use walk::SectionWalk;
 
 /// The reader for whom a view is made.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Turns twins into the rows of a query's answer.
 
 use std::sync::Arc;
+use std::thread::Scope;
 
 use tokio_util::sync::CancellationToken;
 use twin_core::ids::{SiteId, TwinId};
@@ -12,7 +13,7 @@ use twin_query::{GroupAggregator, ParsedQuery, QueryResultError, ResultShape, Sc
 use twin_storage::GroupReader;
 
 use crate::columns::ColumnCache;
-use crate::limits::{ANSWER_PAGE_BYTES, COLUMNS_AFTER_TWINS, COLUMNS_SELECTIVITY};
+use crate::limits::{ANSWER_PAGE_BYTES, COLUMNS_AFTER_TWINS, COLUMNS_SELECTIVITY, READ_AHEAD_AFTER_TWINS};
 use crate::record::{TwinRecord, TwinRecordContext};
 use crate::scan::{NeededRows, TwinScan, is_wide};
 
@@ -129,6 +130,16 @@ pub(crate) fn gather<'q>(
     beside: TwinRecordContext<'_>,
     cancel: &CancellationToken,
 ) -> Result<(QueryAccumulator<'q>, Option<Vec<u8>>), QueryError> {
+    std::thread::scope(|scope| gather_within(scope, reader, ask, beside, cancel))
+}
+
+fn gather_within<'q, 'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    reader: &'scope GroupReader,
+    ask: &'q QueryRequest,
+    beside: TwinRecordContext<'_>,
+    cancel: &CancellationToken,
+) -> Result<(QueryAccumulator<'q>, Option<Vec<u8>>), QueryError> {
     let QueryRequest { question, site, after, limit, .. } = ask;
     let cursor = after.as_deref().map(QueryCursor::read).transpose()?;
     let comes_whole = question.wants() == ResultShape::Groups || question.is_ordered();
@@ -155,6 +166,9 @@ pub(crate) fn gather<'q>(
             if let Some(ids) = candidates {
                 scan.narrow(ids);
             }
+        }
+        if twins_read >= READ_AHEAD_AFTER_TWINS {
+            scan.read_ahead(scope);
         }
         if cancel.is_cancelled() {
             return Err(cancelled().into());

@@ -81,7 +81,8 @@ impl ColumnCache {
     /// Drains the watch before it overflows, until the columns are gone.
     async fn keep_fresh(self: Arc<Self>, cell: FeatureContext) {
         while cell.pause(COLUMNS_REFRESH_INTERVAL).await {
-            let (cache, cell) = (self.clone(), cell.clone());
+            let cache = self.clone();
+            let cell = cell.clone();
             let are_gone = tokio::task::spawn_blocking(move || {
                 let mut columns = cache.columns.lock();
                 let now = cell.clock().monotonic();

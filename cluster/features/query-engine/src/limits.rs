@@ -7,6 +7,11 @@ pub const ANSWER_PAGE_BYTES: usize = 2 * 1024 * 1024;
 /// Sites that a page of an export looks at where only ids with a prefix are wanted: two reads each.
 pub const EXPORT_PAGE_SITES_MAX: usize = 64;
 
+/// Twins after which a scan of the file gets a second thread. Most pages of an answer are full before.
+pub const READ_AHEAD_AFTER_TWINS: usize = 1024;
+/// Pages that the second thread may be ahead.
+pub const READ_AHEAD_PAGES: usize = 4;
+
 /// Most fields with a column. The least recently used one makes room.
 pub const COLUMNS_MAX: usize = 16;
 /// Twins that a scan reads before it may build columns: a few milliseconds. Smaller cells need none.

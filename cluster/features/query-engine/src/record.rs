@@ -1,6 +1,6 @@
 //! A twin's fields, as a question names them.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 
 use twin_cluster::feature::{Devices, FeatureContext};
 use twin_cluster::rows::unreadable;
@@ -15,7 +15,7 @@ use twin_core::recovery::short_version;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
 use twin_core::value::Value;
-use twin_core::view::{Scalar, StoredTwin, ViewError};
+use twin_core::view::{Scalar, SectionWalk, StoredTwin, ViewError};
 use twin_query::{AvailabilityField, FieldSource, SectionPart, TwinField};
 use twin_transports::auth::hex;
 
@@ -79,6 +79,8 @@ pub(crate) struct TwinRecord<'a> {
     search_text: OnceCell<String>,
     registration: OnceCell<DeviceRegistration>,
     availability: OnceCell<Option<StoredAvailability>>,
+    /// The sections from which a value was read, by their kind.
+    walks: RefCell<[Option<SectionWalk<'a>>; 3]>,
     is_damaged: Cell<bool>,
 }
 
@@ -93,6 +95,7 @@ impl<'a> TwinRecord<'a> {
             search_text: OnceCell::new(),
             registration: OnceCell::new(),
             availability: OnceCell::new(),
+            walks: RefCell::default(),
             is_damaged: Cell::new(false),
         }
     }
@@ -114,6 +117,13 @@ impl<'a> TwinRecord<'a> {
 
     pub(crate) fn twin(&self) -> Result<TwinId, Refusal> {
         TwinId::new(self.id).map_err(|error| self.damaged(error))
+    }
+
+    fn section_scalar(&self, kind: SectionKind, at: &Path) -> Result<Option<Scalar<'a>>, ViewError> {
+        match &mut self.walks.borrow_mut()[kind as usize] {
+            Some(walk) => walk.scalar(at),
+            unopened => unopened.insert(self.stored.walk(kind)?).scalar(at),
+        }
     }
 
     fn site(&self) -> Result<SiteId, Refusal> {
@@ -217,7 +227,7 @@ impl FieldSource for TwinRecord<'_> {
             TwinField::Thumbprint(at) => self.registration()?.thumbprints[*at].as_deref().map(Scalar::Text),
             TwinField::CloudToDeviceMessageCount => Some(Scalar::Integer(0)),
             TwinField::IotEdge => Some(Scalar::Bool(false)),
-            TwinField::Section(kind, SectionPart::Value(path)) => self.readable(stored.scalar(*kind, path))?,
+            TwinField::Section(kind, SectionPart::Value(path)) => self.readable(self.section_scalar(*kind, path))?,
             TwinField::Section(kind, SectionPart::Version) => {
                 Some(self.beside.version(self.readable(stored.version(*kind))?.get()))
             }

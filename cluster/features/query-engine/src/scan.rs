@@ -1,9 +1,11 @@
 //! Walking the twins that a question reaches, in the order of their ids.
 //!
-//! **Invariant:** a scan holds a page of rows, however many twins there are, and no lock while it looks at them.
+//! **Invariant:** a scan holds a few pages of rows, however many twins there are, and no lock while it looks at them.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::thread::Scope;
 
 use bytes::Bytes;
 use twin_cluster::limits::QUESTION_PAGE_TWINS;
@@ -14,7 +16,9 @@ use twin_core::section::SectionKind;
 use twin_core::view::StoredTwin;
 use twin_query::{ParsedQuery, ResultShape, ScanScope, TwinField};
 use twin_storage::families::{Family, site_twin};
-use twin_storage::{GroupReader, SameKeyRows};
+use twin_storage::{GroupReader, JoinedPage, ReadError, SameKeyRows};
+
+use crate::limits::READ_AHEAD_PAGES;
 
 /// Rows of twins that a question reads: always the head row, as it says which twins there are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,6 +86,8 @@ pub(crate) struct TwinScan<'a> {
 enum ScanStrategy {
     /// Scans the file for the ids with this prefix.
     Ids(String),
+    /// Takes the pages of such a scan from a thread that reads ahead.
+    Ahead(Receiver<Result<JoinedPage, ReadError>>),
     /// Scans the listing of a site.
     Site(SiteId),
     /// Looks up each of these ids.
@@ -126,6 +132,32 @@ impl<'a> TwinScan<'a> {
         self.way = ScanStrategy::Twins(ids);
     }
 
+    /// Lets a second thread read the file from here on, until the scan is dropped or narrowed. Reading pages costs about as much as evaluating
+    /// them, and the twins keep their order, on which sums and ties depend.
+    pub(crate) fn read_ahead<'scope>(&mut self, scope: &'scope Scope<'scope, '_>)
+    where
+        'a: 'scope,
+    {
+        let ScanStrategy::Ids(prefix) = &self.way else { return };
+        let prefix = prefix.clone();
+        let families = self.families.clone();
+        let reader = self.reader;
+        let mut after = self.after.clone();
+        let (sender, pages) = sync_channel(READ_AHEAD_PAGES);
+        let read = move || {
+            loop {
+                let page = reader.join(&families, prefix.as_bytes(), after.as_deref(), QUESTION_PAGE_TWINS);
+                after = page.as_ref().ok().and_then(|page| page.next.clone());
+                if sender.send(page).is_err() || after.is_none() {
+                    return;
+                }
+            }
+        };
+        if std::thread::Builder::new().name("twin-scan".to_owned()).spawn_scoped(scope, read).is_ok() {
+            self.way = ScanStrategy::Ahead(pages);
+        }
+    }
+
     /// Has the scan reached its end?
     pub(crate) fn is_over(&self) -> bool {
         self.is_over
@@ -143,10 +175,11 @@ impl<'a> TwinScan<'a> {
             ScanStrategy::Ids(prefix) => {
                 let page =
                     self.reader.join(&self.families, prefix.as_bytes(), self.after.as_deref(), QUESTION_PAGE_TWINS);
-                let page = page.map_err(failed)?;
-                self.is_over = page.next.is_none();
-                self.after = page.next;
-                return Ok(page.rows);
+                return Ok(self.pass(page.map_err(failed)?));
+            }
+            ScanStrategy::Ahead(pages) => {
+                let page = pages.recv().map_err(|error| unreadable("twins", error))?;
+                return Ok(self.pass(page.map_err(failed)?));
             }
             ScanStrategy::Site(site) => {
                 let prefix = site_twin::prefix(site);
@@ -170,8 +203,12 @@ impl<'a> TwinScan<'a> {
         let mut rows = self.reader.join_keys(&self.families, &keys).map_err(failed)?;
         // Deleted since it was listed, or never there.
         rows.retain(|rows| rows.value(0).is_some());
-        self.is_over = next.is_none();
-        self.after = next;
-        Ok(rows)
+        Ok(self.pass(JoinedPage { rows, next }))
+    }
+
+    fn pass(&mut self, page: JoinedPage) -> Vec<SameKeyRows> {
+        self.is_over = page.next.is_none();
+        self.after = page.next;
+        page.rows
     }
 }

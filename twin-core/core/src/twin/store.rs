@@ -63,7 +63,8 @@ impl Twin {
     pub(crate) fn pack(&mut self) -> usize {
         let own_bytes = self.id.as_str().len() + self.hook_row.as_ref().map_or(0, |row| row.len());
         let Some(life) = self.life.as_deref_mut() else { return own_bytes };
-        let (tags, desired) = (life.head.tags.pack(), life.desired.pack());
+        let tags = life.head.tags.pack();
+        let desired = life.desired.pack();
         let row = |kind: RowKind| life.row_sizes.0[kind as usize] as usize;
         let decoded = row(RowKind::Head).saturating_sub(tags) + row(RowKind::Marks) + row(RowKind::Alarms);
         let rows = row(RowKind::Hot) + tags + desired + decoded * DECODED_BYTES_PER_ROW_BYTE;

@@ -4,7 +4,7 @@
 
 use super::converge::{PackedConvergenceInputs, state_at};
 use super::stored::{EnteredNode, LastChange, StoredSection, StoredSectionKind, skip, text};
-use super::{TwinView, ViewError};
+use super::{SectionWalk, TwinView, ViewError};
 use crate::availability::StoredAvailability;
 use crate::convergence::{Convergence, derive};
 use crate::fleet_change::{FleetChangedProperty, PropertyAfterChange};
@@ -157,7 +157,12 @@ impl<'a> StoredTwin<'a> {
 
     /// Value at a path of a section; `None`: there is none.
     pub fn scalar(&self, kind: SectionKind, at: &Path) -> Result<Option<Scalar<'a>>, ViewError> {
-        scalar_at(&self.section(kind)?, at)
+        scalar_at(&self.section(kind)?, at.keys())
+    }
+
+    /// Opens a section for reading several of its values.
+    pub fn walk(&self, kind: SectionKind) -> Result<SectionWalk<'a>, ViewError> {
+        SectionWalk::new(self.section(kind)?)
     }
 
     /// The value of any type at a path of a section, without versions and times.
@@ -291,8 +296,8 @@ impl<'a> StoredTwin<'a> {
     }
 }
 
-fn scalar_at<'a>(section: &StoredSection<'a>, at: &Path) -> Result<Option<Scalar<'a>>, ViewError> {
-    let Some(mut reader) = section.node(at.keys())? else { return Ok(None) };
+pub(super) fn scalar_at<'a>(section: &StoredSection<'a>, keys: &[Box<str>]) -> Result<Option<Scalar<'a>>, ViewError> {
+    let Some(mut reader) = section.node(keys)? else { return Ok(None) };
     let EnteredNode::Leaf { .. } = section.enter(&mut reader)? else { return Ok(Some(Scalar::Other)) };
     Ok(Some(match reader.next_item()? {
         MsgpackToken::Bool(value) => Scalar::Bool(value),
@@ -308,7 +313,7 @@ fn scalar_at<'a>(section: &StoredSection<'a>, at: &Path) -> Result<Option<Scalar
 pub(crate) fn reported_scalar<'a>(reported: &'a PackedReported, at: &Path) -> Option<Scalar<'a>> {
     let (kind, whole) = (StoredSectionKind::Reported, reported.root_bytes());
     let (version, updated, root) = (reported.version(), reported.updated(), MsgpackReader::new(whole));
-    scalar_at(&StoredSection { kind, version, updated, root, whole }, at).ok().flatten()
+    scalar_at(&StoredSection { kind, version, updated, root, whole }, at.keys()).ok().flatten()
 }
 
 /// Bytes of a view beside its sections, about.

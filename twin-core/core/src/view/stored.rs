@@ -121,9 +121,7 @@ impl<'a> StoredSection<'a> {
 /// Passes members, which stand in the order of their keys, up to the node of this one.
 fn find(reader: &mut MsgpackReader<'_>, members: usize, wanted: &str) -> Result<bool, ViewError> {
     for _ in 0..members {
-        let (key, wanted) = (reader.text()?, wanted.as_bytes());
-        // Most keys differ in their first byte, which saves a call.
-        match key.first().cmp(&wanted.first()).then_with(|| key.cmp(wanted)) {
+        match compare_keys(reader.text()?, wanted) {
             Ordering::Less => {
                 reader.raw()?;
             }
@@ -131,6 +129,13 @@ fn find(reader: &mut MsgpackReader<'_>, members: usize, wanted: &str) -> Result<
         }
     }
     Ok(false)
+}
+
+#[inline]
+pub(super) fn compare_keys(key: &[u8], wanted: &str) -> Ordering {
+    let wanted = wanted.as_bytes();
+    // Most keys differ in their first byte, which saves a call.
+    key.first().cmp(&wanted.first()).then_with(|| key.cmp(wanted))
 }
 
 /// The key that comes next.

@@ -95,6 +95,12 @@ fn check_fields(twin: &Twin) {
         (SectionKind::Desired, &document.desired),
         (SectionKind::Reported, &document.reported),
     ] {
+        let paths: Vec<_> = places(&plain(shown)).into_iter().flat_map(|(at, _)| [at.child("m"), at]).collect();
+        let mut walk = stored.walk(kind).unwrap();
+        // Ahead of the walk, behind it, and ahead again.
+        for at in paths[paths.len() / 2..].iter().take(1).chain(paths.iter().rev()).chain(&paths) {
+            assert_eq!(walk.scalar(at), stored.scalar(kind, at), "{kind:?} {at}");
+        }
         for (at, value) in places(&plain(shown)) {
             let scalar = match &value {
                 Value::Bool(value) => Scalar::Bool(*value),

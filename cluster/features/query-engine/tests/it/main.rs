@@ -98,7 +98,8 @@ async fn the_parts_of_two_cells_merge_into_one_answer() {
 async fn columns_give_the_answers_of_full_scans_while_twins_change() {
     let world = World::new().await;
     let put = |id: String, n: u64| {
-        let (tags, precondition) = (Some(json(&format!(r#"{{"n": {n}}}"#))), Precondition::None);
+        let tags = Some(json(&format!(r#"{{"n": {n}}}"#)));
+        let precondition = Precondition::None;
         let put = TwinCommand::PutBriefly { site: None, tags, desired: None, precondition, credentials: None };
         let cluster = world.cluster.clone();
         tokio::spawn(async move { cluster.call(&TwinId::new(&id).unwrap(), put, 10).await.unwrap() })
@@ -109,6 +110,10 @@ async fn columns_give_the_answers_of_full_scans_while_twins_change() {
     }
     let world = [world.restart().await];
     let memory = world[0].cluster.feature_context().grain_memory().clone();
+    // The last pages come from the thread that reads ahead.
+    assert_eq!(merged(&world, "SELECT SUM(tags.n) FROM devices").await, [Value::from(1399 * 700)]);
+    let late = merged(&world, "SELECT TOP 2 tags.n FROM devices WHERE tags.n > 1100 OR tags.none = 1").await;
+    assert_eq!(late, [1101, 1102].map(Value::from));
     for round in 0..4_u64 {
         for condition in ["tags.n >= 1390", "tags.n IN [3, 1391.0]", "tags.n > 5 AND 9 > tags.n", "tags.n > 100"] {
             // No column serves a condition below `OR`.
@@ -120,7 +125,8 @@ async fn columns_give_the_answers_of_full_scans_while_twins_change() {
         assert!(memory.bytes() > 1400 * 56, "columns count as memory");
         // A twin enters the results, one leaves them, one is new and one is deleted.
         for (id, n) in [(round * 61, 1391), (1399 - round, 50), (2000 + round, 7)] {
-            let (tags, precondition) = (Some(json(&format!(r#"{{"n": {n}}}"#))), Precondition::None);
+            let tags = Some(json(&format!(r#"{{"n": {n}}}"#)));
+            let precondition = Precondition::None;
             let put = TwinCommand::PutBriefly { site: None, tags, desired: None, precondition, credentials: None };
             world[0].call(&format!("t{id:04}"), &put).await.unwrap();
         }

@@ -1,0 +1,50 @@
+//! Reads several values of a stored section in one walk over its members.
+
+use std::cmp::Ordering;
+
+use smallvec::{SmallVec, smallvec};
+
+use super::ViewError;
+use super::fields::{Scalar, scalar_at};
+use super::stored::{StoredSection, compare_keys};
+use crate::msgpack::MsgpackReader;
+use crate::path::Path;
+
+/// A section that remembers where the members of its root begin, as far as it has passed them.
+#[derive(Debug)]
+pub struct SectionWalk<'a> {
+    section: StoredSection<'a>,
+    /// The bytes from the first member on.
+    members: &'a [u8],
+    count: usize,
+    /// Offsets in `members`.
+    starts: SmallVec<[u32; 24]>,
+}
+
+impl<'a> SectionWalk<'a> {
+    pub(super) fn new(section: StoredSection<'a>) -> Result<Self, ViewError> {
+        let (reader, _, count) = section.enter_root()?;
+        Ok(Self { section, members: reader.rest(), count, starts: smallvec![0] })
+    }
+
+    /// The value at a path, as [`StoredTwin::scalar`](super::StoredTwin::scalar) gives it.
+    pub fn scalar(&mut self, at: &Path) -> Result<Option<Scalar<'a>>, ViewError> {
+        let Some((wanted, below)) = at.keys().split_first() else { return Ok(Some(Scalar::Other)) };
+        let members = self.members;
+        let reader_at = |start: u32| MsgpackReader::new(&members[start as usize..]);
+        let is_reached = |start: &u32| reader_at(*start).text().is_ok_and(|key| compare_keys(key, wanted).is_le());
+        let first = self.starts[1..].partition_point(is_reached);
+        let mut reader = reader_at(self.starts[first]);
+        for index in first..self.count {
+            if index == self.starts.len() {
+                self.starts.push((members.len() - reader.rest().len()) as u32);
+            }
+            match compare_keys(reader.text()?, wanted) {
+                Ordering::Less => reader.raw()?,
+                Ordering::Equal => return scalar_at(&StoredSection { root: reader, ..self.section }, below),
+                Ordering::Greater => break,
+            };
+        }
+        Ok(None)
+    }
+}
