@@ -52,7 +52,8 @@ async fn expire_site(leader: &Leader, site: &SiteId) -> Result<(), Refusal> {
     let mut after = Bytes::new();
     let mut live = (DELETED_TWINS, 0);
     loop {
-        let (own_prefix, own_after) = (prefix.clone(), after.clone());
+        let own_prefix = prefix.clone();
+        let own_after = after.clone();
         let page = leader.blocking(move |leader| keys::scan(leader.cell.reader(), &own_prefix, Some(&own_after), PAGE));
         let page: Vec<Bytes> = page.await?.rows.into_iter().map(|(key, _)| key).collect();
         let Some(first) = page.first() else { return Ok(()) };
@@ -91,7 +92,8 @@ fn is_due(leader: &Leader, definitions: &Definitions, (site, series): (&SiteId, 
 /// Deletes the blocks of a deleted twin, and then its mark.
 async fn delete_twin(leader: &Leader, site: &SiteId, twin: &TwinId) -> Result<(), Refusal> {
     let mark = keys::block(site, DELETED_TWINS, 0, Some(twin));
-    let (own_site, own_twin) = (site.clone(), twin.clone());
+    let own_site = site.clone();
+    let own_twin = twin.clone();
     let find = move |Leader { cell, .. }: &Leader| {
         let prefix = keys::of_site(&RowType::SERIES_BLOCK, &own_site);
         let mut found = Vec::new();

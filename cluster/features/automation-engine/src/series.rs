@@ -84,7 +84,8 @@ impl Automation {
         let read = move |Leader { cell, .. }: &Leader| {
             let row: SeriesPoints = keys::read(cell.reader(), &RowType::SERIES.twin_key(&id))?.unwrap_or_default();
             for series in &mut all {
-                let (site, number) = (series.site.clone(), series.number);
+                let site = series.site.clone();
+                let number = series.number;
                 let read_block = |block| keys::read(cell.reader(), &keys::block(&site, number, block, Some(&id)));
                 series.read(range, row.of(number), cell.clock().wall(), read_block)?;
             }

@@ -53,10 +53,18 @@ impl StoredDefinition {
         self.kind == DefinitionKind::Series && (self.has_member("keep") || self.has_member("decimals"))
     }
 
-    /// Refuses an edit of a series that would discard its stored points only because it omits a member.
+    /// Refuses an edit of a series that would discard its blocks, unless the edit shortens `keep`.
     pub(super) fn check_keeps_blocks(&self, old: &Self) -> Result<(), Refusal> {
-        let omits_keep = old.has_member("keep") && !self.has_member("keep");
-        if old.number == self.number && old.uses_blocks() && (omits_keep || !self.uses_blocks()) {
+        if !old.uses_blocks() {
+            return Ok(());
+        }
+        if old.number != self.number {
+            return Err(invalid(
+                "",
+                "another path or step would discard the stored points: use a new name, or delete the series first",
+            ));
+        }
+        if old.has_member("keep") && !self.has_member("keep") || !self.uses_blocks() {
             return Err(invalid(
                 "/keep",
                 "keep is required, since the series has stored points: shorten it, or delete the series",

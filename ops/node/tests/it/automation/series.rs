@@ -7,12 +7,15 @@ use serde_json::{Value, json};
 use twin_core::clock::Clock;
 use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
+use twin_node::NodeOptions;
+use twin_node::restore::{RestoreOptions, restore};
+use twin_node_harness::start_node;
 use twin_storage::families::RowType;
 
 use super::report;
 use crate::gateway::Store;
 use crate::looks::until;
-use crate::world::{AheadClock, World};
+use crate::world::{AheadClock, World, client_of};
 
 /// With steps of ten seconds, a block has 48 minutes.
 const HOUR: Duration = Duration::from_secs(3600);
@@ -72,6 +75,8 @@ async fn ranges_cover_old_points_blocks_and_the_current_step_until_the_twin_is_d
     assert_eq!(store.client.get("twins/fridge/series?from=yesterday").problem(400), "bad-parameter");
     store.client.get("twins/fridge/series?step=PT15S").expect(400);
     store.client.put("series/t", json!({"path": "properties.reported.temperature", "step": "PT10S"})).expect(422);
+    store.client.put("series/t", json!({"path": "properties.reported.temperature", "keep": "P1D"})).expect(422);
+    assert_eq!(minima(&store, ""), [1.04, 2.0, 3.0, 4.0], "after the refused edits");
 
     store.client.send("DELETE", "twins/fridge", &[], None).expect(204);
     store.client.put("twins/fridge", json!({"site": "store"})).expect(201);
@@ -91,4 +96,28 @@ async fn blocks_go_when_they_are_older_than_keep_and_with_their_series() {
     store.client.send("DELETE", "series/t", &[], None).expect(204);
     until(|| stored_blocks(&store), |blocks| *blocks == 0);
     store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_restored_twin_has_its_blocks_until_they_expire_by_the_restored_clock() {
+    let clock = Arc::<FastClock>::default();
+    let store = with_readings(&clock).await;
+    let folder = tempfile::tempdir().unwrap();
+    let from = folder.path().join("all.twinbackup");
+    let data_dir = folder.path().join("restored");
+    std::fs::write(&from, store.client.send("POST", "backup", &[], None).expect(200).body).unwrap();
+    store.world.node.shutdown().await;
+    let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
+    tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
+
+    // The backup has lain on a shelf for longer than `keep`.
+    clock.0.advance(48 * HOUR);
+    let node = start_node(NodeOptions { clock: clock.clone(), ..NodeOptions::local(data_dir) }).await;
+    let client = client_of(&node);
+    let points = || client.get("twins/fridge/series/t?from=1970-01-01").json()["points"].as_array().map(Vec::len);
+    assert_eq!(until(points, Option::is_some), Some(4));
+    // The edit begins a round of expiry, in which only the older block is due.
+    client.put("series/t", definition("PT30M")).expect(200);
+    assert_eq!(until(points, |points| *points < Some(4)), Some(3));
+    node.shutdown().await;
 }

@@ -97,8 +97,10 @@ fn range(request: &HttpRequest) -> Result<SeriesRange, HttpProblem> {
         let expected = "a date or a time in RFC 3339, such as 2026-12-24 or 2026-12-24T18:00:00Z";
         parameters.get(name).map(|text| parse_time(text).ok_or_else(|| invalid(name, text, expected))).transpose()
     };
-    let step =
-        |text| duration_text::parse(text).ok_or_else(|| invalid("step", text, "an ISO 8601 duration, such as PT1H"));
+    let step = |text| {
+        duration_text::parse(text)
+            .ok_or_else(|| invalid("step", text, "an ISO 8601 duration in days or smaller units, such as PT1H or P7D"))
+    };
     Ok(SeriesRange { from: time("from")?, to: time("to")?, step_ms: parameters.get("step").map(step).transpose()? })
 }
 
