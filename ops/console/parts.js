@@ -75,9 +75,12 @@ export const percent = (part, all) => `${(Math.floor((part / all) * 1000) / 10).
 
 const clock = new Intl.DateTimeFormat('en-GB', { hour: '2-digit', minute: '2-digit' });
 const day = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short', hour: '2-digit', minute: '2-digit' });
-/** A time for people, with the day unless that is today. @param {string | number | Date} time */
+const year = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short', year: 'numeric', hour: '2-digit', minute: '2-digit' });
+const HALF_YEAR_MS = 182 * 86_400_000;
+/** A time for people: with the day unless that is today, and with the year if it is far from now. @param {string | number | Date} time */
 export function when(time) {
   const at = new Date(time);
+  if (Math.abs(at.getTime() - Date.now()) > HALF_YEAR_MS) return year.format(at);
   return (at.toDateString() === new Date().toDateString() ? clock : day).format(at);
 }
 

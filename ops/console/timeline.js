@@ -51,13 +51,18 @@ export function milliseconds(text) {
   return (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000;
 }
 
-/** A series as a band from each step's minimum to its maximum. Steps without a report stay empty. @param {import('./types.d.ts').Series} series */
-export function chart({ name, step, points, approximate }) {
+/**
+ * A series as a band from each step's minimum to its maximum. Steps without a report stay empty.
+ * @param {import('./types.d.ts').Series} series
+ * @param {number} periodMs The axis spans this time up to now, so that a silence shows. Zero: it spans the points.
+ */
+export function chart({ name, step, points, approximate }, periodMs) {
   if (!points.length) return section(name, h('p', { class: 'soft' }, 'No value was reported in this period.'));
   const stepMs = milliseconds(step), steps = points.map(([start, min, max]) => ({ start: Date.parse(start), min, max }));
-  const until = steps[steps.length - 1].start + stepMs, from = Math.min(steps[0].start, until - STEPS_MIN * stepMs);
+  const until = periodMs ? Date.now() : steps[steps.length - 1].start + stepMs;
+  const from = periodMs ? until - periodMs : Math.min(steps[0].start, until - STEPS_MIN * stepMs);
   const low = Math.min(...steps.map(one => one.min)), high = Math.max(...steps.map(one => one.max));
-  const x = (/** @type {number} */ time) => ((time - from) / (until - from) * WIDTH).toFixed(1);
+  const x = (/** @type {number} */ time) => (Math.min(1, Math.max(0, (time - from) / (until - from))) * WIDTH).toFixed(1);
   const y = (/** @type {number} */ value) => (high > low ? MARGIN + (high - value) / (high - low) * (HEIGHT - 2 * MARGIN) : HEIGHT / 2).toFixed(1);
   /** Runs of consecutive steps. @type {(typeof steps)[]} */
   const runs = [];
@@ -70,6 +75,7 @@ export function chart({ name, step, points, approximate }) {
   return section(name, h('div', { class: 'timeline' },
     h('div', { class: 'shares', 'aria-hidden': 'true' }, h('span', number.format(high)), h('span', number.format(low))),
     s('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': label }, s('path', { class: 'band', d: outline.join('') })),
-    h('div', { class: 'times', 'aria-hidden': 'true' }, h('span', when(from)), h('span', when(until)))),
+    h('div', { class: 'times', 'aria-hidden': 'true' }, [from, (from + until) / 2, until].map(ms => h('span', when(ms))))),
+  periodMs > 0 && h('p', { class: 'soft' }, `Highest: ${number.format(high)}, in the step from ${when(steps.find(one => one.max === high)?.start ?? from)}.`),
   approximate && h('p', { class: 'soft' }, `Times from ${when(approximate[0])} to ${when(Date.parse(approximate[approximate.length - 1]) + stepMs)} are approximate: the gateway had no reliable clock.`));
 }

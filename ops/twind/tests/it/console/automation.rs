@@ -34,6 +34,13 @@ fn an_operator_saves_a_rule_acknowledges_its_alarm_and_sees_the_chart() {
     assert_eq!(headline(), "fridge-3 Critical alarm: warm");
     let chart = browser.run("return document.querySelector('.band').parentElement.getAttribute('aria-label')");
     assert!(chart.as_str().unwrap().starts_with("temperature was between 4 and 9 from "), "{chart}");
+    let kept = json!({"path": "properties.reported.temperature", "keep": "P365D"});
+    fridge.node.client().put_definition(DefinitionKind::Series, "temperature", &kept).unwrap();
+    browser.reload();
+    browser.shows("Latest");
+    browser.press_until("Year", "Highest: 9, in the step from");
+    let band_begins_at = browser.run("return document.querySelector('.band').getBBox().x");
+    assert!(band_begins_at.as_f64() > Some(990.0), "today is at the end of the year's 1000 units: {band_begins_at}");
     browser.is_accessible();
 
     browser.follow("kassel");
