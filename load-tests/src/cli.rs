@@ -11,7 +11,7 @@ use crate::audit::behaviours::BehaviourAuditArgs;
 use crate::audit::store::StoreAuditArgs;
 use crate::cluster::NodeFault;
 use crate::cluster::args::{DrainArgs, FailoverArgs, JoinArgs, ReturningNodeArgs, StoreArgs};
-use crate::cluster::cells::args::{CellLoadArgs, NearestCellArgs, RepeatedRunArgs};
+use crate::cluster::cells::args::{CellLoadArgs, NearestCellArgs, RepeatedRunArgs, SiteMoveArgs};
 use crate::content::{ContentArgs, ContentGatewayArgs};
 use crate::links::args::{LinkComparisonArgs, LinksArgs};
 use crate::member::ClusterMemberArgs;
@@ -42,7 +42,7 @@ pub(crate) enum Command {
     /// How long a third node takes to join a cluster of many twins, and what its clients notice
     Join(JoinArgs),
     /// The longest write while a store moves between cells under load
-    SiteMove(RepeatedRunArgs),
+    SiteMove(SiteMoveArgs),
     /// How long a store waits when the leader of its cell is killed, and what the store of another cell notices
     CellFailover(RepeatedRunArgs),
     /// CPU of the busiest node for an update with several cells, beside that with one

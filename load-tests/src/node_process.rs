@@ -25,8 +25,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a graceful stop may take: sessions that end, and a last checkpoint.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The memory budget of a node, unless its scenario sets one: several nodes share the machine.
-const MEMORY_BYTES: u64 = 512 * 1024 * 1024;
+/// The memory budget of a node, unless its scenario or `TWIND_MEMORY` sets one: several nodes share the machine.
+pub(crate) const MEMORY_BYTES: u64 = 512 * 1024 * 1024;
 
 /// How a node is started.
 #[derive(Clone, Debug)]
@@ -50,7 +50,7 @@ pub(crate) struct NodeSpec {
     /// The bug it is given.
     pub(crate) plant: Option<PlantedBugArg>,
     /// The node's `--memory`, in bytes. Releases that lack the flag ignore it.
-    pub(crate) memory_bytes: u64,
+    pub(crate) memory_bytes: Option<u64>,
     /// Is what it writes sealed?
     pub(crate) sealed: bool,
 }
@@ -71,7 +71,7 @@ impl NodeSpec {
             member,
             sink_host: None,
             plant: None,
-            memory_bytes: MEMORY_BYTES,
+            memory_bytes: None,
             sealed: false,
         }
     }
@@ -86,7 +86,10 @@ impl NodeSpec {
             None => (std::env::current_exe()?, "node"),
         };
         let mut command = Command::new(program);
-        command.arg(subcommand).env("TWIND_MEMORY", self.memory_bytes.to_string());
+        command.arg(subcommand);
+        if self.memory_bytes.is_some() || std::env::var_os("TWIND_MEMORY").is_none() {
+            command.env("TWIND_MEMORY", self.memory_bytes.unwrap_or(MEMORY_BYTES).to_string());
+        }
         command.arg("--data-dir").arg(&self.data_dir);
         command.arg("--http").arg(self.http.to_string()).arg("--quic").arg(self.quic.to_string());
         if let Some(mqtt) = self.mqtt {

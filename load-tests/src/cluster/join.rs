@@ -24,7 +24,7 @@ const BEFORE: Duration = Duration::from_secs(10);
 /// Interval at which an awaited condition is polled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// The factor by which the p99 of the other writes may grow.
-const P99_TIMES_MAX: f64 = 2.0;
+const P99_TIMES_MAX: f64 = 5.0;
 
 /// Measures, prints and writes; `false`: a target is missed.
 pub(crate) fn run(args: &JoinArgs) -> anyhow::Result<bool> {

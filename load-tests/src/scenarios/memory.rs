@@ -71,7 +71,7 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         bench.figures.push(if is_last { figure.target(FigureTarget::AtMost(GRAIN_BYTES_MAX)) } else { figure });
         let name = format!("{registered} registered, {all} active, resident");
         let figure = MeasuredFigure::once("M1", name, "MB", peak_mb.max(all_mb)).note("the highest that was seen");
-        let full_mb_max = idle_mb + BUDGET_SHARE_MAX * stage.spec.memory_bytes as f64 / 1e6;
+        let full_mb_max = idle_mb + BUDGET_SHARE_MAX * crate::node_process::MEMORY_BYTES as f64 / 1e6;
         bench.figures.push(if is_last { figure.target(FigureTarget::AtMost(full_mb_max)) } else { figure });
         stage.end(bench)?;
     }

@@ -75,7 +75,8 @@ fn a_third_node_joins_and_has_all_twins() {
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn a_store_goes_on_while_it_moves_to_another_cell_and_loses_nothing() {
-    let figure = measure(&["site-move", "--times", "1"]);
+    let figure = measure(&["site-move", "--times", "1", "--fridges", "1", "--days", "2"]);
+    assert!(figure("reading 2 days, every point")["median"].as_f64().unwrap() > 0.0);
     assert_eq!(figure("lost, taken twice or refused")["median"], 0.0);
     assert!(figure("longest write of a move of 200 twins")["median"].as_f64().unwrap() > 0.0);
 }

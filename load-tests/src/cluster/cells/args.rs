@@ -17,6 +17,18 @@ pub(crate) struct RepeatedRunArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct SiteMoveArgs {
+    /// Further devices of the store, each with a series of readings
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=1_000))]
+    pub(crate) fridges: u32,
+    /// Days of readings of each fridge
+    #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=380))]
+    pub(crate) days: u64,
+    #[command(flatten)]
+    pub(crate) run: RepeatedRunArgs,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct CellLoadArgs {
     /// Nodes, and so cells, of which the first stays empty
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=16))]

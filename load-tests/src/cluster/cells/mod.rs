@@ -9,4 +9,5 @@ pub(crate) mod lines;
 pub(crate) mod load;
 pub(crate) mod nearest;
 pub(crate) mod operator;
+mod readings;
 pub(crate) mod site_move;

@@ -4,11 +4,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::args::RepeatedRunArgs;
+use super::args::SiteMoveArgs;
 use super::operator::{add_cells, place, settled, start};
+use super::readings;
 use crate::cluster::NODES;
 use crate::cluster::runs::RepeatedRunFigures;
-use crate::cluster::store::{CALM, ReportingStore, begin};
+use crate::cluster::store::{CALM, ReportingStore, begin, gateways};
 use crate::output::{FigureTarget, print_table};
 use crate::plan::GATEWAYS;
 use crate::stage::SITE;
@@ -20,13 +21,19 @@ const BEFORE: Duration = Duration::from_secs(1);
 const LONGEST_MS_MAX: f64 = 500.0;
 
 /// Measures, prints and writes; `false`: a target is missed.
-pub(crate) fn run(args: &RepeatedRunArgs) -> anyhow::Result<bool> {
+pub(crate) fn run(SiteMoveArgs { fridges, days, run: args }: &SiteMoveArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, &args.store)?;
     bench.doing("starting three nodes with three cells");
     let members = start(bench.node()?, NODES)?;
     let cells = add_cells(&members)?;
     place(&members, SITE, json!({"cell": cells[0]}))?;
-    let mut store = ReportingStore::open(&mut bench, &members, f64::from(args.rate))?;
+    let fleet = gateways(&mut bench, &members, SITE)?;
+    if *fridges > 0 {
+        bench.doing(format!("reporting {days} days of {fridges} fridges"));
+        readings::report(&bench, &members.rests()[0], &fleet, *fridges, *days)?;
+        readings::read(&mut bench, COMMAND, &members.rests()[0], *days)?;
+    }
+    let mut store = ReportingStore::of_fleet(&bench, SITE, fleet, f64::from(args.rate))?;
     // Until each device has reported once.
     std::thread::sleep(Duration::from_secs_f64(f64::from(args.store.devices * GATEWAYS) / f64::from(args.rate)));
     let (mut moves, mut still_ms) = (Vec::new(), Vec::new());

@@ -41,6 +41,11 @@ pub(super) struct Stretch {
     pub(super) per_s: Option<f64>,
 }
 
+/// The number of twins: a million, unless the run is tiny.
+pub(super) fn fleet_size(bench: &BenchmarkContext) -> u64 {
+    bench.plan.registered_large.last().map_or(0, |count| TWINS_MAX.min(*count))
+}
+
 impl ColdFleet {
     /// Seeds the twins, and starts this `twind`, or the harness's own node.
     pub(super) fn start(
@@ -48,13 +53,13 @@ impl ColdFleet {
         twind: Option<PathBuf>,
         memory_bytes: u64,
     ) -> anyhow::Result<Self> {
-        let count = bench.plan.registered_large.last().map_or(0, |count| TWINS_MAX.min(*count));
+        let count = fleet_size(bench);
         let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
         let mut spec = bench.node()?;
         bench.doing(format!("registering {count} twins"));
         let twins = Arc::new(seed(&mut spec, SITE, (count, true), &documents)?);
         spec.twind = twind;
-        spec.memory_bytes = memory_bytes;
+        spec.memory_bytes = Some(memory_bytes);
         let node = spec.start()?;
         Ok(Self { rest: spec.rest()?, spec, node, count, documents, twins })
     }

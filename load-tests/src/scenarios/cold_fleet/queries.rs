@@ -46,7 +46,8 @@ pub(crate) fn queries(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let first_ms = selective_ms.remove(0);
     let postgres =
         if bench.peers { bench.runtime.block_on(PostgresServer::start(&fleet.documents, fleet.count))? } else { None };
-    let (mut scan_ms, mut peer_scan_ms) = (Vec::new(), Vec::new());
+    let mut scan_ms = Vec::new();
+    let mut peer_scan_ms = Vec::new();
     for _ in 0..=bench.plan.repeats {
         scan_ms.push(ask(Method::POST, "/api/v1/query", json!({ "query": QUESTION }))?.1);
         if let Some(postgres) = &postgres {
