@@ -40,7 +40,7 @@ pub const LOG_KEPT_PART: u64 = 4;
 /// Past one part in so many a replica that is behind gets no more of the log, as it would keep it from being purged.
 pub const LOG_SHED_PART: u64 = 2;
 /// Most log that is kept for a replica while it installs a copy of the state and catches up. A million twins take
-/// twenty seconds on two cores that do nothing else, and a minute on busy ones.
+/// a minute on two slow cores under a light load, and several when the cores are saturated.
 pub const LOG_BEHIND_COPY_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// The log kept behind a copy takes at most one part in this many of the disk's room.
 pub const LOG_BEHIND_COPY_DISK_PART: u64 = 4;
