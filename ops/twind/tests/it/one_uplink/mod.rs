@@ -74,6 +74,8 @@ async fn a_holder_that_is_killed_or_hangs_is_replaced_and_goes_through_the_next_
     let site = store.until("another one holds it", |site| site["uplink"]["holder"] != "g0").await;
     assert_eq!(site["uplink"]["why"], "holder-silent", "{site:#}");
     let next = store.one_carries_all_but("g0").await;
+    // A session that is replaced before it has ended makes no event without a link.
+    store.link_is(0, &json!(null)).await;
     holder.signal("-CONT");
     store.until("the first one goes through it", |site| site["gateways"][0]["link"] == format!("via g{next}")).await;
     drop(holder);
