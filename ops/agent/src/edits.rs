@@ -166,6 +166,8 @@ fn tick(agent: &Agent, passed_ms: u64, is_save_due: bool) {
     let mut twins = agent.twins.lock();
     let LocalTwins { by_id, site, unsaved, is_site_unsaved, .. } = &mut *twins;
     site.pass_time(passed_ms);
+    let clock = SystemClock::new();
+    site.synchronised_time = clock.is_synchronised().then(|| clock.wall());
     *is_site_unsaved |= is_save_due && !site.terms().tokens.is_empty();
     for (id, twin) in by_id {
         if step_rules(agent, site, id, twin) {

@@ -7,6 +7,8 @@ use twin_cluster::feature::Features;
 use twin_content::Contents;
 use twin_content_delivery::ContentDelivery;
 use twin_health::Health;
+use twin_notification::Notification;
+use twin_people::People;
 
 /// All features of this release.
 pub(crate) fn features() -> Features {
@@ -17,6 +19,8 @@ pub(crate) fn features() -> Features {
         .with::<Contents>()
         .with::<ContentDelivery>()
         .with::<Health>()
+        .with::<People>()
+        .with::<Notification>()
 }
 
 #[cfg(test)]

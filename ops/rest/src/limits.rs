@@ -345,3 +345,6 @@ pub const PLACEMENT_PATIENCE: Duration = Duration::from_secs(10);
 
 /// How long a partial list of sites waits for a cell, so that the console and `doctor` answer within 5 s of a cell's failure.
 pub const PARTIAL_LIST_WAIT: Duration = Duration::from_secs(3);
+
+/// A time without readings is a gap in a report only if it is longer, unless the request says otherwise. Many sensors report every 15 minutes.
+pub const REPORT_GAP_MS_DEFAULT: u64 = 30 * 60_000;

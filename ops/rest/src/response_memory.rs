@@ -63,7 +63,7 @@ pub(crate) async fn answer_slot(
     cell: Option<CellId>,
     is_stale: bool,
 ) -> Result<OwnedSemaphorePermit, HttpProblem> {
-    rest.answers.slot(Queue { cell, is_stale, is_site_token: rest.cluster.site_limit().is_some() }).await
+    rest.answers.slot(Queue { cell, is_stale, is_site_token: rest.cluster.is_limited() }).await
 }
 
 /// A response with status 200, whose JSON counts against [`ANSWERS_UNSENT_BYTES_MAX`] until it is sent.
@@ -77,7 +77,7 @@ pub(crate) fn counted_response(rest: &RestState, mut json: Vec<u8>) -> Result<Ht
     if length <= ANSWER_CHUNK_BYTES {
         return Ok(response.body(json));
     }
-    let is_site_token = rest.cluster.site_limit().is_some();
+    let is_site_token = rest.cluster.is_limited();
     let limit = if is_site_token { ANSWERS_UNSENT_BYTES_MAX / SITE_TOKENS_SHARE } else { ANSWERS_UNSENT_BYTES_MAX };
     let unsent = &rest.answers.unsent;
     let fits = ANSWERS_UNSENT_BYTES_MAX - unsent.available_permits() + length <= limit;

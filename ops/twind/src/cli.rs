@@ -140,8 +140,8 @@ pub(crate) struct ServeArgs {
     /// memory or of the cgroup's limit
     #[arg(long, value_name = "SIZE", env = "TWIND_MEMORY", value_parser = crate::memory::parse)]
     pub(crate) memory: Option<u64>,
-    /// Hosts that sinks (webhooks and other outputs) may connect to, separated by commas: HOST for the default port of a URL's scheme,
-    /// or HOST:PORT. None by default
+    /// Hosts that sinks (webhooks, mail and other outputs) and sign-in may connect to, separated by commas: HOST for the default port of
+    /// a URL's scheme, or HOST:PORT. None by default
     #[arg(long, value_name = "HOSTS", env = "TWIND_SINK_HOSTS", value_delimiter = ',')]
     pub(crate) sink_hosts: Vec<twin_node::AllowedHost>,
     /// Maximum rate at which this node sends content files to all gateways, such as 16MB/s or 100Mbit/s; 0 pauses

@@ -5,6 +5,7 @@
 //! or both.
 #![allow(clippy::disallowed_methods, reason = "packets are late by the machine's clock")]
 
+pub mod mailbox;
 pub mod receiver;
 
 use std::collections::hash_map::Entry;

@@ -49,6 +49,15 @@ impl ClusterFeature {
     /// Contents: files that are stored outside Raft.
     pub const CONTENT: Self = Self::named("content");
 
+    /// Tags and time zones of sites, conditions that read them, and rules with `during`.
+    pub const SITE_PROFILES: Self = Self::named("site-profiles");
+    /// Past alarms and notes.
+    pub const RECORD: Self = Self::named("record");
+    /// Roles, sign-in, and tokens for groups of sites.
+    pub const PEOPLE: Self = Self::named("people");
+    /// Notification policies, mutes, and the sinks that only policies use.
+    pub const NOTIFICATION: Self = Self::named("notification");
+
     /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
     pub const fn named(name: &'static str) -> Self {
         Self { name, format: FORMAT_NAMED_FEATURES }

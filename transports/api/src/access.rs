@@ -18,7 +18,7 @@ pub enum Scope {
 }
 
 /// A token's metadata, without its secret.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Token {
@@ -38,9 +38,21 @@ pub struct Token {
     /// Only for a console token: the admin token that it was derived from, and that it is revoked with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub console_of: Option<String>,
-    /// The only site that the token can access; absent if it can access all sites.
+    /// The only site that the token can access; absent if it can access a group, or all sites.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
+    /// The condition that selects the token's group of sites.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sites: Option<String>,
+    /// Only for the caller's own token, or a new one: the sites that its group has now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_sites: Option<Vec<String>>,
+    /// The sites in which a person can steer; absent if these are all that they can read, or none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub steer_sites: Option<Vec<String>>,
+    /// Present and true for a person's session, whose `name` is the person's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub person: bool,
 }
 
 /// A new token.
@@ -60,4 +72,46 @@ pub struct NewToken {
 pub struct Tokens {
     /// The tokens, ordered by name.
     pub tokens: Vec<Token>,
+}
+
+/// The ways in which people can sign in.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SignInOptions {
+    /// The address at which sign-in with the identity provider begins, if there is one.
+    pub provider: Option<String>,
+    /// Whether a link can be sent by e-mail.
+    pub links: bool,
+    /// Whom a person without a role should ask.
+    pub contact: Option<String>,
+}
+
+/// A person who has signed in, or asked for a link, within 90 days.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Person {
+    pub id: String,
+    /// The name in histories, alarms and the audit log.
+    pub name: String,
+    /// The verified e-mail address.
+    pub address: Option<String>,
+    /// The identity provider; null for a sign-in by e-mail.
+    pub issuer: Option<String>,
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
+    pub signed_in_at: String,
+    /// The number of open sessions.
+    pub sessions: usize,
+    /// The roles that the person has now.
+    pub roles: Vec<String>,
+}
+
+/// A page of people.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct People {
+    /// The people, ordered by id.
+    pub items: Vec<Person>,
+    /// The `cursor` for the next page; null on the last page.
+    pub next: Option<String>,
 }

@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Author of a change: a token, a policy, a rule, or a client of AWS's device shadows.
+/// Author of a change: a person, a token, a policy, a rule, or a client of AWS's device shadows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = HistoryAuthor))]
 #[cfg_attr(not(feature = "openapi"), non_exhaustive)]
 pub struct Author {
+    /// Name of the person who was signed in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub person: Option<String>,
     /// Name of the admin token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,

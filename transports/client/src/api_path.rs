@@ -20,6 +20,11 @@ impl ApiPath {
         Self { text: format!("/api/v1/{collection}"), has_query: collection.contains('?') }
     }
 
+    /// A path outside `/api/v1`.
+    pub(crate) fn public(path: &str) -> Self {
+        Self { text: path.to_owned(), has_query: false }
+    }
+
     /// A path outside the API, such as `healthz`.
     pub fn root(name: &str) -> Self {
         Self { text: format!("/{name}"), has_query: name.contains('?') }

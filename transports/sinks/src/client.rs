@@ -18,7 +18,9 @@ use crate::error::SendError;
 use crate::formats;
 use crate::http::HttpClient;
 use crate::limits::{ALERTS_BATCH, INFLUX_BATCH, MQTT_BATCH, REQUEST_TIMEOUT};
+use crate::mail::MailClient;
 use crate::mqtt::MqttClient;
+use crate::proxy::process_environment;
 use crate::proxy::{Environment, proxy_for};
 use crate::reason::Secrets;
 use crate::signature::sign;
@@ -46,6 +48,7 @@ impl Delivery {
 enum Transport {
     Http(Box<HttpClient>),
     Mqtt(Box<MqttClient>),
+    Mail(Box<MailClient>),
 }
 
 /// A client of one sink. It connects when it needs to, and keeps idle connections for a while.
@@ -67,8 +70,7 @@ impl SinkClient {
     /// # Errors
     /// [`SendError::Configuration`] if the sink has no URL, its host is not allowed, or the proxy is unusable.
     pub fn new(sink: &Sink, allowed: &[AllowedHost], nonce: u64, clock: Arc<dyn Clock>) -> Result<Self, SendError> {
-        let environment = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
-        Self::in_environment(sink, allowed, nonce, clock, &environment)
+        Self::in_environment(sink, allowed, nonce, clock, &process_environment)
     }
 
     pub(crate) fn in_environment(
@@ -98,8 +100,9 @@ impl SinkClient {
             target,
             endpoint,
             secrets: Secrets::new(secrets),
-            clock,
+            clock: clock.clone(),
             transport: match sink.format {
+                SinkFormat::Email => Transport::Mail(Box::new(MailClient::new(sink, allowed, clock.clone())?)),
                 SinkFormat::Mqtt => Transport::Mqtt(Box::new(MqttClient::new(route, nonce))),
                 _ => Transport::Http(Box::new(HttpClient::new(route))),
             },
@@ -109,7 +112,7 @@ impl SinkClient {
     /// The most deliveries that [`Self::send`] takes at once.
     pub const fn batch_max(&self) -> usize {
         match self.format {
-            SinkFormat::Webhook | SinkFormat::Chat => 1,
+            SinkFormat::Webhook | SinkFormat::Chat | SinkFormat::Email => 1,
             SinkFormat::Alertmanager => ALERTS_BATCH,
             SinkFormat::Influx => INFLUX_BATCH,
             SinkFormat::Mqtt => MQTT_BATCH,
@@ -127,6 +130,8 @@ impl SinkClient {
                     let Some(request) = self.request(batch)? else { return Ok(None) };
                     http.send(request, &self.secrets, &*self.clock).await.map(Some)
                 }
+                // Nothing is queued for an e-mail sink, so this is its test.
+                Transport::Mail(mail) => Box::pin(mail.send_test()).await.map(|()| None),
                 Transport::Mqtt(mqtt) => {
                     let message = |delivery| (formats::topic(&self.topic, delivery), formats::json(delivery));
                     let messages: Vec<_> = batch.iter().map(message).collect();
@@ -134,15 +139,14 @@ impl SinkClient {
                 }
             }
         };
-        let timed_out = |_| Err(SendError::Connection(format!("no response within {} s", REQUEST_TIMEOUT.as_secs())));
-        timeout(REQUEST_TIMEOUT, sent).await.unwrap_or_else(timed_out)
+        timeout(REQUEST_TIMEOUT, sent).await.unwrap_or_else(|_| Err(SendError::timed_out()))
     }
 
     /// Builds the request for a batch; `None`: the format has nothing to say about these items.
     fn request(&self, batch: &[Delivery]) -> Result<Option<Request<Full<Bytes>>>, SendError> {
         const JSON: &str = "application/json";
         let (media_type, body) = match self.format {
-            SinkFormat::Webhook | SinkFormat::Mqtt => (JSON, batch.first().map(formats::json)),
+            SinkFormat::Webhook | SinkFormat::Mqtt | SinkFormat::Email => (JSON, batch.first().map(formats::json)),
             SinkFormat::Chat => (JSON, batch.first().map(formats::chat)),
             SinkFormat::Alertmanager => (JSON, formats::alerts(batch, self.clock.wall())),
             SinkFormat::Influx => (

@@ -31,13 +31,24 @@ pub struct TlsSettings {
 }
 
 impl TlsSettings {
+    /// Trusts the certificates in `ca`, or the system's.
+    pub(crate) fn trusting(ca: Option<&str>) -> Result<Self, String> {
+        let trusted = ca.map(|pem| Trusted::from_pem(pem.as_bytes())).transpose().map_err(|why| format!("ca {why}"))?;
+        Ok(Self { trusted, identity: None })
+    }
+
+    /// Are there certificates of the sink's own?
+    pub(crate) const fn is_custom(&self) -> bool {
+        self.trusted.is_some() || self.identity.is_some()
+    }
+
     /// Reads and checks the settings.
     ///
     /// # Errors
     /// The member at fault, and a message that does not quote it.
     pub fn parse(tls: &SinkTls, target: &SinkTarget) -> Result<Self, (&'static str, String)> {
         let wrong = |member: &'static str, why: &str| (member, format!("{member} {why}"));
-        let is_tls = target.endpoint.starts_with("https:") || target.endpoint.starts_with("mqtts:");
+        let is_tls = ["https:", "mqtts:", "smtp"].iter().any(|scheme| target.endpoint.starts_with(scheme));
         if !is_tls && *tls != SinkTls::default() {
             return Err(wrong("url", "must begin with https:// or mqtts:// to use certificates"));
         }
@@ -78,9 +89,11 @@ impl Route {
             let through = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
             SendError::connection(&format!("cannot connect to {endpoint}{through}"), root_cause(&*cause))
         })?;
-        if !endpoint.is_tls() {
-            return Ok(Box::new(tcp));
-        }
+        if endpoint.is_tls() { self.start_tls(Box::new(tcp)).await } else { Ok(Box::new(tcp)) }
+    }
+
+    pub(crate) async fn start_tls(&self, tcp: Box<dyn Stream>) -> Result<Box<dyn Stream>, SendError> {
+        let endpoint = &self.endpoint;
         let name =
             ServerName::try_from(endpoint.host()).map_err(|error| SendError::Configuration(error.to_string()))?;
         let trusted = match &self.tls.trusted {

@@ -57,6 +57,11 @@ impl Endpoint {
         let url = Url::parse(text)
             .map_err(|error| format!("url is invalid ({error}); expected a URL such as https://ops.example/hook"))?;
         let default_port = match (format == SinkFormat::Mqtt, url.scheme()) {
+            (_, "smtp") if format == SinkFormat::Email => 587,
+            (_, "smtps") if format == SinkFormat::Email => 465,
+            _ if format == SinkFormat::Email => {
+                return Err("the url of an email sink must begin with smtp:// (STARTTLS) or smtps://".to_owned());
+            }
             (false, "http") => 80,
             (false, "https") => 443,
             (false, _) => return Err("url must begin with http:// or https://".to_owned()),
@@ -117,7 +122,12 @@ impl Endpoint {
     }
 
     pub(crate) fn is_tls(&self) -> bool {
-        matches!(self.url.scheme(), "https" | "mqtts")
+        matches!(self.url.scheme(), "https" | "mqtts" | "smtps")
+    }
+
+    /// Is the traffic protected, by TLS from its first byte or by staying on this machine?
+    pub fn is_protected(&self) -> bool {
+        self.is_tls() || self.is_loopback()
     }
 
     /// The user name and password in the URL.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::limits::REQUEST_TIMEOUT;
 use crate::reason::Reason;
 
 /// A failed delivery. The messages are safe to show and to log.
@@ -48,6 +49,10 @@ impl SendError {
             Self::Gone(_) => Some(410),
             Self::Connection(_) | Self::Configuration(_) => None,
         }
+    }
+
+    pub(crate) fn timed_out() -> Self {
+        Self::Connection(format!("no response within {} s", REQUEST_TIMEOUT.as_secs()))
     }
 
     pub(crate) fn connection(step: &str, error: impl std::fmt::Display) -> Self {

@@ -46,10 +46,20 @@ impl HttpClient {
     /// Sends a request, and returns its successful status.
     pub(crate) async fn send(
         &self,
-        mut request: Request<Full<Bytes>>,
+        request: Request<Full<Bytes>>,
         secrets: &Secrets,
         clock: &dyn Clock,
     ) -> Result<u16, SendError> {
+        self.exchange(request, secrets, clock).await.map(|(status, _)| status)
+    }
+
+    /// Like [`Self::send`], with the beginning of the response's body.
+    pub(crate) async fn exchange(
+        &self,
+        mut request: Request<Full<Bytes>>,
+        secrets: &Secrets,
+        clock: &dyn Clock,
+    ) -> Result<(u16, Vec<u8>), SendError> {
         if let Some(login) = self.route.forwarding_proxy().and_then(Intercept::basic_auth) {
             request.headers_mut().insert(header::PROXY_AUTHORIZATION, login.clone());
         }
@@ -71,7 +81,7 @@ impl HttpClient {
         let retry_after =
             head.headers.get(header::RETRY_AFTER).and_then(|value| pause(value.to_str().ok()?, clock.wall()));
         match head.status.as_u16() {
-            status @ 200..=299 => Ok(status),
+            status @ 200..=299 => Ok((status, body)),
             status @ (400 | 413 | 422) => Err(SendError::Rejected(Rejection { status, reason: reason() })),
             410 => Err(SendError::Gone(reason())),
             status => Err(SendError::Status { status, retry_after, reason: reason() }),

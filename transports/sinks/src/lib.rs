@@ -1,4 +1,4 @@
-//! Delivers sink items to external systems: webhooks, chat services, Alertmanager, InfluxDB and MQTT brokers.
+//! Delivers sink items to external systems: webhooks, chat services, Alertmanager, InfluxDB, MQTT brokers and mail servers.
 //!
 //! A [`SinkClient`] sends batches of [`Delivery`]s in the sink's format. The caller handles queueing and retries.
 //!
@@ -11,9 +11,11 @@ mod client;
 mod connect;
 mod endpoint;
 mod error;
+mod fetch;
 mod formats;
 mod http;
 pub mod limits;
+mod mail;
 mod mqtt;
 mod proxy;
 mod reason;
@@ -25,5 +27,7 @@ pub use client::{Delivery, SinkClient};
 pub use connect::TlsSettings;
 pub use endpoint::{AllowedHost, Endpoint};
 pub use error::{Rejection, SendError};
+pub use fetch::{Fetcher, Form};
+pub use mail::{Mail, MailClient, MailConnection, mail_address, one_line};
 pub use reason::Reason;
 pub use signature::{former_secrets, new_secret};

@@ -44,3 +44,12 @@ pub const ALERT_CLOCK_SKEW_MS: u64 = 10_000;
 pub const MQTT_BATCH: usize = 64;
 /// Longest payload or details in a chat line, in characters.
 pub const CHAT_DETAILS_CHARS_MAX: usize = 200;
+
+/// Longest e-mail address, by RFC 5321.
+pub const ADDRESS_BYTES_MAX: usize = 254;
+
+/// Longest subject of an e-mail, in characters.
+pub const SUBJECT_CHARS_MAX: usize = 200;
+
+/// Most bytes of a mail server's replies before TLS begins.
+pub const SMTP_GREETING_BYTES_MAX: u64 = 16 * 1024;

@@ -8,6 +8,10 @@ use crate::endpoint::Endpoint;
 /// Looks up an environment variable.
 pub(crate) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
+pub(crate) fn process_environment(name: &str) -> Option<String> {
+    std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())
+}
+
 /// Returns the proxy for an endpoint. An unusable proxy is an error, so that nothing bypasses it.
 pub(crate) fn proxy_for(endpoint: &Endpoint, environment: Environment<'_>) -> Result<Option<Intercept>, String> {
     let read = |name: &str| {

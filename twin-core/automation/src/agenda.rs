@@ -194,6 +194,11 @@ impl Agenda {
             && self.backlog_until.is_none()
     }
 
+    /// The current step of a series.
+    pub fn step_of(&self, series: u64) -> Option<Point> {
+        self.steps.iter().find(|(number, _)| *number == series).map(|(_, point)| *point)
+    }
+
     /// The active store rules of which an earlier release has stored only the name.
     pub(crate) fn store_rules_without_state(&self) -> impl Iterator<Item = &DefinitionName> {
         self.store_rules

@@ -9,7 +9,9 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
 use crate::definitions::Definitions;
+use crate::limits::ACKNOWLEDGEMENT_MS;
 use crate::limits::ALARM_DETAILS_BYTES_MAX;
+use crate::record::Note;
 
 /// The gateway name under which the cluster's own alarms appear in a twin's latest alarms and in event streams.
 pub(crate) const CLUSTER_GATEWAY: &str = "cluster";
@@ -85,7 +87,7 @@ record! {
     pub struct Stamp {
         /// The time, by the node's wall clock.
         pub at: WallTime,
-        /// The name of the operator's token; `None`: the alarm's source.
+        /// The name of the person or token; `None`: the alarm's source.
         pub by: Option<String>,
     }
 }
@@ -120,6 +122,8 @@ record! {
         pub is_approximate: bool = false,
         /// The numbers of the sinks that know of the alarm. They get its further changes, even if they no longer select it.
         pub sinks: Vec<u64> = Vec::new(),
+        /// The notes. They are stored in the site's record, so only lists and sinks' items have them.
+        pub notes: Vec<Note> = Vec::new(),
     }
 }
 
@@ -141,6 +145,7 @@ impl Alarm {
             cleared,
             is_approximate: false,
             sinks: Vec::new(),
+            notes: Vec::new(),
         }
     }
 
@@ -156,6 +161,12 @@ impl Alarm {
         self.sinks.extend(selecting);
         self.sinks.sort_unstable();
         self.sinks.dedup();
+    }
+
+    /// Does an acknowledgement at `now` count? A critical alarm that has escalated again takes a new one.
+    pub fn takes_acknowledgement(&self, now: WallTime, definitions: &Definitions) -> bool {
+        let escalates = self.severity == Severity::Critical && !definitions.policies.is_empty();
+        self.acknowledged.as_ref().is_none_or(|stamp| escalates && stamp.at <= now.minus_ms(ACKNOWLEDGEMENT_MS))
     }
 
     /// Is the alarm open?

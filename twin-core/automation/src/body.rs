@@ -14,20 +14,20 @@ pub fn invalid(pointer: impl Into<String>, message: impl Into<String>) -> Refusa
 }
 
 /// The refusal of a body whose member at `pointer` exceeds a limit.
-pub(crate) fn beyond(pointer: impl Into<String>, limit: usize, message: impl Into<String>) -> Refusal {
+pub fn beyond(pointer: impl Into<String>, limit: usize, message: impl Into<String>) -> Refusal {
     let (pointer, message, limit) = (pointer.into(), message.into(), Some(limit as u64));
     RuleViolation { code: "limit".to_owned(), pointer, message, limit }.into()
 }
 
 /// A JSON object that has only known members.
-pub(crate) struct Body<'a> {
+pub struct Body<'a> {
     at: Path,
     members: &'a Members,
 }
 
 impl<'a> Body<'a> {
     /// Checks that the value at `at` is an object without unknown members. `what` names it in errors.
-    pub(crate) fn new(value: &'a Value, at: Path, what: &str, known: &[&str]) -> Result<Self, Refusal> {
+    pub fn new(value: &'a Value, at: Path, what: &str, known: &[&str]) -> Result<Self, Refusal> {
         let members =
             value.as_object().ok_or_else(|| invalid(at.to_string(), format!("{what} must be a JSON object")))?;
         if let Some(unknown) = members.keys().find(|key| !known.contains(&&***key)) {
@@ -37,24 +37,28 @@ impl<'a> Body<'a> {
         Ok(Self { at, members })
     }
 
-    pub(crate) fn path(&self, name: &str) -> Path {
+    /// The pointer to a member.
+    pub fn path(&self, name: &str) -> Path {
         self.at.child(name)
     }
 
-    pub(crate) fn invalid(&self, name: &str, message: impl Into<String>) -> Refusal {
+    /// The refusal of a member's value.
+    pub fn invalid(&self, name: &str, message: impl Into<String>) -> Refusal {
         invalid(self.path(name).to_string(), message)
     }
 
-    pub(crate) fn missing(&self, name: &str) -> Refusal {
+    /// The refusal of a required member that is absent.
+    pub fn missing(&self, name: &str) -> Refusal {
         self.invalid(name, format!("{name} is required"))
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<&'a Value> {
+    /// A member, if it is present.
+    pub fn get(&self, name: &str) -> Option<&'a Value> {
         self.members.get(name)
     }
 
     /// Converts a member if it is present. `expected` describes what `convert` accepts.
-    pub(crate) fn read<T>(
+    pub fn read<T>(
         &self,
         name: &str,
         expected: &str,
@@ -64,11 +68,13 @@ impl<'a> Body<'a> {
         self.get(name).map(convert).transpose()
     }
 
-    pub(crate) fn text(&self, name: &str) -> Result<Option<&'a str>, Refusal> {
+    /// Reads a string.
+    pub fn text(&self, name: &str) -> Result<Option<&'a str>, Refusal> {
         self.read(name, "a string", Value::as_str)
     }
 
-    pub(crate) fn texts(&self, name: &str) -> Result<Option<Vec<&'a str>>, Refusal> {
+    /// Reads an array of strings.
+    pub fn texts(&self, name: &str) -> Result<Option<Vec<&'a str>>, Refusal> {
         self.read(name, "an array of strings", |value| match value {
             Value::Array(items) => items.iter().map(Value::as_str).collect(),
             _ => None,
@@ -76,7 +82,7 @@ impl<'a> Body<'a> {
     }
 
     /// Reads an ISO 8601 duration, in milliseconds.
-    pub(crate) fn duration_ms(&self, name: &str, range: RangeInclusive<u64>) -> Result<Option<u64>, Refusal> {
+    pub fn duration_ms(&self, name: &str, range: RangeInclusive<u64>) -> Result<Option<u64>, Refusal> {
         let (least, most) = (duration_text::write(*range.start()), duration_text::write(*range.end()));
         let expected = format!("an ISO 8601 duration from {least} to {most}, such as \"PT5M\" for five minutes");
         self.read(name, &expected, |value| duration_text::parse(value.as_str()?).filter(|ms| range.contains(ms)))

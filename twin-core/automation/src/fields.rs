@@ -1,16 +1,21 @@
 //! Conditions in the query language, and the fields of a twin that they may read.
 
 use std::convert::Infallible;
+use std::fmt;
+use std::sync::Arc;
 
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
+use twin_core::site::SiteProfile;
 use twin_core::twin::Twin;
 use twin_core::value::Value;
 use twin_core::view::{Scalar, StoredTwin};
 use twin_query::{FieldSource, ParsedQuery, SectionPart, TwinField};
 
 use crate::body::Body;
+use crate::body::invalid;
 use crate::store::lookup;
 
 /// The fields of a twin, or of a site without a twin.
@@ -37,6 +42,23 @@ pub struct LocalFields<'a> {
 }
 
 impl<'a> TwinFields<'a> {
+    /// The twin's tag `title`.
+    pub fn title(self) -> Option<&'a str> {
+        self.text_tag("title")
+    }
+
+    /// The id of the device that this one has replaced.
+    pub fn replaces(self) -> Option<TwinId> {
+        self.text_tag("replaces")?.parse().ok()
+    }
+
+    fn text_tag(self, name: &str) -> Option<&'a str> {
+        match self.section(SectionKind::Tags, &Path::root().child(name))? {
+            Scalar::Text(text) if !text.is_empty() => Some(text),
+            _ => None,
+        }
+    }
+
     pub(crate) fn section(self, kind: SectionKind, path: &Path) -> Option<Scalar<'a>> {
         match self {
             Self::Live(twin) => twin.scalar(kind, path),
@@ -76,9 +98,64 @@ impl FieldSource for TwinFields<'_> {
     }
 }
 
-/// A condition over `deviceId`, `site` and some sections.
+/// Finds the profile of a site by its id, for conditions that read `site.tags`.
+#[derive(Clone)]
+pub struct SiteLookup(pub Arc<dyn Fn(&str) -> SiteProfile + Send + Sync>);
+
+impl fmt::Debug for SiteLookup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SiteLookup")
+    }
+}
+
+/// A twin's fields together with its site's tags.
+struct WithSiteTags<'a>(TwinFields<'a>, &'a SiteProfile);
+
+impl FieldSource for WithSiteTags<'_> {
+    type Error = Infallible;
+
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Infallible> {
+        match field {
+            TwinField::SiteTag(tag) => Ok(self.1.tags.get(tag).map(Scalar::from)),
+            field => self.0.scalar(field),
+        }
+    }
+
+    fn value(&self, field: &TwinField) -> Result<Option<Value>, Infallible> {
+        Ok(self.scalar(field)?.and_then(Scalar::to_value))
+    }
+}
+
+/// A group of sites: a condition over `site` and `site.tags`.
 #[derive(Clone, Debug)]
-pub(crate) struct Condition(ParsedQuery);
+pub struct SiteCondition(ParsedQuery);
+
+impl SiteCondition {
+    /// Parses the member `sites` of a body.
+    pub fn parse(text: &str) -> Result<Self, Refusal> {
+        let query = ParsedQuery::parse_condition(text).map_err(|error| invalid("/sites", format!("sites: {error}")))?;
+        if query.fields().is_empty() || !query.fields().iter().all(is_of_site) {
+            return Err(invalid(
+                "/sites",
+                "sites must be a condition over site and site.tags, such as site.tags.region = 'north'",
+            ));
+        }
+        Ok(Self(query))
+    }
+
+    /// Is the site in the group?
+    pub fn holds(&self, site: &SiteId, profile: &SiteProfile) -> bool {
+        self.0.holds(&WithSiteTags(TwinFields::Site(site.as_str()), profile)) == Ok(true)
+    }
+}
+
+const fn is_of_site(field: &TwinField) -> bool {
+    matches!(field, TwinField::Site | TwinField::SiteTag(_))
+}
+
+/// A condition over `deviceId`, `site` and some sections. The lookup is set if the condition reads the site's tags.
+#[derive(Clone, Debug)]
+pub(crate) struct Condition(ParsedQuery, Option<SiteLookup>);
 
 impl Condition {
     /// Parses a member that may read these sections.
@@ -88,19 +165,29 @@ impl Condition {
             ParsedQuery::parse_condition(text).map_err(|error| body.invalid(member, format!("{member}: {error}")))?;
         let is_allowed = |field: &TwinField| match field {
             TwinField::Section(kind, SectionPart::Value(_)) => sections.contains(kind),
+            TwinField::SiteTag(_) => member == "where",
             field => matches!(field, TwinField::DeviceId | TwinField::Site),
         };
         if !query.fields().iter().all(is_allowed) {
             let sections: Vec<&str> = sections.iter().map(|kind| section_name(*kind)).collect();
-            let message =
-                format!("{member} may refer only to deviceId, site, and property values in {}", sections.join(", "));
+            let site_tags = if member == "where" { " site.tags," } else { "" };
+            let message = format!(
+                "{member} may refer only to deviceId, site,{site_tags} and property values in {}",
+                sections.join(", ")
+            );
             return Err(body.invalid(member, message));
         }
-        Ok(Some(Self(query)))
+        Ok(Some(Self(query, None)))
     }
 
     /// Evaluates the condition; `None`: unknown, as a value is missing or has another type.
     pub(crate) fn truth(&self, fields: TwinFields<'_>) -> Option<bool> {
+        if let Some(SiteLookup(profile_of)) = &self.1
+            && let Ok(Some(Scalar::Text(site))) = fields.scalar(&TwinField::Site)
+        {
+            let Ok(truth) = self.0.truth(&WithSiteTags(fields, &profile_of(site)));
+            return truth;
+        }
         let Ok(truth) = self.0.truth(&fields);
         truth
     }
@@ -120,15 +207,34 @@ impl Condition {
 
 /// The `where` of a definition. It reads only what reports cannot change, so its result is cached in the grain.
 #[derive(Clone, Debug)]
-pub(crate) struct Selector(pub(crate) Option<Condition>);
+pub struct Selector(pub(crate) Option<Condition>);
 
 impl Selector {
-    pub(crate) fn parse(body: &Body<'_>) -> Result<Self, Refusal> {
+    /// Parses the member `where`.
+    pub fn parse(body: &Body<'_>) -> Result<Self, Refusal> {
         Condition::parse(body, "where", &[SectionKind::Tags]).map(Self)
     }
 
-    pub(crate) fn selects(&self, fields: TwinFields<'_>) -> bool {
-        self.0.as_ref().is_none_or(|condition| condition.holds(fields))
+    /// Gives the condition the tags of sites. Without this call, they are missing.
+    pub fn bind(&mut self, sites: &SiteLookup) {
+        if let Some(Condition(query, lookup)) = &mut self.0 {
+            *lookup = query.fields().iter().any(|field| matches!(field, TwinField::SiteTag(_))).then(|| sites.clone());
+        }
+    }
+
+    /// Is the twin selected? A site itself is selected unless its id or tags rule it out, so a condition about devices covers their site.
+    pub fn selects(&self, fields: TwinFields<'_>) -> bool {
+        self.0.as_ref().is_none_or(|condition| match fields {
+            TwinFields::Site(_) if !condition.0.fields().iter().all(is_of_site) => {
+                condition.truth(fields) != Some(false)
+            }
+            _ => condition.holds(fields),
+        })
+    }
+
+    /// Does the selector have a condition?
+    pub const fn is_some(&self) -> bool {
+        self.0.is_some()
     }
 }
 

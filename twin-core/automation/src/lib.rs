@@ -17,6 +17,7 @@ mod item;
 pub mod limits;
 mod phase;
 mod points;
+mod record;
 mod request;
 mod series_read;
 pub mod store;
@@ -30,14 +31,15 @@ pub use behaviour::{
     OutputMessage, TwinSnapshot,
 };
 pub use block::{BlockLayout, SeriesBlock};
-pub use body::invalid;
+pub use body::{Body, beyond, invalid};
 pub use definitions::{
     Behaviour, DefinitionKind, DefinitionSet, Definitions, FILTER_CODE_PREFIX, Rule, Sink, SinkFormat, SinkTarget,
     SinkTls, StoredDefinition,
 };
-pub use fields::{LocalFields, TwinFields};
+pub use fields::{LocalFields, Selector, SiteCondition, SiteLookup, TwinFields};
 pub use item::{Item, ItemContent, ItemOrigin};
 pub use points::{Point, SeriesPoints};
+pub use record::{Departure, Note, RecordEntry};
 pub use request::{BehaviourView, HOOK_NAME, NewReminder, ReminderView, SeriesView, TwinRequest, TwinResponse};
 pub use series_read::SeriesRange;
 pub use time::SiteTime;

@@ -47,7 +47,7 @@ pub const BACKLOG_AGE_MS: u64 = MINUTE_MS;
 /// Time without a report after which a backlog counts as over.
 pub const BACKLOG_QUIET_MS: u64 = 10 * SECOND_MS;
 /// Alarms that rules may open or clear in one turn. Further rules are evaluated in a wake-up right after it.
-pub const TURN_TRANSITIONS_MAX: usize = 16;
+pub const TURN_TRANSITIONS_MAX: usize = 10;
 
 /// Most reminders of a twin.
 pub const REMINDERS_MAX: usize = 16;
@@ -170,9 +170,32 @@ pub const MAIL_RETRY_MS: u64 = SECOND_MS;
 /// Time after which a postponed turn fails. Twins that fill each other's mailbox would otherwise wait forever.
 pub const POSTPONE_MS_MAX: u64 = MINUTE_MS;
 
+/// Most roles. Patterns let one role serve all stores.
+pub const ROLES_MAX: usize = 128;
+
+/// Most notification policies. Each is checked for each open alarm.
+pub const POLICIES_MAX: usize = 32;
+
+/// Most periods of a rule's `during`: two for each weekday, and some more.
+pub const PERIODS_MAX: usize = 16;
+
+/// Time zones change their offset only at multiples of this. A rule that waits for its period is woken at each, as the wall clock may also be set.
+pub const SCHEDULE_CHECK_S: i64 = 15 * 60;
+
+/// Longest note of an alarm.
+pub const NOTE_CHARS_MAX: usize = 500;
+
+/// Longest title that the record keeps of a deleted twin.
+pub const TITLE_BYTES_MAX: usize = 200;
+
+/// Time after its acknowledgement at which a critical alarm that is still open escalates again, and can be acknowledged again.
+pub const ACKNOWLEDGEMENT_MS: u64 = 4 * 60 * MINUTE_MS;
+
 /// Stored bytes of an alarm or an item apart from its details or payload, with its key.
 const RECORD_BYTES: usize = 600;
 const ALARM_BYTES: usize = RECORD_BYTES + ALARM_DETAILS_BYTES_MAX;
+/// A cleared alarm is queued for each sink, listed, recorded, and handed to notification.
+const ALARM_ROWS: usize = SINKS_MAX + 3;
 const TWIN_ALARMS: usize = RULES_MAX + DEVICE_ALARMS_MAX + BEHAVIOUR_ALARMS_MAX + 4;
 const AGENDA_BYTES: usize = (TWIN_ALARMS + CLEARED_ALARMS_MAX) * (ALARM_BYTES - 200)
     + RULES_MAX * (RULE_PATCHES_BYTES_MAX + 400)
@@ -190,12 +213,12 @@ const _: () = {
     // A large event: committed alone, and its rules are deferred.
     assert!(EVENT_BYTES_MAX + head_and_hot + AGENDA_BYTES + EVENT_ITEMS_BYTES + RECORD_BYTES < ENTRY_BYTES);
     // Any other turn, at the end of a full batch. Reminders and a device's alarm weigh less than the event.
-    let transitions = (TURN_TRANSITIONS_MAX + BEHAVIOUR_ALARMS_MAX + 7) * (SINKS_MAX + 1) * ALARM_BYTES;
+    let transitions = (TURN_TRANSITIONS_MAX + BEHAVIOUR_ALARMS_MAX + 7) * ALARM_ROWS * ALARM_BYTES;
     let event = LARGE_EVENT_BYTES + EVENT_ITEMS_BYTES + RECORD_BYTES + MAIL_PAYLOAD_BYTES_MAX;
     assert!(OUTPUT_BYTES_MAX + EVENT_ITEMS_BYTES + 2 * TURN_MESSAGES_MAX * RECORD_BYTES < event);
     assert!(2 * (SINKS_MAX + 1) * (RECORD_BYTES + ALARM_PAYLOAD_BYTES_MAX) < event);
     assert!(REMINDERS_MAX * (SINKS_MAX + 2) * (RECORD_BYTES + REMINDER_PAYLOAD_BYTES_MAX) < event);
     assert!(TURNS_BYTES_MAX + head_and_hot + other_rows + AGENDA_BYTES + transitions + event < ENTRY_BYTES);
     // A deletion: committed alone, and clears all alarms.
-    assert!(TWIN_ALARMS * (SINKS_MAX + 1) * ALARM_BYTES < ENTRY_BYTES);
+    assert!(TWIN_ALARMS * ALARM_ROWS * ALARM_BYTES < ENTRY_BYTES);
 };

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use twin_core::command::{CommandAnswer, HookRequest, HookRequestClass, TwinCommand};
+use twin_core::ids::TwinId;
 use twin_core::ids::{DefinitionName, GatewayName, IdempotencyKey, SiteId};
 use twin_core::json::compact_len;
 use twin_core::numbers::{Incarnation, WallTime};
@@ -46,8 +47,8 @@ pub enum TwinRequest {
     PutReminder(NewReminder),
     /// Deletes a reminder.
     DeleteReminder(DefinitionName),
-    /// Acknowledges or clears an alarm, in the name of a token.
-    Alarm(AlarmAction, AlarmSelector, String),
+    /// Acknowledges or clears an alarm, in the name of a person or token, with a note that may be empty.
+    Alarm(AlarmAction, AlarmSelector, String, String),
     /// Finds the definitions that this box needs for the twin.
     Assignment(GatewayName),
     /// Judges an edit from a box.
@@ -147,6 +148,10 @@ pub struct SeriesView {
     pub site: SiteId,
     /// The twin's incarnation.
     pub incarnation: Incarnation,
+    /// The device that the twin has replaced, whose points the series continues.
+    pub replaces: Option<TwinId>,
+    /// The devices before the twin, latest first, each with the time of its replacement.
+    pub swaps: Vec<(TwinId, WallTime)>,
 }
 
 impl NewReminder {

@@ -31,7 +31,7 @@ impl SeriesRange {
 
 impl SeriesView {
     /// Replaces the twin's current step by the points in `range`. `row` has the points that are stored outside blocks, and `read_block` reads
-    /// the twin's block of a number.
+    /// the blocks of a number: the twin's, and those of the devices that it has replaced.
     ///
     /// # Errors
     /// The range is empty or has too many points, or its step is no multiple of the series' own.
@@ -40,7 +40,7 @@ impl SeriesView {
         range: SeriesRange,
         row: &[Point],
         now: WallTime,
-        mut read_block: impl FnMut(u32) -> Result<Option<SeriesBlock>, Refusal>,
+        mut read_block: impl FnMut(u32) -> Result<Vec<SeriesBlock>, Refusal>,
     ) -> Result<(), Refusal> {
         let step_ms = self.step_of(range)?;
         let step_s = (step_ms / 1000).cast_signed();
@@ -67,8 +67,8 @@ impl SeriesView {
             let oldest = range.from.map_or(0, block_at).max(newest - kept.cast_signed());
             let enough = if is_latest { SERIES_POINTS_MAX } else { SERIES_READ_POINTS_MAX + 1 };
             for number in (oldest..=newest).rev().filter_map(|number| u32::try_from(number).ok()) {
-                let block = read_block(number)?.filter(|block| block.incarnation == self.incarnation);
-                let in_block = block.iter().flat_map(|block| block.points(&layout, number.into()));
+                let blocks = read_block(number)?;
+                let in_block = blocks.iter().flat_map(|block| block.points(&layout, number.into()));
                 if in_block.map(&mut add).last().is_some_and(|count| count >= enough) {
                     break;
                 }
@@ -124,7 +124,7 @@ mod tests {
         Point { start_s: step * 300, min: step as f64, max: step as f64, is_approximate: false }
     }
 
-    /// Reads a series that has each step of days 8 to 10 in blocks, day 8 from an earlier twin, and step 5 in its row.
+    /// Reads a series that has each step of days 8 to 10 in blocks, day 8 from a replaced device, and step 5 in its row.
     fn read(range: SeriesRange) -> Result<Vec<Point>, Refusal> {
         let mut view = SeriesView {
             name: DefinitionName::new("t").unwrap(),
@@ -135,11 +135,16 @@ mod tests {
             blocks: Some(LAYOUT),
             site: SiteId::default_site(),
             incarnation: Incarnation::new(2),
+            replaces: None,
+            swaps: Vec::new(),
         };
         let read_block = |day: u32| {
             let steps = (i64::from(day) * BLOCK_STEPS..CURRENT).take(288);
             let empty = SeriesBlock::empty(Incarnation::new(if day == 8 { 1 } else { 2 }));
-            Ok((day >= 8).then(|| steps.fold(empty, |block, step| block.with(&LAYOUT, point(step), SiteTime::START))))
+            Ok((day >= 8)
+                .then(|| steps.fold(empty, |block, step| block.with(&LAYOUT, point(step), SiteTime::START)))
+                .into_iter()
+                .collect())
         };
         view.read(range, &[point(5)], WallTime::new(CURRENT * 300_000), read_block).map(|()| view.points)
     }
@@ -160,10 +165,10 @@ mod tests {
     }
 
     #[test]
-    fn a_coarser_step_merges_blocks_the_row_and_the_current_step_but_no_earlier_twin() {
+    fn a_coarser_step_merges_blocks_the_row_and_the_current_step() {
         let days = read(SeriesRange { step_ms: Some(86_400_000), ..SeriesRange::default() }).unwrap();
         let days: Vec<_> = days.iter().map(|day| (day.start_s / 86_400, day.min as i64, day.max as i64)).collect();
-        assert_eq!(days, [(0, 5, 5), (9, 2592, 2879), (10, 2880, CURRENT)]);
+        assert_eq!(days, [(0, 5, 5), (8, 2304, 2591), (9, 2592, 2879), (10, 2880, CURRENT)]);
     }
 
     #[test]

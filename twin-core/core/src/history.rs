@@ -41,6 +41,8 @@ crate::record! {
         pub gateway: Option<Box<str>> = None,
         /// Name of the behaviour that made the change.
         pub behaviour: Option<Box<str>> = None,
+        /// The person who was signed in.
+        pub person: Option<Box<str>> = None,
     }
 }
 

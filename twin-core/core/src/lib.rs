@@ -41,6 +41,7 @@ pub mod reservation;
 pub mod rows;
 pub mod rules;
 pub mod section;
+pub mod site;
 pub mod time_text;
 pub mod twin;
 pub mod used_keys;

@@ -23,6 +23,8 @@ pub enum TwinField {
     DeviceId,
     /// Site of the twin.
     Site,
+    /// A tag of the twin's site.
+    SiteTag(Box<str>),
     /// Name of the gateway that serves the device; missing where none does.
     Gateway,
     /// Name of the cell that has the twin.
@@ -148,7 +150,13 @@ pub(crate) fn field(
         "modelid" => single(TwinField::ModelId, "modelId"),
         "statusreason" => single(TwinField::StatusReason, "statusReason"),
         "searchtext" => single(TwinField::SearchText, "searchText"),
-        "site" => single(TwinField::Site, "site"),
+        "site" => match below {
+            [] => Ok((TwinField::Site, "site".to_owned())),
+            [_, FieldPathSegment::Key(tag)] if is_first(below, "tags") => {
+                Ok((TwinField::SiteTag(tag.as_str().into()), tag.clone()))
+            }
+            _ => Err("expected site, or one of its tags, as in site.tags.region".to_owned()),
+        },
         "gateway" => single(TwinField::Gateway, "gateway"),
         "cell" => single(TwinField::Cell, "cell"),
         "connectionstate" => single(TwinField::ConnectionState, "connectionState"),
@@ -334,12 +342,12 @@ impl TwinField {
     }
 
     pub(crate) fn can_be_boolean(&self) -> bool {
-        matches!(self, Self::Section(_, SectionPart::Value(_)) | Self::IotEdge | Self::Missing)
+        matches!(self, Self::Section(_, SectionPart::Value(_)) | Self::SiteTag(_) | Self::IotEdge | Self::Missing)
     }
 
     pub(crate) fn can_be_number(&self) -> bool {
         let is_number =
             matches!(self, Self::Version | Self::CloudToDeviceMessageCount | Self::Job(JobField::MethodStatus));
-        is_number || matches!(self, Self::Section(..) | Self::Missing) && !self.is_time()
+        is_number || matches!(self, Self::Section(..) | Self::SiteTag(_) | Self::Missing) && !self.is_time()
     }
 }

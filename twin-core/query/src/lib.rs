@@ -44,7 +44,7 @@ pub use error::{QueryParseError, QueryResultError};
 pub use field::{AvailabilityField, JobField, QueriedCollection, SectionPart, TwinField};
 pub use group::GroupAggregator;
 pub use parts::{OptionalValue, PartialGroup};
-pub use query::{ParsedQuery, ResultShape};
+pub use query::{ParsedQuery, ResultShape, reads_site_tags};
 pub use rank::TopRows;
 pub use reach::ScanScope;
 pub use record::FieldSource;

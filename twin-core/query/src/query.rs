@@ -183,3 +183,9 @@ impl ParsedQuery {
         Ok(Ok(members))
     }
 }
+
+/// Does a condition read a site's tags, which an earlier release cannot parse?
+pub fn reads_site_tags(condition: &str) -> bool {
+    let is_site_tag = |field: &TwinField| matches!(field, TwinField::SiteTag(_));
+    ParsedQuery::parse_condition(condition).is_ok_and(|query| query.fields.iter().any(is_site_tag))
+}

@@ -3,6 +3,7 @@
 use twin_core::document::TwinDocument;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
+use twin_core::site::SiteGroup;
 use twin_query::value_bytes;
 use twin_storage::families::{Family, site_twin};
 
@@ -32,18 +33,21 @@ pub struct TwinPage {
 
 /// A page of twins. The state is what was committed when the page was begun or later; twins made or deleted while pages are
 /// turned may or may not be seen.
-pub(crate) fn page(cell: &Cell, query: &TwinQuery) -> Result<TwinPage, Refusal> {
+pub(crate) fn page(cell: &Cell, query: &TwinQuery, group: Option<&SiteGroup>) -> Result<TwinPage, Refusal> {
     let limit = query.limit.clamp(1, PAGE_TWINS_MAX);
     let after = query.after.as_deref().map(|cursor| parse_cursor(cursor, query.site.as_ref())).transpose()?;
     let prefix = query.site.as_ref().map_or_else(bytes::Bytes::new, site_twin::prefix);
     let after = after.map(|(site, twin)| site_twin::key(&site, &twin));
-    let scan =
-        cell.reader().scan(Family::SiteTwin, &prefix, after.as_deref(), limit).map_err(|error| unreadable(&error))?;
-    let listed: Vec<(SiteId, TwinId)> = scan
-        .rows
-        .iter()
-        .map(|(key, _)| site_twin::decode(key).map_err(|error| unreadable(&error)))
-        .collect::<Result<_, _>>()?;
+    let scanned = match group.filter(|_| query.site.is_none()) {
+        Some(group) => site_twin::scan_group(cell.reader(), (group, ""), after.as_deref(), limit),
+        None => cell
+            .reader()
+            .scan(Family::SiteTwin, &prefix, after.as_deref(), limit)
+            .map(|scan| (scan.rows.into_iter().map(|(key, _)| key).collect(), scan.more)),
+    };
+    let (keys, has_more) = scanned.map_err(|error| unreadable(&error))?;
+    let listed: Vec<(SiteId, TwinId)> =
+        keys.iter().map(|key| site_twin::decode(key).map_err(|error| unreadable(&error))).collect::<Result<_, _>>()?;
     let (mut twins, mut bytes) = (Vec::<TwinDocument>::with_capacity(limit), 0);
     for some in listed.chunks(LIST_LOADED_TWINS) {
         let ids: Vec<TwinId> = some.iter().map(|(_, twin)| twin.clone()).collect();
@@ -59,13 +63,19 @@ pub(crate) fn page(cell: &Cell, query: &TwinQuery) -> Result<TwinPage, Refusal> 
                 Err(Refusal::NotFound { .. }) => continue,
                 Err(refusal) => return Err(refusal),
             };
+            // The id may have passed to another site since the scan.
+            if query.site.as_ref().is_some_and(|site| *site != document.site)
+                || group.is_some_and(|group| !group.contains(&document.site))
+            {
+                continue;
+            }
             let TwinDocument { tags, desired, reported, convergence, .. } = &document;
             bytes += [tags, desired, reported, convergence].into_iter().map(value_bytes).sum::<usize>();
             twins.push(document);
         }
     }
     let last = listed.last();
-    let next = last.filter(|_| scan.more).map(|(site, twin)| format!("{site}/{twin}"));
+    let next = last.filter(|_| has_more).map(|(site, twin)| format!("{site}/{twin}"));
     Ok(TwinPage { twins, next })
 }
 

@@ -5,6 +5,7 @@ use twin_core::ids::TwinId;
 use twin_core::later_writes::OpenChanges;
 use twin_core::numbers::Floor;
 use twin_core::refusal::Refusal;
+use twin_core::site::SiteGroup;
 use twin_core::twin::StepContext;
 
 use super::handle::CellHandle;
@@ -41,9 +42,9 @@ impl CellHandle {
     ///
     /// # Errors
     /// As [`CellHandle::list_twins`].
-    pub async fn list_copy(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
+    pub async fn list_copy(&self, query: TwinQuery, group: Option<SiteGroup>) -> Result<TwinPage, Refusal> {
         query.site.iter().try_for_each(|site| self.directory.check_readable(site))?;
         let cell = self.store.clone();
-        run_blocking(move || listing::page(&cell, &query)).await
+        run_blocking(move || listing::page(&cell, &query, group.as_ref())).await
     }
 }

@@ -8,6 +8,7 @@ use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::grain::{ReplyHandle, TransactionResult};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
+use twin_core::site::SiteGroup;
 use twin_transports::server::SubmittedMessage;
 
 use super::claim_queue::SubmittedCommand;
@@ -130,10 +131,15 @@ impl CellHandle {
 
     /// Twins by site and id, page by page.
     pub async fn list_twins(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
+        self.list_twins_of(query, None).await
+    }
+
+    /// Like [`Self::list_twins`]. With a `group`, twins of other sites do not exist.
+    pub async fn list_twins_of(&self, query: TwinQuery, group: Option<SiteGroup>) -> Result<TwinPage, Refusal> {
         self.store.confirm_committed().await?;
         self.check_site(query.site.as_ref())?;
         let cell = self.store.clone();
-        run_blocking(move || listing::page(&cell, &query)).await
+        run_blocking(move || listing::page(&cell, &query, group.as_ref())).await
     }
 
     /// Refuses to list twins of a site that is not here, or is leaving.

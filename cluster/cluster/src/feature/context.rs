@@ -1,6 +1,7 @@
 //! The view that a feature has of a cell: leadership, rows, twins, sites, and the registry's placement.
 
 use std::any::{Any, TypeId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,10 +19,14 @@ use twin_core::history::History;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
+use twin_core::rows::{HomeRow, RowKind, decode};
+use twin_core::site::SiteGroup;
 use twin_core::twin::Twin;
+use twin_storage::families::{Family, home};
 use twin_storage::{ClusterFeature, GroupReader};
 use twin_transports::server::SubmittedMessage;
 
+use super::SiteProfiles;
 use super::definition::Feature;
 use super::hook::CellHook;
 use super::supervisor::{Driver, supervise};
@@ -32,6 +37,7 @@ use crate::cell::{CellHandle, read_histories};
 use crate::limits::{QUESTION_WAIT, RETRY_SCAN_MS, SCANS_MAX};
 use crate::registry::FeatureError;
 use crate::registry::directory::in_another_cell;
+use crate::registry::directory::unreadable;
 
 /// A cell on this node, as features see it. Cheap to clone.
 #[derive(Clone)]
@@ -71,6 +77,19 @@ impl FeatureContext {
     /// The node's clock.
     pub fn clock(&self) -> &dyn Clock {
         &*self.cell.node.clock
+    }
+
+    /// The node's clock, for a client that keeps it.
+    pub fn shared_clock(&self) -> Arc<dyn Clock> {
+        self.cell.node.clock.clone()
+    }
+
+    /// Fills a buffer from the node's source of random numbers.
+    pub fn fill_random(&self, bytes: &mut [u8]) -> Result<(), Refusal> {
+        self.cell.node.options.random.fill(bytes).map_err(|_| Refusal::Unavailable {
+            message: "the system random number generator failed".into(),
+            retry_after_ms: 1000,
+        })
     }
 
     /// Does this node lead the cell, as far as it knows?
@@ -184,6 +203,12 @@ impl FeatureContext {
         self.cell.call(twin, self.cell.confine(command, limit)?, bytes).await
     }
 
+    /// The site of a twin, as it is applied on this node. Blocks.
+    pub fn site_of_twin(&self, twin: &TwinId) -> Result<Option<SiteId>, Refusal> {
+        let row = self.reader().get(Family::Home, &home::key(twin)).map_err(unreadable)?;
+        row.map(|row| Ok(decode::<HomeRow>(RowKind::Home, &row).map_err(unreadable)?.site)).transpose()
+    }
+
     /// Reads the histories of twins from one snapshot. A twin that does not exist has an empty one. Blocks.
     pub fn histories(&self, twins: &[TwinId]) -> Result<Vec<History>, Refusal> {
         let found = read_histories(self.reader(), twins.iter())?.into_iter();
@@ -265,6 +290,11 @@ impl FeatureContext {
         }
     }
 
+    /// The tags and time zones of sites.
+    pub fn site_profiles(&self) -> SiteProfiles<'_> {
+        SiteProfiles(self.cell.node.registry.reader())
+    }
+
     /// See [`crate::RegistryHandle::has_further_cells`].
     pub fn has_further_cells(&self) -> bool {
         self.cell.registry().has_further_cells()
@@ -273,6 +303,13 @@ impl FeatureContext {
     /// See [`crate::RegistryHandle::cell_ids`].
     pub fn cell_ids(&self) -> Result<Vec<CellId>, Refusal> {
         self.cell.registry().cell_ids()
+    }
+
+    /// The cells that have sites of a group; without one, all cells.
+    pub fn cells_of(&self, group: Option<&SiteGroup>) -> Result<Vec<CellId>, Refusal> {
+        let Some(group) = group else { return self.cell_ids() };
+        let cells = group.iter().filter_map(|site| self.cell_of_site(site).transpose());
+        Ok(cells.collect::<Result<BTreeSet<_>, _>>()?.into_iter().collect())
     }
 
     /// See [`crate::RegistryHandle::name_of_cell`].

@@ -35,6 +35,6 @@ pub use definition::{Feature, Features};
 pub(crate) use hook::CellHooks;
 pub use hook::{CellHook, HookContext};
 pub(crate) use requests::answer_feature_request;
-pub use services::{Devices, DryRun, Nodes, OpenChangeRange, Placement, Tokens};
+pub use services::{Devices, DryRun, Nodes, OpenChangeRange, Placement, SiteProfiles, Tokens};
 pub use supervisor::Driver;
 pub(crate) use supervisor::supervise;

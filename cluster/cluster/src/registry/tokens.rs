@@ -108,8 +108,11 @@ impl RegistryHandle {
         self.node.registry.token_store().was_handed_over()
     }
 
-    /// The author that histories name for the admin token or policy of this name.
+    /// The author that histories name for the admin token, policy or person of this name. A person's name is never valid for a token.
     pub fn author(&self, name: &str) -> Author {
+        if !name.is_empty() && TokenName::new(name).is_err() {
+            return Author { person: Some(name.into()), ..Author::default() };
+        }
         let row =
             TokenName::new(name).ok().and_then(|name| self.node.registry.token_store().token(&name).ok().flatten());
         if row.as_ref().is_some_and(|row| row.policy.is_some()) {

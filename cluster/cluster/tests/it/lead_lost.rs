@@ -142,6 +142,7 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
     let (store, nowhere) = (site("store-1"), site("nowhere"));
     let (known, unknown) = (GatewayName::new("g").unwrap(), GatewayName::new("h").unwrap());
     let token = |name: &str| TokenRequest {
+        group: None,
         name: TokenName::new(name).unwrap(),
         scope: TokenScope::Operate,
         lives_for: None,

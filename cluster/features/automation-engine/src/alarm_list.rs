@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use twin_automation::{Alarm, open_device_alarms};
+use twin_cluster::feature::FeatureContext;
 use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::alarm::{Alarms, Severity};
@@ -14,14 +16,15 @@ use twin_core::grain::TurnHook as _;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
-use twin_core::rows::{HomeRow, RowKind, decode};
-use twin_storage::GroupReader;
-use twin_storage::families::{Family, home, twin_alarms};
+use twin_core::rows::{RowKind, decode};
+use twin_core::site::SiteGroup;
+use twin_storage::families::{Family, twin_alarms};
 
 use crate::feature::{Automation, Request, Response};
 use crate::jobs::Leader;
 use crate::keys::{self, broken};
 use crate::limits::{ALARM_PAGE_MAX, ALARM_ROWS_SEEN_MAX, PAGE, RETRY_PAUSE};
+use crate::record::with_notes;
 
 /// Selects alarms. The default is the first page of all open ones.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -135,13 +138,25 @@ impl PageBuilder {
 impl Automation {
     /// Lists a page of alarms. With a site, this must be the site's cell; otherwise all cells are asked.
     ///
-    /// With `is_partial`, cells that are unavailable are left out, and returned beside the page.
-    pub async fn alarms(&self, query: AlarmQuery, is_partial: bool) -> Result<(AlarmPage, Vec<CellId>), Refusal> {
+    /// With `is_partial`, cells that are unavailable are left out, and returned beside the page. With a `group`, alarms of other sites
+    /// do not exist.
+    pub async fn alarms(
+        &self,
+        query: AlarmQuery,
+        group: Option<&SiteGroup>,
+        is_partial: bool,
+    ) -> Result<(AlarmPage, Vec<CellId>), Refusal> {
+        let sites: Option<Vec<SiteId>> = group.map(|group| group.iter().cloned().collect());
         if query.site.is_some() || !self.cell.has_further_cells() {
-            return Ok((self.own_alarms(query).await?, Vec::new()));
+            return Ok((self.own_alarms_in(query, sites).await?, Vec::new()));
         }
         let placement = self.cell.proven_placement().await?;
-        let asked = self.cell.cell_ids()?.into_iter().map(|cell| self.ask_for_alarms(cell, &query, is_partial));
+        let request = || {
+            sites
+                .clone()
+                .map_or_else(|| Request::Alarms(query.clone()), |sites| Request::AlarmsOfSites(query.clone(), sites))
+        };
+        let asked = self.cell.cells_of(group)?.into_iter().map(|cell| self.ask_for_alarms(cell, request(), is_partial));
         let (mut page, mut missing) = (PageBuilder::new(&query), Vec::new());
         for (cell, response) in try_join_all(asked).await? {
             let Some(response) = response else {
@@ -169,10 +184,10 @@ impl Automation {
     async fn ask_for_alarms(
         &self,
         cell: CellId,
-        query: &AlarmQuery,
+        request: Request,
         is_partial: bool,
     ) -> Result<(CellId, Option<Response>), Refusal> {
-        let asked = Box::pin(self.cell.ask::<Self>(cell, Request::Alarms(query.clone())));
+        let asked = Box::pin(self.cell.ask::<Self>(cell, request));
         if !is_partial {
             return Ok((cell, Some(asked.await?)));
         }
@@ -183,15 +198,24 @@ impl Automation {
     }
 
     /// Lists a page of this cell's alarms.
-    #[boxed_future]
     pub async fn own_alarms(&self, query: AlarmQuery) -> Result<AlarmPage, Refusal> {
+        self.own_alarms_in(query, None).await
+    }
+
+    /// Like [`Self::own_alarms`], within these sites, which are in order.
+    #[boxed_future]
+    pub(crate) async fn own_alarms_in(
+        &self,
+        query: AlarmQuery,
+        sites: Option<Vec<SiteId>>,
+    ) -> Result<AlarmPage, Refusal> {
         let leader = self.leader()?;
         self.cell.confirm_committed().await?;
         let site = query.site.clone();
         let check_site = || site.as_ref().map_or(Ok(()), |site| self.cell.check_site(site));
         check_site()?;
-        let page = if leader.runtime.is_active() {
-            leader.blocking(move |leader| read_stored(leader.cell.reader(), &query)).await?
+        let page = if leader.runtime.is_active() || sites.is_some() {
+            leader.blocking(move |leader| read_stored(&leader.cell, &query, sites)).await?
         } else {
             let _permit = if query.twin.is_none() { Some(self.cell.scan_permit().await?) } else { None };
             leader.blocking(move |leader| derive_from_latest(leader, &query)).await?
@@ -200,45 +224,46 @@ impl Automation {
     }
 }
 
-fn site_of_twin(reader: &GroupReader, twin: &TwinId) -> Result<Option<SiteId>, Refusal> {
-    let row = reader.get(Family::Home, &home::key(twin)).map_err(broken)?;
-    row.map(|row| Ok(decode::<HomeRow>(RowKind::Home, &row).map_err(broken)?.site)).transpose()
-}
-
 /// Blocks.
-fn read_stored(reader: &GroupReader, query: &AlarmQuery) -> Result<AlarmPage, Refusal> {
+fn read_stored(cell: &FeatureContext, query: &AlarmQuery, sites: Option<Vec<SiteId>>) -> Result<AlarmPage, Refusal> {
     let row_type = keys::alarm_type(!query.is_cleared);
-    let prefix = match (&query.twin, &query.site) {
-        (Some(twin), _) => match site_of_twin(reader, twin)? {
-            Some(site) => keys::alarm_position(row_type, &site, Some(twin), None),
-            None => return Ok(AlarmPage::default()),
-        },
-        (None, Some(site)) => keys::of_site(row_type, site),
-        (None, None) => keys::single(row_type),
+    let prefixes: Vec<Bytes> = match (&query.twin, &query.site, sites) {
+        (Some(twin), _, sites) => {
+            let site = cell.site_of_twin(twin)?.filter(|site| sites.is_none_or(|sites| sites.contains(site)));
+            site.iter().map(|site| keys::alarm_position(row_type, site, Some(twin), None)).collect()
+        }
+        (None, Some(site), _) => vec![keys::of_site(row_type, site)],
+        (None, None, Some(sites)) => sites.iter().map(|site| keys::of_site(row_type, site)).collect(),
+        (None, None, None) => vec![keys::single(row_type)],
     };
     let mut after = query.after.as_ref().map(|at| keys::alarm_position(row_type, &at.0, at.1.as_ref(), Some(at.2)));
-    let (mut page, mut seen) = (PageBuilder::new(query), 0);
-    while page.end.is_none() {
-        let rows = keys::scan(reader, &prefix, after.as_deref(), PAGE)?;
-        seen += rows.rows.len();
-        let mut last = None;
-        for (key, value) in rows.rows {
-            let listed = ListedAlarm {
-                site: keys::site_of(&key)?,
-                twin: keys::twin_of_alarm(&key),
-                alarm: keys::parse(&value)?,
-            };
-            (after, last) = (Some(key), Some(listed.position()));
-            if query.selects(&listed) {
-                page.add(listed);
+    let mut page = PageBuilder::new(query);
+    let mut seen = 0;
+    for prefix in prefixes {
+        let mut has_more = after.as_ref().is_none_or(|after| *after < prefix || after.starts_with(&prefix));
+        while has_more && page.end.is_none() {
+            let rows =
+                keys::scan(cell.reader(), &prefix, after.as_deref().filter(|after| after.starts_with(&prefix)), PAGE)?;
+            seen += rows.rows.len();
+            let mut last = None;
+            for (key, value) in rows.rows {
+                let listed = ListedAlarm {
+                    site: keys::site_of(&key)?,
+                    twin: keys::twin_of_alarm(&key),
+                    alarm: keys::parse(&value)?,
+                };
+                after = Some(key);
+                last = Some(listed.position());
+                if query.selects(&listed) {
+                    page.add(listed);
+                }
             }
+            has_more = rows.more;
+            page.end_at(last.filter(|_| has_more && seen >= ALARM_ROWS_SEEN_MAX));
         }
-        if !rows.more {
-            break;
-        }
-        page.end_at(last.filter(|_| seen >= ALARM_ROWS_SEEN_MAX));
     }
-    Ok(page.finish())
+    let AlarmPage { alarms, next } = page.finish();
+    Ok(AlarmPage { alarms: alarms.into_iter().map(|listed| with_notes(cell.reader(), listed)).collect(), next })
 }
 
 /// Derives the open alarms of devices from their latest ones, in a cluster that does not use automation yet. Blocks.
@@ -250,8 +275,7 @@ fn derive_from_latest(Leader { cell, .. }: &Leader, query: &AlarmQuery) -> Resul
     let prefix = query.twin.as_ref().map(twin_alarms::key).unwrap_or_default();
     keys::each(cell.reader(), (Family::TwinAlarms, &prefix), |key, value| {
         let twin = twin_alarms::decode(key).map_err(broken)?;
-        let site =
-            site_of_twin(cell.reader(), &twin)?.filter(|_| query.twin.as_ref().is_none_or(|wanted| *wanted == twin));
+        let site = cell.site_of_twin(&twin)?.filter(|_| query.twin.as_ref().is_none_or(|wanted| *wanted == twin));
         let Some(site) = site else { return Ok(()) };
         let latest: Alarms = decode(RowKind::Alarms, value).map_err(broken)?;
         let open = open_device_alarms(&latest).map(|alarm| ListedAlarm {

@@ -10,28 +10,33 @@ use bytes::Bytes;
 use foldhash::{HashMap, HashSet};
 use parking_lot::MutexGuard;
 use serde::de::DeserializeOwned;
+use twin_automation::limits::{ALARM_DETAILS_BYTES_MAX, NOTE_CHARS_MAX};
 use twin_automation::limits::{EDIT_BYTES_MAX, SERIES_POINTS_MAX};
 use twin_automation::store::EditRecord;
 use twin_automation::{
     Agenda, Alarm, Effects, Environment as _, OfflineGateway, OutageChange, Point, SiteTime, TurnCounts,
 };
+use twin_automation::{Departure, Note};
 use twin_cluster::rows::encode;
 use twin_consensus::CommitCallback;
 use twin_consensus::refusals::owner_changed;
 use twin_core::grain::CommitTicket;
 use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::Incarnation;
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::RowType;
 
 use crate::behaviours::mailbox::{Addressees, TurnMail};
 use crate::keys::{self, FAMILY};
+use crate::limits::NOTES_MAX;
 use crate::queues::{ItemClass, QueueRow, SinkQueues};
 use crate::runtime::Runtime;
-use crate::series::TwinLife;
 
 /// Upper bound of a small row with its key, such as a clock's or a queue's counters.
 const SMALL_ROW_BYTES: usize = 200;
+/// Upper bound of an alarm's row with its key.
+const ALARM_ROW_BYTES: usize = 600 + ALARM_DETAILS_BYTES_MAX;
 /// Upper bound of a twin's stored points: four series of up to 29 bytes a point.
 const SERIES_ROW_BYTES: usize = 4 * 29 * SERIES_POINTS_MAX;
 
@@ -47,6 +52,10 @@ pub(crate) struct Ledger {
     pub(crate) sinks: HashMap<u64, SinkQueues>,
     /// The sites that may have an open alarm of their own.
     pub(crate) alarmed_sites: HashSet<SiteId>,
+    /// The sites whose alarms have changed since notification looked; `None`: any site.
+    pub(crate) changed_alarms: Option<HashSet<SiteId>>,
+    /// The growth of each site's record since it was last trimmed.
+    pub(crate) recorded_bytes: HashMap<SiteId, u64>,
 }
 
 impl Ledger {
@@ -68,7 +77,12 @@ pub(crate) struct TurnRows {
     rows: Vec<RowChange>,
     wake_added: Option<SiteTime>,
     points: Vec<(u64, Option<Point>)>,
-    life: TwinLife,
+    incarnation: Incarnation,
+    /// Alarm rows to write (`true`) or delete, in order.
+    alarms: Vec<(Alarm, bool)>,
+    ended: Vec<Alarm>,
+    note: Option<Box<(Alarm, Note)>>,
+    departure: Option<Box<Departure>>,
     /// Encoded items, each with its class and its sinks.
     items: Vec<(Bytes, ItemClass, Vec<u64>)>,
     offline_gateways: Vec<OfflineGateway>,
@@ -79,13 +93,22 @@ pub(crate) struct TurnRows {
 }
 
 impl TurnRows {
-    pub(crate) fn new(site: SiteId, twin: &TwinId, life: TwinLife, agenda: &Agenda, mut effects: Effects) -> Self {
+    pub(crate) fn new(
+        site: SiteId,
+        twin: &TwinId,
+        incarnation: Incarnation,
+        agenda: &Agenda,
+        mut effects: Effects,
+    ) -> Self {
         let mail = TurnMail::take_from(&mut effects);
         let Effects {
             is_agenda_changed,
             wakes_removed,
             wake_added,
             alarms,
+            ended,
+            note,
+            departure,
             points,
             items,
             offline_gateways,
@@ -101,7 +124,7 @@ impl TurnRows {
         }
         rows.extend(wakes_removed.into_iter().map(|due| RowChange::delete(FAMILY, keys::wake_up(&site, due, twin))));
         rows.extend(wake_added.map(|due| RowChange::put(FAMILY, keys::wake_up(&site, due, twin), encode(&()))));
-        rows.extend(alarms.iter().map(|(alarm, is_kept)| alarm_row(&site, Some(twin), alarm, *is_kept)));
+
         let items = items.into_iter().map(|(item, sinks)| (encode(&item), ItemClass::of(&item), sinks));
         Self {
             site,
@@ -109,7 +132,11 @@ impl TurnRows {
             rows,
             wake_added,
             points,
-            life,
+            incarnation,
+            alarms,
+            ended,
+            note,
+            departure,
             items: items.collect(),
             offline_gateways,
             outages,
@@ -126,18 +153,17 @@ impl TurnRows {
         let series = if self.points.is_empty() { 0 } else { SERIES_ROW_BYTES };
         // Its record adds the values that the cluster had.
         let edit = if self.edit.is_some() { 3 * EDIT_BYTES_MAX } else { 0 };
+        let alarms = (self.alarms.len() + 2 * self.ended.len()) * ALARM_ROW_BYTES;
+        let notes = if self.note.is_some() { NOTES_MAX * (4 * NOTE_CHARS_MAX + SMALL_ROW_BYTES) } else { 0 };
         rows as usize
             + items
+            + alarms
+            + notes
             + series
             + edit
             + self.mail.bytes()
             + SMALL_ROW_BYTES * (1 + 16 * (self.offline_gateways.len() + self.outages.len()))
     }
-}
-
-/// Writes or deletes the row by which an alarm is listed.
-pub(crate) fn alarm_row(site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm, is_kept: bool) -> RowChange {
-    RowChange { family: FAMILY, key: keys::alarm(site, twin, alarm), value: is_kept.then(|| encode(alarm)) }
 }
 
 /// Rows on their way into one entry.
@@ -177,7 +203,24 @@ impl<'a> Batch<'a> {
 
     pub(crate) fn add_turn(
         &mut self,
-        TurnRows { site, twin, rows, wake_added, points, life, items, offline_gateways, outages, edit, mail, .. }: TurnRows,
+        TurnRows {
+            site,
+            twin,
+            rows,
+            wake_added,
+            points,
+            incarnation,
+            alarms,
+            ended,
+            note,
+            departure,
+            items,
+            offline_gateways,
+            outages,
+            edit,
+            mail,
+            ..
+        }: TurnRows,
     ) {
         // With each change of an agenda, so that a new leader's clock is never behind by more than the failover.
         if !rows.is_empty() && !self.clocks.contains(&site) {
@@ -188,7 +231,19 @@ impl<'a> Batch<'a> {
             self.runtime.signals.deadline.notify_one();
         }
         if !points.is_empty() {
-            self.change_points(&site, &twin, life, points);
+            self.change_points(&site, &twin, incarnation, points);
+        }
+        for (alarm, is_kept) in &alarms {
+            self.set_alarm(&site, Some(&twin), alarm, *is_kept);
+        }
+        for alarm in &ended {
+            self.end_alarm(&site, Some(&twin), alarm);
+        }
+        if let Some((alarm, note)) = note.map(|note| *note) {
+            self.record_note(&site, Some(&twin), &alarm, note);
+        }
+        if let Some(departure) = departure {
+            self.record_departure(&site, &twin, *departure);
         }
         for (item, class, sinks) in items {
             for sink in sinks {

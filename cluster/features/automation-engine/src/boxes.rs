@@ -30,6 +30,7 @@ use crate::feature::Automation;
 use crate::jobs::Leader;
 use crate::keys::broken;
 use crate::limits::{EDIT_TOKENS_FRESH, SITE_EDIT_TOKENS_MAX};
+use crate::zone::SiteZone;
 
 /// The tokens of scope `edit` of all sites, and the monotonic time before they were read.
 pub(crate) type CachedEditTokens = Option<(Duration, Arc<Vec<EditTokenRow>>)>;
@@ -160,8 +161,16 @@ impl Automation {
         let tokens =
             if policy.editable.is_empty() { Vec::new() } else { self.edit_tokens(leader, &gateway.site).await? };
         let answers = join_all(twins.iter().map(|twin| self.assignment(gateway, twin))).await;
+        let now = self.cell.clock().wall();
+        let offsets = SiteZone::own(&self.cell.site_profiles().of(&gateway.site)?).map(|zone| zone.offsets(now));
         let mut response = SyncResponse {
-            terms: SiteTerms { revision: definitions.revision, policy, tokens },
+            terms: SiteTerms {
+                revision: definitions.revision,
+                policy,
+                tokens,
+                sent_at: Some(now),
+                offsets: offsets.unwrap_or_default(),
+            },
             ..SyncResponse::default()
         };
         for (twin, answer) in twins.into_iter().zip(answers) {

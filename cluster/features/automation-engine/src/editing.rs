@@ -5,6 +5,7 @@ use tokio::time::timeout;
 use twin_automation::{
     DefinitionKind, DefinitionSet, Item, ItemContent, SinkFormat, SinkTarget, SinkTls, StoredDefinition, invalid,
 };
+use twin_automation::{Definitions, Sink};
 use twin_cluster::rows::encode;
 use twin_cluster::{FIRST_CELL, FeatureError};
 use twin_consensus::WriteGuard;
@@ -13,6 +14,7 @@ use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_runner::Code;
+use twin_sinks::MailClient;
 use twin_sinks::limits::URL_BYTES_MAX;
 use twin_sinks::{Delivery, Endpoint, SendError, SinkClient, TlsSettings, former_secrets, new_secret};
 use twin_storage::families::RowType;
@@ -52,11 +54,27 @@ impl Automation {
         body: Value,
     ) -> Result<PutOutcome, FeatureError> {
         let runtime = self.leader()?.runtime;
+        let take_secrets = |body: &mut Value, old: Option<&StoredDefinition>| {
+            let old = old.and_then(|old| old.target.as_ref());
+            (kind == DefinitionKind::Sink).then(|| take_target(&runtime, body, old)).transpose()
+        };
+        self.put_with(kind, name, body, take_secrets).await
+    }
+
+    /// Like [`Self::put`]. `take_secrets` gets the body and the stored definition, and takes the secrets out of the body. The caller has
+    /// checked a role, a policy or the settings of sign-in.
+    pub async fn put_with(
+        &self,
+        kind: DefinitionKind,
+        name: &DefinitionName,
+        body: Value,
+        take_secrets: impl Fn(&mut Value, Option<&StoredDefinition>) -> Result<Option<SinkTarget>, Refusal>,
+    ) -> Result<PutOutcome, FeatureError> {
         let put = |set: &mut DefinitionSet| {
-            let (old, mut body) = (set.get(kind, name).cloned(), body.clone());
+            let old = set.get(kind, name).cloned();
+            let mut body = body.clone();
             let old_target = old.as_ref().and_then(|old| old.target.as_ref());
-            let target =
-                (kind == DefinitionKind::Sink).then(|| take_target(&runtime, &mut body, old_target)).transpose()?;
+            let target = take_secrets(&mut body, old.as_ref())?;
             let new_secret = target.as_ref().and_then(|target| target.secret.clone());
             let new_secret =
                 new_secret.filter(|secret| old_target.is_none_or(|old| old.secret.as_ref() != Some(secret)));
@@ -65,7 +83,8 @@ impl Automation {
             Ok(PutOutcome { definition, is_created: old.is_none(), new_secret })
         };
         // Tried first: an invalid request must not close the way back to an earlier release.
-        let tried = put(&mut self.definitions().await?)?;
+        let mut set = self.definitions().await?;
+        let tried = put(&mut set)?;
         if tried.definition.compares_versions() {
             self.cell.require(ClusterFeature::VERSION_COMPARISON).await?;
         }
@@ -74,7 +93,17 @@ impl Automation {
             self.cell.require(ClusterFeature::STORE_EDITS).await?;
         }
         if tried.definition.uses_blocks() {
+            self.cell.require(ClusterFeature::RECORD).await?;
             self.cell.require(ClusterFeature::SERIES_BLOCKS).await?;
+        }
+        if tried.definition.reads_site_profile() {
+            self.cell.require(ClusterFeature::SITE_PROFILES).await?;
+        }
+        if matches!(kind, DefinitionKind::Role | DefinitionKind::SignIn) {
+            self.cell.require(ClusterFeature::PEOPLE).await?;
+        }
+        if kind == DefinitionKind::Policy || Definitions::compile(&set)?.sinks.iter().any(Sink::is_for_policies) {
+            self.cell.require(ClusterFeature::NOTIFICATION).await?;
         }
         if kind == DefinitionKind::Sink && SinkTls::of(&tried.definition.body)? != SinkTls::default() {
             self.cell.require(SINK_TLS).await?;
@@ -166,14 +195,24 @@ impl Automation {
         code: Option<&Code>,
         change: impl FnOnce(&mut DefinitionSet) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
+        self.edit_with_rows(code, |set, _| change(set)).await
+    }
+
+    /// Like [`Self::edit_with_code`], with further rows for the same entry.
+    pub(crate) async fn edit_with_rows<T>(
+        &self,
+        code: Option<&Code>,
+        change: impl FnOnce(&mut DefinitionSet, &mut Vec<RowChange>) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
         let writing = WriteGuard::new(self.cell.lead()?, self.editing.lock().await)?;
         writing.confirm().await?;
         let stored = self.stored_definitions()?;
         let mut set = if stored.revision == 0 { DefinitionSet::first() } else { stored.clone() };
-        let result = change(&mut set)?;
+        let mut rows = Vec::new();
+        let result = change(&mut set, &mut rows)?;
         if set.revision != stored.revision {
             let leader = self.leader()?;
-            let mut rows = leader.store_code(&writing, code, (&stored, &set)).await?;
+            rows.extend(leader.store_code(&writing, code, (&stored, &set)).await?);
             let put = |row_type, value| RowChange::put(FAMILY, keys::single(row_type), value);
             rows.extend([
                 put(&RowType::DEFINITIONS, encode(&set)),
@@ -193,8 +232,14 @@ impl Automation {
         join_all(self.cell.cell_ids().into_iter().flatten().map(tell)).await;
     }
 
-    fn stored_definitions(&self) -> Result<DefinitionSet, Refusal> {
-        Ok(keys::read(self.cell.reader(), RowType::DEFINITIONS.prefix)?.unwrap_or_default())
+    /// Reads the definitions in this node's copy of the registry. Blocks.
+    pub fn stored_definitions(&self) -> Result<DefinitionSet, Refusal> {
+        Ok(keys::read(self.cell.site_profiles().0, RowType::DEFINITIONS.prefix)?.unwrap_or_default())
+    }
+
+    /// Reads their revision, which is cheaper. Blocks.
+    pub fn stored_revision(&self) -> Result<u64, Refusal> {
+        Ok(keys::read(self.cell.site_profiles().0, RowType::DEFINITIONS_REVISION.prefix)?.unwrap_or(0))
     }
 }
 
@@ -212,9 +257,17 @@ fn take_target(runtime: &Runtime, body: &mut Value, old: Option<&SinkTarget>) ->
     let url = url.or_else(|| old.map(|old| old.url.clone())).ok_or_else(|| invalid("/url", "url is required"))?;
     let endpoint = Endpoint::parse(&url, format).map_err(|why| invalid("/url", why))?;
     endpoint.check_allowed(&runtime.settings.sink_hosts).map_err(|why| invalid("/url", why))?;
+    if format == SinkFormat::Email
+        && let Some(from) = body.as_object().and_then(|members| members.get("from")?.as_str())
+    {
+        MailClient::check_sender(from).map_err(|why| invalid("/from", why))?;
+    }
     if let Some(token) = &token {
-        if format == SinkFormat::Mqtt {
-            return Err(invalid("/token", "an mqtt sink has no token; put the user name and password into its url"));
+        if matches!(format, SinkFormat::Mqtt | SinkFormat::Email) {
+            return Err(invalid(
+                "/token",
+                "an mqtt or email sink has no token; put the user name and password into its url",
+            ));
         }
         if token.is_empty() || token.len() > URL_BYTES_MAX || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(invalid("/token", format!("token must have 1 to {URL_BYTES_MAX} visible ASCII characters")));

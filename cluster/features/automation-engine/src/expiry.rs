@@ -1,18 +1,17 @@
-//! Deletes the blocks of series that are older than `keep`, of removed series, and of deleted twins.
+//! Deletes the blocks of series that are older than `keep`, and those of removed series. A deleted twin's blocks stay for the site's report.
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 use twin_automation::{Definitions, SeriesBlock};
 use twin_consensus::refusals::owner_changed;
-use twin_core::ids::{SiteId, TwinId};
+use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
-use twin_storage::GroupReader;
+
 use twin_storage::families::RowType;
 
 use crate::jobs::{Leader, pause};
 use crate::keys;
 use crate::limits::{EXPIRY_INTERVAL, EXPIRY_LIVE_BLOCKS, PAGE};
-use crate::series::DELETED_TWINS;
 
 /// Never returns.
 pub(crate) async fn run(leader: &Leader) {
@@ -26,20 +25,16 @@ pub(crate) async fn run(leader: &Leader) {
 }
 
 async fn expire_all(leader: &Leader) -> Result<(), Refusal> {
-    let mut after = Bytes::new();
     let mut result = Ok(());
-    loop {
-        let first = move |leader: &Leader| first_key(leader.cell.reader(), RowType::SERIES_BLOCK.prefix, &after);
-        let Some(key) = leader.blocking(first).await? else { return result };
-        let site = keys::site_of(&key)?;
+    for site in leader.blocking(|leader| keys::sites_with(leader.cell.reader(), &RowType::SERIES_BLOCK)).await? {
         if leader.is_open(&site) {
             let begun = Instant::now();
             result = result.and(expire_site(leader, &site).await);
             // Half of the time is left to other work.
             pause(begun.elapsed()).await;
         }
-        after = behind(&keys::of_site(&RowType::SERIES_BLOCK, &site));
     }
+    result
 }
 
 /// Visits the site's blocks in key order, skipping the block numbers that cannot be due.
@@ -50,19 +45,14 @@ async fn expire_site(leader: &Leader, site: &SiteId) -> Result<(), Refusal> {
     let definitions = leader.runtime.definitions();
     let prefix = keys::of_site(&RowType::SERIES_BLOCK, site);
     let mut after = Bytes::new();
-    let mut live = (DELETED_TWINS, 0);
+    let mut live = (0, 0);
     loop {
         let own_prefix = prefix.clone();
         let own_after = after.clone();
         let page = leader.blocking(move |leader| keys::scan(leader.cell.reader(), &own_prefix, Some(&own_after), PAGE));
         let page: Vec<Bytes> = page.await?.rows.into_iter().map(|(key, _)| key).collect();
         let Some(first) = page.first() else { return Ok(()) };
-        let (series, number, twin) = keys::parse_block(first)?;
-        if series == DELETED_TWINS {
-            delete_twin(leader, site, &twin).await?;
-            after = first.clone();
-            continue;
-        }
+        let (series, number, _) = keys::parse_block(first)?;
         let block = keys::block(site, series, number, None);
         let of_block: Vec<Bytes> = page.into_iter().take_while(|key| key.starts_with(&block)).collect();
         after = of_block.last().cloned().unwrap_or_default();
@@ -89,31 +79,6 @@ fn is_due(leader: &Leader, definitions: &Definitions, (site, series): (&SiteId, 
     }
 }
 
-/// Deletes the blocks of a deleted twin, and then its mark.
-async fn delete_twin(leader: &Leader, site: &SiteId, twin: &TwinId) -> Result<(), Refusal> {
-    let mark = keys::block(site, DELETED_TWINS, 0, Some(twin));
-    let own_site = site.clone();
-    let own_twin = twin.clone();
-    let find = move |Leader { cell, .. }: &Leader| {
-        let prefix = keys::of_site(&RowType::SERIES_BLOCK, &own_site);
-        let mut found = Vec::new();
-        let mut after = behind(&keys::block(&own_site, DELETED_TWINS, 0, None));
-        while let Some(key) = first_key(cell.reader(), &prefix, &after)? {
-            let (series, number, _) = keys::parse_block(&key)?;
-            found.push(keys::block(&own_site, series, number, Some(&own_twin)));
-            after = behind(&keys::block(&own_site, series, number, None));
-        }
-        Ok(found)
-    };
-    let Some(deleted) = keys::read::<SeriesBlock>(leader.cell.reader(), &mark)? else { return Ok(()) };
-    let mut blocks = leader.blocking(find).await?;
-    blocks.push(mark);
-    for blocks in blocks.chunks(PAGE) {
-        delete(leader, site, blocks.to_vec(), |block| block.incarnation <= deleted.incarnation).await?;
-    }
-    Ok(())
-}
-
 /// Deletes those of the blocks that are due, and counts them. They are judged inside the batch, so a point that arrives meanwhile is kept.
 async fn delete(
     leader: &Leader,
@@ -134,10 +99,6 @@ async fn delete(
         Ok(count)
     });
     deleted.await?
-}
-
-fn first_key(reader: &GroupReader, prefix: &[u8], after: &[u8]) -> Result<Option<Bytes>, Refusal> {
-    Ok(keys::scan(reader, prefix, Some(after), 1)?.rows.pop().map(|(key, _)| key))
 }
 
 /// A key behind all that have this prefix. Twin ids are ASCII, and no series has the highest number.

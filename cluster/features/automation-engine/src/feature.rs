@@ -24,6 +24,7 @@ use crate::limits::{DEFINITIONS_POLL, REQUEST_TIMEOUT};
 use crate::preview::RulePreview;
 use crate::queues::QueueRow;
 use crate::runtime::Runtime;
+use crate::site_profiles::ProfileChange;
 use crate::status::CellStatus;
 
 /// Rules, filters, series, reminders, alarms, behaviours and sinks in one cell. Cheap to clone.
@@ -59,6 +60,10 @@ pub enum Request {
     RetrySink(u64),
     /// To the first cell: queues a deleted site's alarm messages for the sink with this number.
     Adopt(u64, Vec<Item>),
+    /// To the first cell: edits a site's tags and time zone.
+    ChangeProfile(SiteId, ProfileChange),
+    /// Lists a page of the cell's alarms in these sites.
+    AlarmsOfSites(AlarmQuery, Vec<SiteId>),
 }
 
 /// The response to a [`Request`].
@@ -85,8 +90,15 @@ pub(crate) const SINK_TLS: ClusterFeature = ClusterFeature::named("sink-tls");
 #[async_trait]
 impl Feature for Automation {
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::AUTOMATION;
-    const ADDED_FEATURES: &'static [ClusterFeature] =
-        &[ClusterFeature::STORE_EDITS, ClusterFeature::BEHAVIOURS, ClusterFeature::SERIES_BLOCKS, SINK_TLS];
+    const ADDED_FEATURES: &'static [ClusterFeature] = &[
+        ClusterFeature::STORE_EDITS,
+        ClusterFeature::BEHAVIOURS,
+        ClusterFeature::SERIES_BLOCKS,
+        SINK_TLS,
+        ClusterFeature::SITE_PROFILES,
+        ClusterFeature::RECORD,
+        ClusterFeature::NOTIFICATION,
+    ];
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;
 
@@ -123,6 +135,10 @@ impl Feature for Automation {
             Request::Refresh => self.refresh().await?,
             Request::Status => return self.own_status().await.map(Response::Status),
             Request::Alarms(query) => return self.own_alarms(query).await.map(Response::Alarms),
+            Request::AlarmsOfSites(query, sites) => {
+                return self.own_alarms_in(query, Some(sites)).await.map(Response::Alarms);
+            }
+            Request::ChangeProfile(site, change) => self.store_site_profile(site, change).await?,
             Request::Preview(rule) => return self.own_preview(*rule).await.map(Response::Preview),
             Request::Deliver(site, messages) => return self.deliver(site, messages).await.map(Response::Receipts),
             Request::Logs(number) => return Ok(Response::Logs(self.leader()?.runtime.own_logs(number))),

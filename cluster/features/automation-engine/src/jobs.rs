@@ -17,6 +17,7 @@ use twin_core::refusal::Refusal;
 use twin_transports::server::SubmittedMessage;
 
 use crate::behaviours::{courier, worker};
+use crate::record;
 use crate::runtime::Runtime;
 use crate::{expiry, scheduler, sender, sweep};
 
@@ -32,6 +33,7 @@ pub(crate) enum Job {
     Scheduler,
     Sweep,
     Expiry,
+    Record,
     /// Delivers a sink's items, or deletes those of a removed sink.
     Sink(u64),
     /// Runs behaviours on one of the node's runners.
@@ -46,6 +48,7 @@ impl fmt::Display for Job {
             Self::Scheduler => f.write_str("scheduler"),
             Self::Sweep => f.write_str("sweep"),
             Self::Expiry => f.write_str("expiry"),
+            Self::Record => f.write_str("record"),
             Self::Sink(number) => write!(f, "sink {number}"),
             Self::Runner(index) => write!(f, "runner {index}"),
             Self::Courier => f.write_str("courier"),
@@ -63,7 +66,7 @@ impl Driver for Leader {
         if !self.runtime.is_active() {
             return Ok(Vec::new());
         }
-        let mut jobs = vec![Job::Scheduler, Job::Sweep, Job::Expiry, Job::Courier];
+        let mut jobs = vec![Job::Scheduler, Job::Sweep, Job::Expiry, Job::Record, Job::Courier];
         jobs.extend((0..self.runtime.settings.runners.count()).map(Job::Runner));
         jobs.extend(self.runtime.definitions().sinks.iter().map(|sink| Job::Sink(sink.number)));
         let ledger = self.runtime.ledger.lock();
@@ -78,6 +81,7 @@ impl Driver for Leader {
             Job::Scheduler => scheduler::run(self).await,
             Job::Sweep => sweep::run(self).await,
             Job::Expiry => expiry::run(self).await,
+            Job::Record => record::run(self).await,
             Job::Sink(number) => sender::run(self, *number).await,
             Job::Runner(index) => worker::run(self, *index).await,
             Job::Courier => courier::run(self).await,

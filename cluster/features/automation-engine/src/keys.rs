@@ -5,6 +5,7 @@ use serde::de::DeserializeOwned;
 use twin_automation::{Alarm, SiteTime};
 use twin_cluster::rows::{decode, unreadable};
 use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, RowType};
 use twin_storage::{GroupReader, ScanPage};
@@ -49,7 +50,7 @@ pub(crate) fn alarm_position(row_type: &RowType, site: &SiteId, twin: Option<&Tw
 }
 
 /// The twin in an alarm's key; `None`: the alarm is the site's own.
-pub(crate) fn twin_of_alarm(key: &[u8]) -> Option<TwinId> {
+pub fn twin_of_alarm(key: &[u8]) -> Option<TwinId> {
     twin_id(after_site(key).split(|byte| *byte == 0).next()?)
 }
 
@@ -69,9 +70,25 @@ pub(crate) fn block(site: &SiteId, series: u64, block: u32, twin: Option<&TwinId
 pub(crate) fn parse_block(key: &[u8]) -> Result<(u64, u32, TwinId), Refusal> {
     let parsed = after_site(key).split_first_chunk().and_then(|(series, rest)| {
         let (block, twin) = rest.split_first_chunk()?;
-        Some((u64::from_be_bytes(*series), u32::from_be_bytes(*block), twin_id(twin)?))
+        // The block of an earlier twin of the same id has a slash and its incarnation behind the id.
+        let twin = twin_id(twin.split(|byte| *byte == b'/').next()?)?;
+        Some((u64::from_be_bytes(*series), u32::from_be_bytes(*block), twin))
     });
     parsed.ok_or_else(|| malformed(key))
+}
+
+/// Site, twin or nothing, NUL, the entry's time, an alarm's number, and a letter for the kind of entry.
+pub(crate) fn record(site: &SiteId, twin: Option<&TwinId>, (at, number): (WallTime, u64), kind: u8) -> Bytes {
+    let owner = alarm_position(&RowType::RECORD, site, twin, None);
+    [&owner[..], &at.get().max(0).to_be_bytes(), &number.to_be_bytes(), &[kind]].concat().into()
+}
+
+/// The time and the alarm's number in the key of a record's entry.
+pub(crate) fn parse_record(key: &[u8]) -> (WallTime, u64) {
+    let number = |from_end: usize| {
+        key[key.len().saturating_sub(from_end)..].first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+    };
+    (WallTime::new(number(17).cast_signed()), number(9))
 }
 
 /// Site, sink.
@@ -139,7 +156,7 @@ pub(crate) fn scan(
 }
 
 /// Visits all rows of a family that have a prefix. Blocks.
-pub(crate) fn each(
+pub fn each(
     reader: &GroupReader,
     (family, prefix): (Family, &[u8]),
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Refusal>,
@@ -153,6 +170,18 @@ pub(crate) fn each(
             _ => return Ok(()),
         }
     }
+}
+
+/// The sites that have rows of a type, in order. Blocks.
+pub fn sites_with(reader: &GroupReader, row_type: &RowType) -> Result<Vec<SiteId>, Refusal> {
+    let mut sites = Vec::new();
+    let mut after = None;
+    while let Some((key, _)) = scan(reader, row_type.prefix, after.as_deref(), 1)?.rows.pop() {
+        let site = site_of(&key)?;
+        after = Some([row_type.prefix, site.as_str().as_bytes(), &[1]].concat());
+        sites.push(site);
+    }
+    Ok(sites)
 }
 
 pub(crate) fn broken(error: impl std::fmt::Display) -> Refusal {

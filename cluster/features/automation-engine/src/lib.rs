@@ -5,13 +5,14 @@
 //!
 //! - `scheduler` wakes twins at their deadlines, and stores the sites' clocks;
 //! - `sweep` wakes the twins that an edited definition affects;
-//! - `expiry` deletes the blocks of `series` that are no longer kept;
+//! - `expiry` deletes the blocks of `series` that are no longer kept, and `record` the past alarms that a `report` no longer shows;
 //! - `sender`, one for each sink, drains that sink's `queues`;
 //! - in `behaviours`, a worker for each runner process runs the twins' mailboxes, and a courier forwards messages to other sites.
 //!
 //! **Invariant:** every row belongs to one site or to the registry, so moves, backups and recoveries need no conversion of times or queues.
 
 mod alarm_list;
+mod alarm_rows;
 mod batch;
 mod behaviours;
 mod boxes;
@@ -26,6 +27,8 @@ pub mod limits;
 mod outages;
 mod preview;
 mod queues;
+mod record;
+mod report;
 mod runtime;
 mod scheduler;
 mod sender;
@@ -33,17 +36,24 @@ mod series;
 mod settings;
 mod site_alarms;
 mod site_edits;
+mod site_profiles;
 mod status;
 mod sweep;
 mod twins;
+mod zone;
 
 pub use alarm_list::{AlarmCursor, AlarmPage, AlarmQuery, ListedAlarm};
+pub use alarm_rows::{AlarmRows, alarm_subject};
 pub use behaviours::{DryRun, LogLine, RunnerPool};
 pub use editing::PutOutcome;
 pub use feature::Automation;
 pub use gateway_alarms::GatewayFinding;
+pub use keys::{each as each_row, sites_with, twin_of_alarm};
 pub use preview::RulePreview;
+pub use report::{DeviceReport, Gap, GapCause, Report, ReportRequest};
 pub use settings::{AutomationCounters, AutomationSettings};
+pub use site_profiles::ProfileChange;
 pub use status::{CellStatus, SinkDrops, SinkStatus};
 pub use twin_runner::{Code, RunnerCommand};
 pub use twin_sinks::{AllowedHost, SendError};
+pub use zone::SiteZone;

@@ -128,3 +128,39 @@ pub const ALARM_REASON_BYTES_MAX: usize = 100;
 pub const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 /// Block numbers of a series without an expired block, after which the younger ones are not read. A wrong clock may have written a few.
 pub const EXPIRY_LIVE_BLOCKS: u32 = 8;
+
+/// Most tags of a site. Every node reads those of all sites to find a role's.
+pub const SITE_TAGS_MAX: usize = 32;
+
+/// Longest name of a site's tag.
+pub const SITE_TAG_NAME_BYTES_MAX: usize = 64;
+
+/// Longest text in a site's tag: room for an e-mail address.
+pub const SITE_TAG_TEXT_BYTES_MAX: usize = 256;
+
+/// Idempotency keys that a site's profile remembers: as many as the site's own row.
+pub const PROFILE_KEYS_MAX: usize = 8;
+
+/// Time for which a box is told its zone's offsets. It may stay offline for months.
+pub const OFFSETS_AHEAD: Duration = Duration::from_secs(400 * 86_400);
+
+/// Time for which the record keeps an entry: a year, and a month to ask for it.
+pub const RECORD_KEEP_MS: u64 = 400 * 86_400_000;
+
+/// Largest record of a site: about 80,000 alarms, or 200 a day.
+pub const RECORD_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+/// Growth of a site's record after which it is trimmed at once, and not within the hour.
+pub const RECORD_TRIM_BYTES: u64 = RECORD_BYTES_MAX / 16;
+
+/// Most notes of an alarm.
+pub const NOTES_MAX: usize = 16;
+
+/// Most days of a report.
+pub const REPORT_DAYS_MAX: usize = 400;
+
+/// Most pairs of a device and a day in a report, and most gaps and alarms: 250 fridges for 400 days, in about 10 MB of JSON.
+pub const REPORT_ROWS_MAX: usize = 100_000;
+
+/// Replaced devices whose points a twin's series continues.
+pub const SWAPS_MAX: usize = 8;

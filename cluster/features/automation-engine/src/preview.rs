@@ -22,6 +22,7 @@ use crate::feature::{Automation, Request, Response};
 use crate::jobs::Leader;
 use crate::keys::{self, broken};
 use crate::limits::{EXAMPLES_MAX, PAGE};
+use crate::runtime::site_lookup;
 
 /// The result of a rule's dry run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -77,7 +78,8 @@ impl Automation {
     }
 
     pub(crate) async fn own_preview(&self, rule: StoredDefinition) -> Result<RulePreview, Refusal> {
-        let rule = Definitions::compile(&DefinitionSet { all: vec![rule], ..DefinitionSet::default() })?.rules.pop();
+        let rule = Definitions::compile(&DefinitionSet { all: vec![rule], ..DefinitionSet::default() })?;
+        let rule = rule.with_sites(&site_lookup(&self.leader()?.runtime.context)).rules.pop();
         let rule = rule.ok_or_else(owner_changed)?;
         self.cell.confirm_committed().await?;
         let _permit = self.cell.scan_permit().await?;

@@ -18,6 +18,7 @@ use twin_storage::{GroupReader, RowChange};
 use crate::batch::Batch;
 use crate::keys::{self, FAMILY};
 use crate::limits::{QUEUE_BYTES_MAX, QUEUE_PARTS, SINK_BYTES_MAX, TURN_ITEMS_MAX};
+use crate::settings::count;
 
 record! {
     /// The counters of a queue.
@@ -123,6 +124,9 @@ pub(crate) struct SinkQueues {
     /// The sites whose queues have changed since the sender looked.
     pub(crate) changed: HashSet<SiteId>,
     pub(crate) failures: SinkFailures,
+    /// The e-mails that notification has yet to send through the sink, and its latest error.
+    pub(crate) waiting_mails: u64,
+    pub(crate) mail_failure: Option<(String, WallTime)>,
     /// Why this leader last dropped an item.
     pub(crate) drop_reason: Option<String>,
     /// Notified when a queue has changed.
@@ -232,6 +236,19 @@ impl Batch<'_> {
         let is_needed = row.items > 0 || self.runtime.definitions.borrow().sink(sink).is_some();
         self.queues.insert((site, sink), is_needed.then_some(row));
         dropped
+    }
+
+    /// Counts a dropped message that was never in the queue, so that no gap is reported to the receiver.
+    pub(crate) fn count_dropped(&mut self, site: &SiteId, sink: u64, reason: &str) {
+        let id = (site.clone(), sink);
+        let stored = self.queues.get(&id).copied().flatten().or_else(|| self.stored_queue(site, sink));
+        let mut row = stored.unwrap_or(QueueRow { next: 1, ..QueueRow::default() });
+        row.dropped += 1;
+        row.reported += 1;
+        row.dropped_at = Some(self.runtime.context.clock.wall());
+        self.queues.insert(id, Some(row));
+        self.ledger.sinks.entry(sink).or_default().drop_reason = Some(format!("site {site}: {reason}"));
+        count(&self.runtime.settings.counters.items_dropped, 1);
     }
 
     pub(crate) fn has_queue(&self, site: &SiteId, sink: u64) -> bool {

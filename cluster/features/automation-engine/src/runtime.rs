@@ -7,10 +7,12 @@ use foldhash::HashMap;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 use twin_automation::HOOK_NAME;
+use twin_automation::SiteLookup;
 use twin_automation::{
     DefinitionSet, Definitions, Environment, GatewayConnection, MailBytes, SiteTime, TwinAutomation,
 };
 use twin_cluster::FIRST_CELL;
+use twin_cluster::feature::SiteProfiles;
 use twin_cluster::feature::{CellHook, HookContext};
 use twin_cluster::rows::encode;
 use twin_consensus::refusals::owner_changed;
@@ -18,6 +20,7 @@ use twin_consensus::{CommitCallback, LeaderHandle};
 use twin_core::command::{HookRequestClass, TwinCommand};
 use twin_core::grain::{CommitTicket, HookEffects, HookState, TurnHook};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::twin::HookedTurn;
 use twin_core::twin::Twin;
@@ -28,8 +31,8 @@ use crate::batch::{Batch, Ledger, TurnRows};
 use crate::behaviours::Behaviours;
 use crate::boxes::CachedEditTokens;
 use crate::keys;
-use crate::series::TwinLife;
 use crate::settings::{AutomationSettings, count};
+use crate::zone::SiteZone;
 
 /// Automation in a cell while this node leads it.
 pub(crate) struct Runtime {
@@ -62,12 +65,14 @@ pub(crate) struct Signals {
     pub(crate) sweep: Notify,
     /// Blocks of series may be due for deletion.
     pub(crate) expiry: Notify,
+    /// A site's record has grown by much.
+    pub(crate) record: Notify,
 }
 
 impl Runtime {
     pub(crate) fn new(context: &HookContext, lead: &LeaderHandle) -> Result<Self, Refusal> {
         let copy: Option<DefinitionSet> = keys::read(&context.reader, RowType::DEFINITIONS_COPY.prefix)?;
-        let definitions = Definitions::compile(&copy.unwrap_or_default())?;
+        let definitions = Definitions::compile(&copy.unwrap_or_default())?.with_sites(&site_lookup(context));
         let runtime = Self {
             context: context.clone(),
             lead: lead.clone(),
@@ -102,7 +107,7 @@ impl Runtime {
             return Ok(());
         }
         let set: DefinitionSet = keys::read(registry, RowType::DEFINITIONS.prefix)?.unwrap_or_default();
-        let definitions = Arc::new(Definitions::compile(&set)?);
+        let definitions = Arc::new(Definitions::compile(&set)?.with_sites(&site_lookup(&self.context)));
         let _ledger = self.ledger.lock();
         if set.revision <= self.revision() {
             return Ok(());
@@ -173,6 +178,14 @@ impl Runtime {
     }
 }
 
+/// Reads sites' profiles from this node's copy of the registry.
+pub(crate) fn site_lookup(context: &HookContext) -> SiteLookup {
+    let registry = context.registry.clone();
+    SiteLookup(Arc::new(move |site| {
+        site.parse().ok().and_then(|site| SiteProfiles(&registry).of(&site).ok()).unwrap_or_default()
+    }))
+}
+
 impl Environment for Runtime {
     fn site_time(&self, site: &SiteId) -> SiteTime {
         self.running_time(site).unwrap_or_else(|| self.start_clock(site, SiteTime::START))
@@ -192,6 +205,10 @@ impl Environment for Runtime {
 
     fn has_system_alarms(&self, site: &SiteId) -> bool {
         self.context.has_system_alarms(site)
+    }
+
+    fn utc_offset_s(&self, site: &SiteId, at: WallTime) -> Option<i32> {
+        Some(SiteZone::own(&SiteProfiles(&self.context.registry).of(site).ok()?)?.offset_s(at))
     }
 
     fn mail_bytes(&self, site: &SiteId) -> MailBytes {
@@ -223,8 +240,8 @@ impl TurnHook for Runtime {
         let before = turn.twin().incarnation();
         let (site, effects) = state.take_turn(turn, command, self)?;
         let after = turn.twin().incarnation();
-        let life = TwinLife { incarnation: after.or(before).unwrap_or_default(), has_ended: after.is_none() };
-        let rows = TurnRows::new(site, turn.twin().id(), life, state.agenda(), effects);
+        let incarnation = after.or(before).unwrap_or_default();
+        let rows = TurnRows::new(site, turn.twin().id(), incarnation, state.agenda(), effects);
         Some(HookEffects { bytes: rows.bytes(), changes: Box::new(rows) })
     }
 
@@ -268,6 +285,7 @@ impl CellHook for Runtime {
     }
 
     fn rows_installed(&self) {
+        self.ledger.lock().changed_alarms = None;
         self.signals.reload.notify_one();
         self.signals.sweep.notify_one();
     }

@@ -6,32 +6,26 @@ use twin_cluster::rows::encode;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::numbers::Incarnation;
+use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
+use twin_storage::GroupReader;
 use twin_storage::families::RowType;
+use twin_storage::families::{Family, site_twin};
 
 use crate::batch::Batch;
 use crate::feature::Automation;
 use crate::jobs::Leader;
 use crate::keys;
-
-/// The series number under which an empty block marks a deleted twin, until its blocks are deleted. No definition has it.
-pub(crate) const DELETED_TWINS: u64 = 0;
-
-/// The twin that has taken a turn.
-#[derive(Clone, Copy)]
-pub(crate) struct TwinLife {
-    pub(crate) incarnation: Incarnation,
-    /// The turn has deleted the twin.
-    pub(crate) has_ended: bool,
-}
+use crate::limits::SWAPS_MAX;
+use crate::record::departure;
 
 impl Batch<'_> {
-    /// Appends completed steps (`Some`) and removes series (`None`). Blocks stay until they expire, unless their twin is deleted.
+    /// Appends completed steps (`Some`) and removes series (`None`). Blocks stay until they expire.
     pub(crate) fn change_points(
         &mut self,
         site: &SiteId,
         twin: &TwinId,
-        life: TwinLife,
+        incarnation: Incarnation,
         changes: Vec<(u64, Option<Point>)>,
     ) {
         let definitions = self.runtime.definitions();
@@ -43,16 +37,15 @@ impl Batch<'_> {
                 && let Ok(number) = u32::try_from(layout.block_at(point.start_s))
             {
                 let key = keys::block(site, series, number, Some(twin));
-                let block = self.get::<SeriesBlock>(&key).filter(|block| block.incarnation == life.incarnation);
-                let block = block.unwrap_or_else(|| SeriesBlock::empty(life.incarnation));
+                let mut block = self.get(&key).unwrap_or_else(|| SeriesBlock::empty(incarnation));
+                if block.incarnation != incarnation {
+                    // The points of an earlier twin of this id stay for the site's report.
+                    let former = [&key[..], format!("/{}", block.incarnation).as_bytes()].concat();
+                    self.set(former.into(), Some(encode(&block)));
+                    block = SeriesBlock::empty(incarnation);
+                }
                 self.set(key, Some(encode(&block.with(&layout, point, self.runtime.site_time(site)))));
                 continue;
-            }
-            if layout.is_some() && life.has_ended {
-                self.set(
-                    keys::block(site, DELETED_TWINS, 0, Some(twin)),
-                    Some(encode(&SeriesBlock::empty(life.incarnation))),
-                );
             }
             let row = row.get_or_insert_with(|| self.get(&row_key).unwrap_or_default());
             match point {
@@ -86,7 +79,18 @@ impl Automation {
             for series in &mut all {
                 let site = series.site.clone();
                 let number = series.number;
-                let read_block = |block| keys::read(cell.reader(), &keys::block(&site, number, block, Some(&id)));
+                let incarnation = series.incarnation;
+                series.swaps = swaps(cell.reader(), &site, &id, series.replaces.clone())?;
+                let swaps = series.swaps.clone();
+                let read_block = |block| {
+                    let of =
+                        |twin| keys::read::<SeriesBlock>(cell.reader(), &keys::block(&site, number, block, Some(twin)));
+                    let mut blocks = Vec::from_iter(of(&id)?.filter(|block| block.incarnation == incarnation));
+                    for (former, _) in &swaps {
+                        blocks.extend(of(former)?);
+                    }
+                    Ok(blocks)
+                };
                 series.read(range, row.of(number), cell.clock().wall(), read_block)?;
             }
             Ok(all)
@@ -96,4 +100,23 @@ impl Automation {
         self.reminders(twin, limit).await?;
         Ok(all)
     }
+}
+
+/// The deleted devices that a twin has replaced in its site, latest first, each with the time of its replacement. Blocks.
+pub(crate) fn swaps(
+    reader: &GroupReader,
+    site: &SiteId,
+    twin: &TwinId,
+    mut replaces: Option<TwinId>,
+) -> Result<Vec<(TwinId, WallTime)>, Refusal> {
+    let mut swaps: Vec<(TwinId, WallTime)> = Vec::new();
+    while let Some(former) = replaces.filter(|former| former != twin && swaps.iter().all(|(seen, _)| seen != former))
+        && let Some(departure) = departure(reader, site, &former)?.filter(|_| swaps.len() < SWAPS_MAX)
+        // A device that is in use again keeps its own readings.
+        && reader.get(Family::SiteTwin, &site_twin::key(site, &former)).map_err(keys::broken)?.is_none()
+    {
+        swaps.push((former, departure.at));
+        replaces = departure.replaces;
+    }
+    Ok(swaps)
 }

@@ -1,5 +1,6 @@
 //! The alarms of a site itself, and among them those of rules whose devices are silent because their gateways are offline.
 
+use twin_automation::Note;
 use twin_automation::limits::{BACKLOG_AGE_MS, CLEARED_ALARMS_MAX};
 use twin_automation::{
     Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Environment as _, Item, ItemContent, OfflineGateway,
@@ -13,7 +14,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_storage::families::RowType;
 
-use crate::batch::{Batch, alarm_row};
+use crate::batch::Batch;
 use crate::keys;
 use crate::limits::{GATEWAYS_NAMED_MAX, GATEWAYS_WATCHED_MAX};
 use crate::outages::Outage;
@@ -106,22 +107,27 @@ impl Batch<'_> {
         &mut self,
         site: &SiteId,
         (action, selector): (AlarmAction, &AlarmSelector),
-        by: String,
+        note: Note,
     ) -> Result<Option<Alarm>, Refusal> {
         let mut row = self.site_alarms(site);
         let Some(at) = selector.find(&row.alarms)? else { return Ok(None) };
-        let now = self.runtime.context.clock.wall();
+        let definitions = self.runtime.definitions();
+        let stamp = Stamp { at: note.at, by: Some(note.by.clone()) };
+        let is_action = action == AlarmAction::Clear || row.alarms[at].takes_acknowledgement(note.at, &definitions);
+        if note.is_kept(is_action, &definitions) {
+            self.record_note(site, None, &row.alarms[at], note);
+        }
         let alarm = match action {
             AlarmAction::Clear => {
-                let alarm = self.clear_site_alarm(site, &mut row, at, Stamp { at: now, by: Some(by) });
+                let alarm = self.clear_site_alarm(site, &mut row, at, stamp);
                 self.rearm_outage(site, &mut row, &alarm);
                 alarm
             }
             AlarmAction::Acknowledge => {
                 let alarm = &mut row.alarms[at];
-                if alarm.acknowledged.is_none() {
-                    alarm.acknowledged = Some(Stamp { at: now, by: Some(by) });
-                    self.announce(site, AlarmChange::Acknowledged, alarm, now);
+                if is_action {
+                    alarm.acknowledged = Some(stamp.clone());
+                    self.announce(site, AlarmChange::Acknowledged, alarm, stamp.at);
                 }
                 alarm.clone()
             }
@@ -143,16 +149,17 @@ impl Batch<'_> {
 
     pub(crate) fn clear_site_alarm(&mut self, site: &SiteId, row: &mut SiteAlarms, at: usize, stamp: Stamp) -> Alarm {
         let open = row.alarms.remove(at);
-        self.rows.push(alarm_row(site, None, &open, false));
+        self.set_alarm(site, None, &open, false);
         row.gateways.retain(|(rule, _)| open.source != AlarmSource::Rule || rule.as_str() != open.name);
         let cleared_at = stamp.at;
         let mut cleared = Alarm { cleared: Some(stamp), ..open };
         self.announce(site, AlarmChange::Cleared, &mut cleared, cleared_at);
+        self.end_alarm(site, None, &cleared);
         row.alarms.push(cleared.clone());
         if row.alarms.iter().filter(|alarm| !alarm.is_open()).count() > CLEARED_ALARMS_MAX
             && let Some(oldest) = row.alarms.iter().position(|alarm| !alarm.is_open())
         {
-            self.rows.push(alarm_row(site, None, &row.alarms.remove(oldest), false));
+            self.set_alarm(site, None, &row.alarms.remove(oldest), false);
         }
         cleared
     }
@@ -163,8 +170,9 @@ impl Batch<'_> {
         let sinks = definitions.sinks.iter();
         let selecting = sinks.filter(|sink| sink.sends_alarms() && sink.selects(TwinFields::Site(site.as_str())));
         alarm.add_sinks(selecting.map(|sink| sink.number), &definitions);
-        self.rows.push(alarm_row(site, None, alarm, true));
-        let item = Item::new(None, at, ItemContent::Alarm(change, Box::new(alarm.clone())));
+        self.set_alarm(site, None, alarm, true);
+        let item =
+            Item::new(None, at, ItemContent::Alarm(change, Box::new(self.with_notes(site, None, alarm.clone()))));
         let encoded = encode(&item);
         for sink in &alarm.sinks {
             self.enqueue(site, *sink, encoded.clone(), ItemClass::of(&item));

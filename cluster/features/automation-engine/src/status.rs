@@ -99,10 +99,15 @@ impl Automation {
             let queues = ledger.sinks.get(&sink.number)?;
             Some(SinkStatus {
                 name: sink.name.clone(),
-                queued_items: queues.sites.values().map(|row| row.items).sum(),
+                queued_items: queues.sites.values().map(|row| row.items).sum::<u64>() + queues.waiting_mails,
                 queued_bytes: queues.bytes,
                 dropped_items: queues.sites.values().map(|row| row.dropped - row.reported).sum(),
-                failure: queues.failures.of_queues.clone().or_else(|| queues.failures.of_repeats.clone()),
+                failure: queues
+                    .failures
+                    .of_queues
+                    .clone()
+                    .or_else(|| queues.failures.of_repeats.clone())
+                    .or_else(|| queues.mail_failure.clone()),
                 drops: None,
             })
         };

@@ -3,8 +3,10 @@
 use bytes::Bytes;
 use tokio::time::Instant;
 use twin_automation::{Agenda, Definitions, TwinFields, TwinRequest};
+use twin_cluster::feature::FeatureContext;
 use twin_cluster::rows::encode;
 use twin_consensus::refusals::owner_changed;
+use twin_core::availability::AvailabilityState;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::view::StoredTwin;
@@ -28,16 +30,24 @@ pub(crate) async fn run(leader: &Leader) {
 
 /// The cell's sites that have not seen the current rules and series, each with the revision that it has seen. Blocks.
 pub(crate) fn unswept_sites(Leader { cell, runtime }: &Leader) -> Result<Vec<(SiteId, u64)>, Refusal> {
-    let (revision, mut sites) = (runtime.definitions().sweep_revision, Vec::new());
+    let definitions = runtime.definitions();
+    let mut sites = Vec::new();
     keys::each(cell.reader(), (Family::Site, &[]), |key, _| {
         let site = site_family::decode(key).map_err(broken)?;
         let swept = keys::read(cell.reader(), &keys::of_site(&RowType::SITE_SWEEP, &site))?.unwrap_or(0);
-        if swept < revision && cell.is_site_placed_here(&site)? {
+        if swept < definitions.sweep_revision.max(profile_revision(cell, &definitions, &site)?)
+            && cell.is_site_placed_here(&site)?
+        {
             sites.push((site, swept));
         }
         Ok(())
     })?;
     Ok(sites)
+}
+
+/// The revision of the latest edit of a site's tags or time zone, as far as the definitions have followed it. Blocks.
+fn profile_revision(cell: &FeatureContext, definitions: &Definitions, site: &SiteId) -> Result<u64, Refusal> {
+    Ok(cell.site_profiles().of(site)?.revision.min(definitions.revision))
 }
 
 /// Returns whether all sites are done. One that is moving is left for the next round.
@@ -51,12 +61,15 @@ async fn sweep_all(leader: &Leader) -> Result<bool, Refusal> {
 
 async fn sweep_site(leader: &Leader, site: &SiteId, swept: u64) -> Result<(), Refusal> {
     let (definitions, epoch) = (leader.runtime.definitions(), leader.cell.site_epoch(site)?);
+    let profile_revision = profile_revision(&leader.cell, &definitions, site)?;
     // Twins that were created or changed under the former definitions can be read after this.
     leader.runtime.lead.confirmed().await?;
     let mut after = None;
     loop {
         let (begun, own, used) = (Instant::now(), site.clone(), definitions.clone());
-        let (twins, next) = leader.blocking(move |leader| affected_twins(leader, &used, &own, after, swept)).await?;
+        let (twins, next) = leader
+            .blocking(move |leader| affected_twins(leader, &used, &own, after, (swept, swept < profile_revision)))
+            .await?;
         if !twins.is_empty() {
             for answer in leader.ask_twins(twins.into_iter().map(|twin| (twin, TwinRequest::Sweep)).collect()).await {
                 if let Err(refusal) = answer
@@ -73,7 +86,11 @@ async fn sweep_site(leader: &Leader, site: &SiteId, swept: u64) -> Result<(), Re
         // Half of the time is left to other work.
         pause(begun.elapsed()).await;
     }
-    let row = RowChange::put(FAMILY, keys::of_site(&RowType::SITE_SWEEP, site), encode(&definitions.sweep_revision));
+    let row = RowChange::put(
+        FAMILY,
+        keys::of_site(&RowType::SITE_SWEEP, site),
+        encode(&definitions.sweep_revision.max(profile_revision)),
+    );
     let is_stored = leader.runtime.write(|batch| {
         let has_stayed = leader.is_open(site) && leader.cell.site_epoch(site) == Ok(epoch);
         batch.rows.extend(has_stayed.then_some(row));
@@ -88,7 +105,7 @@ fn affected_twins(
     definitions: &Definitions,
     site: &SiteId,
     after: Option<Bytes>,
-    swept: u64,
+    (swept, has_new_profile): (u64, bool),
 ) -> Result<(Vec<TwinId>, Option<Bytes>), Refusal> {
     let page =
         cell.reader().scan(Family::SiteTwin, &site_twin::prefix(site), after.as_deref(), PAGE).map_err(broken)?;
@@ -105,10 +122,19 @@ fn affected_twins(
         // An unreadable agenda begins anew in the twin's turn.
         let agenda =
             read(FAMILY, &RowType::AGENDA.twin_key(&twin))?.map_or(Ok(Agenda::default()), |row| keys::parse(&row));
-        if agenda
-            .ok()
-            .is_none_or(|agenda| definitions.affect(TwinFields::Stored(twin.as_str(), stored), &agenda, swept))
+        let fields = TwinFields::Stored(twin.as_str(), stored);
+        let is_affected = |agenda: Agenda| {
+            definitions.affect(fields, &agenda, swept) || has_new_profile && definitions.may_affect(fields, &agenda)
+        };
+        // A polled device may report nothing for days.
+        let is_polled = || {
+            stored.availability().is_ok_and(|stored| {
+                stored.is_some_and(|stored| stored.declared.state == Some(AvailabilityState::Polled))
+            })
+        };
+        if agenda.ok().is_none_or(is_affected)
             || has_fault()
+            || is_polled() && definitions.has_kept_series(fields)
             || swept == 0 && read(Family::TwinAlarms, id)?.is_some()
         {
             twins.push(twin);

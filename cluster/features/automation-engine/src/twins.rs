@@ -2,16 +2,19 @@
 //!
 //! With a `limit`, twins of other sites do not exist.
 
+use twin_automation::Note;
 use twin_automation::{AlarmAction, AlarmSelector, HeldValue, NewReminder, ReminderView, TwinRequest, TwinResponse};
 use twin_cluster::FeatureError;
 use twin_consensus::refusals::owner_changed;
 use twin_core::grain::TurnHook as _;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
+use twin_storage::ClusterFeature;
 
 use crate::alarm_list::{AlarmQuery, ListedAlarm};
 use crate::batch::Batch;
 use crate::feature::Automation;
+use crate::record::with_notes;
 
 /// The weight of a request for admission: a reminder with its largest payload.
 const REQUEST_BYTES: usize = 1024;
@@ -61,13 +64,13 @@ impl Automation {
         Ok(self.ask_twin(twin, limit, request).await? == TwinResponse::Done)
     }
 
-    /// Acknowledges or clears a twin's alarm in the name of a token. `None`: no such alarm is open.
+    /// Acknowledges or clears a twin's alarm in the name of a person or token, with a note that may be empty. `None`: no such alarm is open.
     pub async fn act_on_alarm(
         &self,
         twin: &TwinId,
         limit: Option<&SiteId>,
         (action, selector): (AlarmAction, AlarmSelector),
-        by: String,
+        (by, text): (String, String),
     ) -> Result<Option<ListedAlarm>, FeatureError> {
         if !self.is_active()? {
             self.reminders(twin, limit).await?;
@@ -77,8 +80,11 @@ impl Automation {
             }
             self.activate().await?;
         }
-        Ok(match self.ask_twin(twin, limit, TwinRequest::Alarm(action, selector, by)).await? {
-            TwinResponse::Alarm(site, alarm) => Some(ListedAlarm { site, twin: Some(twin.clone()), alarm: *alarm }),
+        self.require_notes(&text).await?;
+        Ok(match self.ask_twin(twin, limit, TwinRequest::Alarm(action, selector, by, text)).await? {
+            TwinResponse::Alarm(site, alarm) => {
+                Some(with_notes(self.cell.reader(), ListedAlarm { site, twin: Some(twin.clone()), alarm: *alarm }))
+            }
             _ => None,
         })
     }
@@ -88,17 +94,22 @@ impl Automation {
         &self,
         site: &SiteId,
         (action, selector): (AlarmAction, AlarmSelector),
-        by: String,
-    ) -> Result<Option<ListedAlarm>, Refusal> {
+        (by, text): (String, String),
+    ) -> Result<Option<ListedAlarm>, FeatureError> {
+        self.require_notes(&text).await?;
         let runtime = self.leader()?.runtime;
         let act = |batch: &mut Batch<'_>| {
             self.cell.check_site_is_open(site)?;
-            batch.act_on_site_alarm(site, (action, &selector), by)
+            batch.act_on_site_alarm(site, (action, &selector), Note { at: self.cell.clock().wall(), by, text })
         };
         let alarm = runtime.write(act).await?;
         // A refusal or an absent alarm is a read.
         runtime.lead.confirmed().await?;
-        Ok(alarm?.map(|alarm| ListedAlarm { site: site.clone(), twin: None, alarm }))
+        Ok(alarm?.map(|alarm| with_notes(self.cell.reader(), ListedAlarm { site: site.clone(), twin: None, alarm })))
+    }
+
+    async fn require_notes(&self, text: &str) -> Result<(), FeatureError> {
+        if text.is_empty() { Ok(()) } else { self.cell.require(ClusterFeature::RECORD).await }
     }
 
     fn is_active(&self) -> Result<bool, Refusal> {

@@ -39,6 +39,7 @@ pub(crate) fn required_features(plan: &ChangePlan) -> Vec<ClusterFeature> {
     let features = [
         (plan.options.has_gates(), ClusterFeature::WAVE_GATES),
         (compares_versions, ClusterFeature::VERSION_COMPARISON),
+        (plan.conditions().any(|(_, condition)| twin_query::reads_site_tags(condition)), ClusterFeature::SITE_PROFILES),
         (plan.needs_payload_text(), ClusterFeature::JOB_PAYLOADS),
         (plan.options.has_prefetch_or_conditions(), ClusterFeature::ROLLOUT_OPTIONS),
     ];

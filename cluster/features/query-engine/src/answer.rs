@@ -15,6 +15,7 @@ use twin_storage::GroupReader;
 use crate::columns::ColumnCache;
 use crate::limits::{ANSWER_PAGE_BYTES, COLUMNS_AFTER_TWINS, COLUMNS_SELECTIVITY, READ_AHEAD_AFTER_TWINS};
 use crate::record::{TwinRecord, TwinRecordContext};
+use crate::scan::twins_of_group;
 use crate::scan::{NeededRows, TwinScan, is_wide};
 
 /// A question with its page and its site.
@@ -152,6 +153,12 @@ fn gather_within<'q, 'scope>(
     let mut scan = TwinScan::new(reader, question, site.as_ref(), cursor.as_ref().map(|cursor| cursor.after.as_str()));
     let is_of_one_twin = matches!(question.reach(), ScanScope::Twins(ids) if ids.len() == 1);
     let mut filters = if is_wide(&question.reach(), site.as_ref()) { question.column_filters() } else { Vec::new() };
+    if let Some(group) = beside.group.filter(|_| is_wide(&question.reach(), site.as_ref()))
+        && let Some(ids) = twins_of_group(reader, group)?
+    {
+        filters.clear();
+        scan.narrow(ids);
+    }
     let mut twins_read = 0;
     while !scan.is_over() && !gathered.is_all() {
         let is_selective = twins_read >= COLUMNS_AFTER_TWINS && gathered.matches * COLUMNS_SELECTIVITY < twins_read;
@@ -259,12 +266,7 @@ impl<'q> QueryAccumulator<'q> {
         stored: StoredTwin<'_>,
         site: Option<&SiteId>,
     ) -> Result<bool, QueryError> {
-        if let Some(site) = site
-            && record.readable(stored.site())? != site.as_str()
-        {
-            return Ok(true);
-        }
-        if !self.question.holds(record)? {
+        if record.is_outside(site)? || !self.question.holds(record)? {
             return Ok(true);
         }
         self.matches += 1;

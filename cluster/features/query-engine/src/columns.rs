@@ -141,7 +141,7 @@ impl Columns {
 
     /// `None`: the columns have outgrown their share of memory.
     fn update(&mut self, cell: &FeatureContext, twins: &[SameKeyRows]) -> Option<()> {
-        let context = TwinRecordContext { cell, is_active: false, is_azure_form: false };
+        let context = TwinRecordContext { cell, group: None, is_active: false, is_azure_form: false };
         for rows in twins {
             if rows.value(0).is_none() {
                 self.remove(&rows.key);

@@ -36,7 +36,7 @@ impl FieldSource for DeletedTwinRecord<'_> {
 impl QueryEngine {
     /// Does a condition hold for a twin whose three rows the cell's leader has read? Blocks.
     pub fn holds(&self, condition: &ParsedQuery, twin: &TwinId, stored: StoredTwin<'_>) -> Result<bool, Refusal> {
-        let beside = TwinRecordContext { cell: &self.cell, is_active: true, is_azure_form: false };
+        let beside = TwinRecordContext { cell: &self.cell, group: None, is_active: true, is_azure_form: false };
         condition.holds(&TwinRecord::new(twin.as_str(), stored, beside))
     }
 
@@ -50,7 +50,7 @@ impl QueryEngine {
         let Some(rows) = rows.first().filter(|rows| rows.value(0).is_some()) else {
             return condition.truth(&DeletedTwinRecord { twin, site }) != Ok(Some(false));
         };
-        let beside = TwinRecordContext { cell: &self.cell, is_active: true, is_azure_form: false };
+        let beside = TwinRecordContext { cell: &self.cell, group: None, is_active: true, is_azure_form: false };
         condition.holds(&TwinRecord::new(twin.as_str(), needs.stored(rows), beside)).unwrap_or(true)
     }
 }

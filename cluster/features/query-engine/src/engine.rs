@@ -3,6 +3,7 @@
 use tokio_util::sync::CancellationToken;
 use twin_cluster::feature::{FeatureContext, Placement};
 use twin_consensus::refusals::owner_changed;
+use twin_core::site::SiteGroup;
 use twin_storage::GroupReader;
 
 use crate::answer::{QueryError, QueryPage, QueryRequest, answer};
@@ -14,12 +15,19 @@ use crate::scan::is_wide;
 #[derive(Clone)]
 pub struct QueryEngine {
     pub(crate) cell: FeatureContext,
+    /// Twins of other sites do not exist for queries and exports.
+    pub(crate) group: Option<SiteGroup>,
 }
 
 impl QueryEngine {
     /// Creates the engine of a cell.
     pub const fn new(cell: FeatureContext) -> Self {
-        Self { cell }
+        Self { cell, group: None }
+    }
+
+    /// Limits queries and exports to a group of sites.
+    pub fn within(self, group: Option<SiteGroup>) -> Self {
+        Self { group, ..self }
     }
 
     /// Answers a query from what was committed before the call, or later. Dropping the future cancels the scan.
@@ -68,8 +76,14 @@ impl QueryEngine {
         let (cell, cancel) = (self.cell.clone(), CancellationToken::new());
         // Dropped with the caller's future.
         let _cancelled = cancel.clone().drop_guard();
+        let group = self.group.clone();
         let answered = tokio::task::spawn_blocking(move || {
-            let context = TwinRecordContext { cell: &cell, is_active, is_azure_form: request.is_azure_form };
+            let context = TwinRecordContext {
+                cell: &cell,
+                group: group.as_ref(),
+                is_active,
+                is_azure_form: request.is_azure_form,
+            };
             let answered = answer(cell.reader(), &request, context, &cancel);
             drop(permit);
             answered

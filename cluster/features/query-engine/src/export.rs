@@ -71,7 +71,10 @@ impl QueryEngine {
     pub async fn export_on(&self, query: ExportQuery) -> Result<ExportPage, Refusal> {
         let (cell, is_active) = (self.cell.clone(), self.cell.is_leader());
         let site = query.site.clone().filter(|_| is_active && self.cell.has_further_cells());
-        let read = move || page(TwinRecordContext { cell: &cell, is_active, is_azure_form: false }, &query);
+        let group = self.group.clone();
+        let read = move || {
+            page(TwinRecordContext { cell: &cell, group: group.as_ref(), is_active, is_azure_form: false }, &query)
+        };
         let page = run_blocking(read).await?;
         // A site that moved away meanwhile leaves an empty page, which must not pass for the end.
         site.map_or(Ok(()), |site| self.cell.check_site(&site))?;
@@ -84,10 +87,16 @@ fn page(beside: TwinRecordContext<'_>, query: &ExportQuery) -> Result<ExportPage
     let cell = beside.cell;
     let limit = query.limit.clamp(1, PAGE_TWINS_MAX);
     let after = query.after.as_ref().map(|place| place.0.clone());
-    let (keys, next) = match &query.site {
-        Some(site) => keys(cell, &site_twin::prefix_of_ids(site, &query.prefix), after.as_deref(), limit)?,
-        None if query.prefix.is_empty() => keys(cell, &[], after.as_deref(), limit)?,
-        None => keys_across_sites(cell, &query.prefix, after, limit)?,
+    let (keys, next) = match (&query.site, beside.group) {
+        (Some(site), _) => keys(cell, &site_twin::prefix_of_ids(site, &query.prefix), after.as_deref(), limit)?,
+        (None, Some(group)) => {
+            let scanned = site_twin::scan_group(cell.reader(), (group, &query.prefix), after.as_deref(), limit);
+            let (keys, has_more) = scanned.map_err(|error| unreadable("the twin index", error))?;
+            let next = keys.last().filter(|_| has_more).cloned();
+            (keys, next)
+        }
+        (None, None) if query.prefix.is_empty() => keys(cell, &[], after.as_deref(), limit)?,
+        (None, None) => keys_across_sites(cell, &query.prefix, after, limit)?,
     };
     let twin_of = |key: &Bytes| match site_twin::decode(key) {
         Ok((_, twin)) => Ok(twin),
@@ -106,6 +115,10 @@ fn page(beside: TwinRecordContext<'_>, query: &ExportQuery) -> Result<ExportPage
             continue;
         }
         let record = TwinRecord::new(id.as_str(), stored, beside);
+        // The id may have passed to another site since it was listed.
+        if record.is_outside(query.site.as_ref()) == Ok(true) {
+            continue;
+        }
         let holds = query.condition.as_ref().map_or(Ok(true), |condition| condition.holds(&record));
         match holds.and_then(|holds| if holds { record.readable(stored.view()).map(Some) } else { Ok(None) }) {
             Ok(view) => twins.extend(view.map(|view| (id.clone(), view))),

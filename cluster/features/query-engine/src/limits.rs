@@ -30,3 +30,9 @@ pub const COLUMN_ID_BYTES: usize = 56;
 pub const CANDIDATES_PART: usize = 10;
 /// Most candidates. Each page of an answer lists and sorts them anew.
 pub const CANDIDATES_MAX: usize = 20_000;
+
+/// Most twins of a group of sites that a query looks up by id: twenty large stores, in about 15 MB.
+pub const GROUP_TWINS_MAX: usize = 200_000;
+
+/// Ids of a group's twins that are read at once.
+pub const GROUP_PAGE_TWINS: usize = 4096;

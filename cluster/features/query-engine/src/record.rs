@@ -14,6 +14,7 @@ use twin_core::path::Path;
 use twin_core::recovery::short_version;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
+use twin_core::site::{SiteGroup, SiteProfile};
 use twin_core::value::Value;
 use twin_core::view::{Scalar, SectionWalk, StoredTwin, ViewError};
 use twin_query::{AvailabilityField, FieldSource, SectionPart, TwinField};
@@ -36,6 +37,8 @@ struct DeviceRegistration {
 #[derive(Clone, Copy)]
 pub(crate) struct TwinRecordContext<'a> {
     pub(crate) cell: &'a FeatureContext,
+    /// The only sites whose twins exist for the caller.
+    pub(crate) group: Option<&'a SiteGroup>,
     /// This node has the gateways' sessions.
     pub(crate) is_active: bool,
     /// Fields are as Azure's port shows them: [short versions](short_version), and placeholders for missing values.
@@ -75,6 +78,7 @@ pub(crate) struct TwinRecord<'a> {
     stored: StoredTwin<'a>,
     beside: TwinRecordContext<'a>,
     cell: OnceCell<String>,
+    site_profile: OnceCell<SiteProfile>,
     etag: OnceCell<String>,
     search_text: OnceCell<String>,
     registration: OnceCell<DeviceRegistration>,
@@ -91,6 +95,7 @@ impl<'a> TwinRecord<'a> {
             stored,
             beside,
             cell: OnceCell::new(),
+            site_profile: OnceCell::new(),
             etag: OnceCell::new(),
             search_text: OnceCell::new(),
             registration: OnceCell::new(),
@@ -171,6 +176,24 @@ impl<'a> TwinRecord<'a> {
         Ok(if self.beside.cell.is_connected_through(&gateway, &self.twin()?) { "Connected" } else { "Disconnected" })
     }
 
+    /// Is the twin of another site than `site`, or than those of the caller's group?
+    pub(crate) fn is_outside(&self, site: Option<&SiteId>) -> Result<bool, Refusal> {
+        if site.is_none() && self.beside.group.is_none() {
+            return Ok(false);
+        }
+        let own = self.readable(self.stored.site())?;
+        Ok(site.is_some_and(|site| site.as_str() != own) || self.beside.group.is_some_and(|group| !group.contains(own)))
+    }
+
+    fn site_profile(&self) -> Result<&SiteProfile, Refusal> {
+        if let Some(profile) = self.site_profile.get() {
+            return Ok(profile);
+        }
+        let site = SiteId::new(self.readable(self.stored.site())?).map_err(|error| self.damaged(error))?;
+        let profile = self.beside.cell.site_profiles().of(&site)?;
+        Ok(self.site_profile.get_or_init(|| profile))
+    }
+
     fn versions(&self) -> Result<[u64; 3], Refusal> {
         let version = |kind| self.readable(self.stored.version(kind)).map(Version::get);
         Ok([version(SectionKind::Tags)?, version(SectionKind::Desired)?, version(SectionKind::Reported)?])
@@ -202,6 +225,7 @@ impl FieldSource for TwinRecord<'_> {
         Ok(match field {
             TwinField::DeviceId => Some(Scalar::Text(self.id)),
             TwinField::Site => Some(Scalar::Text(self.readable(stored.site())?)),
+            TwinField::SiteTag(tag) => self.site_profile()?.tags.get(tag).map(Scalar::from),
             TwinField::Gateway => self.readable(stored.gateway())?.map(|(_, name)| Scalar::Text(name)),
             TwinField::Cell => Some(Scalar::Text(self.cell()?)),
             TwinField::ConnectionState => Some(Scalar::Text(self.connection_state()?)),

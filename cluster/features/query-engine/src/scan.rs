@@ -13,12 +13,14 @@ use twin_cluster::rows::unreadable;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
+use twin_core::site::SiteGroup;
 use twin_core::view::StoredTwin;
 use twin_query::{ParsedQuery, ResultShape, ScanScope, TwinField};
 use twin_storage::families::{Family, site_twin};
 use twin_storage::{GroupReader, JoinedPage, ReadError, SameKeyRows};
 
 use crate::limits::READ_AHEAD_PAGES;
+use crate::limits::{GROUP_PAGE_TWINS, GROUP_TWINS_MAX};
 
 /// Rows of twins that a question reads: always the head row, as it says which twins there are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -211,4 +213,22 @@ impl<'a> TwinScan<'a> {
         self.after = page.next;
         page.rows
     }
+}
+
+/// The ids of a group's twins; `None`: there are so many that a scan of all twins is better. Blocks.
+pub(crate) fn twins_of_group(reader: &GroupReader, group: &SiteGroup) -> Result<Option<BTreeSet<String>>, Refusal> {
+    let mut ids = BTreeSet::new();
+    let mut after = None;
+    while ids.len() <= GROUP_TWINS_MAX {
+        let scanned = site_twin::scan_group(reader, (group, ""), after.as_deref(), GROUP_PAGE_TWINS);
+        let (keys, has_more) = scanned.map_err(|error| unreadable("twins", error))?;
+        for key in keys {
+            ids.insert(site_twin::decode(&key).map_err(|error| unreadable("twins", error))?.1.to_string());
+            after = Some(key);
+        }
+        if !has_more {
+            return Ok(Some(ids));
+        }
+    }
+    Ok(None)
 }

@@ -35,6 +35,8 @@ fn body_of(operation: &str, receiver: SocketAddr) -> Value {
         "moveDevice" => json!({"site": "default", "keepDesired": true}),
         "putBehaviour" | "testBehaviour" => json!({"code": "function turn() {}"}),
         "putReminder" => json!({"in": "PT1H"}),
+        "putRole" => json!({"scope": "read", "sites": "all", "members": ["a@chain.example"]}),
+        "putSignIn" => json!({"consoleUrl": "https://chain.example"}),
         _ => json!({}),
     }
 }
@@ -55,7 +57,8 @@ async fn every_mutating_operation_of_the_description_is_in_the_audit_log_whateve
                 continue;
             }
             let name = if path.starts_with("/api/v1/content/") { EMPTY_OBJECT_SHA256 } else { "x" };
-            let real = path.replace("{id}", name).replace("{name}", "x").replace("{pointer}", "n");
+            let real =
+                path.replace("{id}", name).replace("{name}", "x").replace("{pointer}", "n").replace("{person}", "x");
             let kind = operation["requestBody"]["content"].as_object().and_then(|content| content.keys().next());
             let body = format!("{}\n", body_of(id, receiver));
             let answer = match kind {

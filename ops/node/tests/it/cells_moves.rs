@@ -14,11 +14,16 @@ use crate::looks::until;
 /// Has the site move, and waits until that is over.
 #[track_caller]
 pub(super) fn move_to(client: &Client, cell: &str) {
+    move_site(client, "sites/store", cell);
+}
+
+/// Moves the site at this path.
+pub(super) fn move_site(client: &Client, site: &str, cell: &str) {
     let asked = json!({"place": {"cell": cell, "reason": "a test"}});
-    let place = || answered(|| client.get("sites/store"), &[200])["place"].clone();
+    let place = || answered(|| client.get(site), &[200])["place"].clone();
     let has_stayed = |place: &Value| place["reason"].as_str().is_some_and(|reason| reason.starts_with("stayed: "));
     let moved = || {
-        put(client, "sites/store", &asked);
+        put(client, site, &asked);
         // A further cell's leader shows the move only once its copy of the registry has it.
         until(place, |place| place["moving"].is_null() && (place["cell"] == cell || has_stayed(place)))
     };

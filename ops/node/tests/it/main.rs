@@ -54,6 +54,7 @@ mod looks;
 mod members;
 mod metrics;
 mod openapi;
+mod people;
 mod pki;
 mod price_lists;
 mod problems;

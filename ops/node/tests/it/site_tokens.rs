@@ -53,7 +53,14 @@ fn text(response: &Response) -> String {
 }
 
 /// Operations that take the token of a site, beside those of a twin's sections. A new one is refused until it is limited to the site.
-const LIMITED: [&str; 35] = [
+const LIMITED: [&str; 42] = [
+    "listMutes",
+    "muteTwin",
+    "unmuteTwin",
+    "muteSite",
+    "unmuteSite",
+    "listReports",
+    "getReport",
     "getSiteContent",
     "replaceDevice",
     "transact",
@@ -94,7 +101,16 @@ const LIMITED: [&str; 35] = [
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothing_of_others() {
     let (world, admin, manager) = two_stores().await;
-    let (before, page) = (admin.get("twins/theirs").expect(200).json(), console_of(&manager));
+    walk_operations(&admin, &[&manager, &console_of(&manager)]);
+    for path in ["console:signIn", "console:signOut"] {
+        assert_eq!(manager.send("POST", path, &[], None).problem(409), "not-a-console-token", "{path}");
+    }
+    world.node.shutdown().await;
+}
+
+/// Asks each operation as callers who steer `kassel`, and have no rights in `lyon`. The twins `ours` and `theirs` are in those sites.
+pub(super) fn walk_operations(admin: &Client, callers: &[&Client]) {
+    let before = answered(|| admin.get("twins/theirs"), &[200]);
     let description = admin.get("/openapi.json").expect(200).json();
     let mut walked = 0;
     for (path, item) in description["paths"].as_object().unwrap().iter().filter(|(path, _)| path.starts_with("/api/")) {
@@ -104,6 +120,8 @@ async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothin
                 "query" => json!({ "query": "SELECT * FROM devices" }),
                 "replaceDevice" => json!({ "by": "spare" }),
                 "putReminder" => json!({ "in": "PT1H" }),
+                "putTwin" => json!({ "site": "kassel" }),
+                "muteTwin" | "muteSite" => json!({ "for": "PT1H", "reason": "cleaning" }),
                 _ => json!({}),
             };
             let body = operation.get("requestBody").map(|_| body.to_string());
@@ -111,13 +129,11 @@ async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothin
                 let real = path.replace("{id}", name).replace("{name}", "x").replace("{pointer}", "price");
                 let real = if id == "getDelta" { format!("{real}?since=0") } else { real };
                 let json = [("Content-Type", "application/json")];
-                client.send(&method.to_uppercase(), &real, &json, body.as_ref().map(String::as_bytes))
+                let send = || client.send(&method.to_uppercase(), &real, &json, body.as_ref().map(String::as_bytes));
+                until(send, |answer| ![429, 502, 503, 504].contains(&answer.status))
             };
-            for client in [&manager, &page] {
-                if ["signInToConsole", "signOutOfConsole"].contains(&id) {
-                    // Signing out would revoke `page`.
-                    assert_eq!(ask(&manager, "").problem(409), "not-a-console-token", "{id}");
-                } else if !LIMITED.contains(&id) && operation["tags"][0] != "sections" {
+            for client in callers.iter().filter(|_| !["signInToConsole", "signOutOfConsole"].contains(&id)) {
+                if !LIMITED.contains(&id) && operation["tags"][0] != "sections" {
                     let own = if path.contains("/twins/{id}") { "ours" } else { "kassel" };
                     assert_eq!(ask(client, own).problem(403), "outside-site", "{id}");
                 } else if id == "putTwin" {
@@ -128,7 +144,13 @@ async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothin
                     assert_eq!(theirs.problem(404), "twin-not-found", "{id}");
                     assert_eq!(text(&theirs).replace("theirs", "nobody"), text(&none), "{id}");
                 } else if path.contains("/sites/{id}") {
-                    ask(client, "kassel").expect(if path.contains("/alarms/") { 404 } else { 200 });
+                    let own = ask(client, "kassel");
+                    let may_lack = path.contains("{name}") || id == "unmuteSite";
+                    assert!(
+                        own.status < 300 || may_lack && own.problem(404) != "site-not-found",
+                        "{id}: {}",
+                        text(&own)
+                    );
                     assert_eq!(ask(client, "lyon").problem(403), "outside-site", "{id}");
                     assert_eq!(text(&ask(client, "lyon")), text(&ask(client, "nowhere")), "{id}");
                 } else if !["observe", "inviteToConsole", "listAlarms", "transact"].contains(&id) {
@@ -140,8 +162,7 @@ async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothin
         }
     }
     assert!(walked > 60, "{walked}");
-    assert_eq!(admin.get("twins/theirs").json(), before);
-    world.node.shutdown().await;
+    assert_eq!(answered(|| admin.get("twins/theirs"), &[200]), before);
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]

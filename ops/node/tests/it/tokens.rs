@@ -267,9 +267,20 @@ fn expected(operation: &str) -> &'static str {
         "rollBackBehaviour",
         "getBehaviourLog",
         "testBehaviour",
+        "listPeople",
+        "listRoles",
+        "getRole",
+        "listPolicies",
+        "getPolicy",
+        "getSignIn",
     ];
     let edited = operation.strip_prefix("put").or_else(|| operation.strip_prefix("delete"));
-    if operate.contains(&operation) || matches!(edited, Some("Rule" | "Filter" | "Series" | "Sink" | "Behaviour")) {
+    if operate.contains(&operation)
+        || matches!(
+            edited,
+            Some("Rule" | "Filter" | "Series" | "Sink" | "Behaviour" | "Role" | "Policy" | "SignIn" | "Person")
+        )
+    {
         return "operate";
     }
     // A code for the console gives no more than the token that asks for it.
@@ -316,7 +327,8 @@ async fn every_operation_refuses_a_lesser_scope_and_names_the_one_it_needs() {
             continue;
         }
         // The site and the twin that are asked for exist nowhere: what is let through changes nothing.
-        let real = path.replace("{id}", "nowhere").replace("{name}", "x").replace("{pointer}", "x");
+        let real =
+            path.replace("{id}", "nowhere").replace("{person}", "x").replace("{name}", "x").replace("{pointer}", "x");
         for method in ["get", "put", "post", "patch", "delete"] {
             let Some(operation) = item.get(method) else { continue };
             let id = operation["operationId"].as_str().unwrap();

@@ -77,9 +77,14 @@ impl World {
 
     /// The node, stopped and started again.
     pub async fn restart(self) -> Self {
+        self.restart_with(|options| options).await
+    }
+
+    /// The node, stopped and started again with other options.
+    pub async fn restart_with(self, change: impl FnOnce(NodeOptions) -> NodeOptions) -> Self {
         let Self { dir, node } = self;
         node.shutdown().await;
-        let node = start_in(dir.path()).await;
+        let node = start_node(change(NodeOptions::local(data_dir(dir.path())))).await;
         Self { dir, node }
     }
 

@@ -101,7 +101,7 @@ pub(crate) async fn export(
     let after = parameters.get("cursor").and_then(|cursor| cursor.split_once('/'));
     let after = after.map(|(site, twin)| (site.to_owned(), twin.to_owned()));
     let cursor_site_missing = match after.as_ref().and_then(|(site, _)| SiteId::new(site).ok()) {
-        Some(site) => rest.cluster.registry()?.cell_of_site(&site)?.is_none(),
+        Some(site) => rest.cluster.cell_of_site(&site)?.is_none(),
         None => false,
     };
     let lines = |cell| CellExportLines {

@@ -76,7 +76,7 @@ async fn whole<T>(
         // A move may be waiting for the very cell that is omitted.
         let before = if omissions.are_allowed { rest.cluster.placement()? } else { Some(settled(rest).await?) };
         let answer = ask().await?;
-        if !omissions.is_empty() || before.is_some() && rest.cluster.registry()?.proven_placement().await? == before {
+        if !omissions.is_empty() || before.is_some() && rest.cluster.proven_placement().await? == before {
             return Ok(answer);
         }
         settled(rest).await?;
@@ -121,7 +121,7 @@ async fn ask_each_once(
     asked: &CellRequest,
     omissions: &Omissions,
 ) -> Result<(Vec<(CellId, Vec<u8>)>, OldestCopyAge), HttpProblem> {
-    let cells = rest.cluster.cell_ids()?;
+    let cells = rest.cluster.own_cells()?;
     let ask = async |cell: CellId| {
         let answer = ask_cell(rest, request, cell, asked).await?;
         let staleness_ms = answer.staleness_ms;

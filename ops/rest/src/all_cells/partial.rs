@@ -78,10 +78,8 @@ pub(crate) fn missing_cells(
     rest: &RestState,
     cells: impl IntoIterator<Item = CellId>,
 ) -> Result<Vec<MissingCell>, HttpProblem> {
-    let missing = |cell| {
-        let registry = rest.cluster.registry()?;
-        Ok(MissingCell { name: registry.name_of_cell(cell)?, sites: registry.site_count_of(cell)? })
-    };
+    let missing =
+        |cell| Ok(MissingCell { name: rest.cluster.name_of_cell(cell)?, sites: rest.cluster.site_count_of(cell)? });
     cells.into_iter().map(missing).collect()
 }
 

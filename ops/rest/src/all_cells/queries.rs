@@ -129,7 +129,7 @@ pub(crate) async fn ask_all_cells(
         return merge_parts(rest, ask, stream::iter([Ok(Some(part))])).await;
     }
     let ask_once = async || {
-        let mut cells = rest.cluster.cell_ids()?;
+        let mut cells = rest.cluster.own_cells()?;
         // Devices have no modules.
         cells.retain(|_| ask.question.collection() == QueriedCollection::Devices);
         let part = async |cell| Ok((cell, ask_cell(rest, request, cell, &asked).await?));
@@ -152,7 +152,7 @@ async fn ask_cell_of_site(
         return Ok(None);
     };
     let Ok(site) = SiteId::new(&site) else { return Ok(None) };
-    let cell = rest.cluster.registry()?.cell_of_site(&site)?;
+    let cell = rest.cluster.cell_of_site(&site)?;
     let Some(cell) = cell.filter(|cell| asked.is_stale || !rest.cluster.is_cell_down(*cell)) else {
         return Ok(None);
     };

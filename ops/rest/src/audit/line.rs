@@ -42,7 +42,7 @@ pub struct Record {
     pub kind: Kind,
     /// The request's method and route, or the name of the event.
     pub what: String,
-    /// Name of the admin token.
+    /// Name of the admin token or person.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub who: Option<String>,
     /// The client's address, or the proxy's if the request came through one.

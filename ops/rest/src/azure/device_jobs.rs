@@ -19,7 +19,7 @@ pub(crate) async fn ask_device_jobs(rest: &RestState, ask: &QueryRequest) -> Res
             "ORDER BY is not supported for devices.jobs; results are always ordered by jobId",
         ));
     }
-    let page = rest.cluster.device_jobs(ask).await.map_err(|refusal| unanswered(refusal.into()))?;
+    let page = rest.cluster.device_jobs(ask).await?.map_err(|refusal| unanswered(refusal.into()))?;
     let mut rows = Vec::new();
     for (job, devices) in page.jobs {
         rows.extend(

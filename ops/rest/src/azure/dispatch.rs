@@ -130,18 +130,18 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
             return ServiceResponse::new(request.into_parts().0, answer);
         }
     }
-    let admitted = admit(rest, &request).await.and_then(|(admin, policy)| {
+    let admitted = admit(rest, &request).await.and_then(|(caller, policy)| {
         let place = place.ok_or_else(|| not_found(&request))?;
-        Ok((admin, policy, place.route(request.method())?, in_our_form(&request)?))
+        Ok((caller, policy, place.route(request.method())?, in_our_form(&request)?))
     });
     match admitted {
-        Ok((admin, policy, route, target)) => {
+        Ok((caller, policy, route, target)) => {
             request.head_mut().uri = target;
             if request.headers().get(IF_MATCH).is_some_and(|given| given == "\"*\"") {
                 request.headers_mut().insert(IF_MATCH, HeaderValue::from_static("*"));
             }
             request.extensions_mut().insert(policy);
-            guard(route, admin, rest, request).await
+            guard(route, caller, rest, request).await
         }
         Err(problem) => request.error_response(problem),
     }

@@ -6,7 +6,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use serde_json::{Value, json};
 use twin_changes::{ChangeError, ChangeState, ChangeTwinCounts, ChangeView, PauseReason};
-use twin_cluster::tokens::AuthenticatedAdmin;
+
 use twin_core::ids::ChangeId;
 use twin_core::time_text::rfc3339;
 
@@ -19,6 +19,7 @@ use crate::request::document::json as answer;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::job_id;
+use crate::routing::caller::Caller;
 
 /// Schedules a job. Sent again it changes nothing.
 pub(super) async fn put(
@@ -29,7 +30,7 @@ pub(super) async fn put(
     QueryParameters::read(&request, &[])?;
     let id = job_id(&request)?;
     let plan = job_plan::read(&id, &read_text(&request, payload, AcceptedContentType::Json).await?)?;
-    let by = request.extensions().get::<AuthenticatedAdmin>().map(|admin| admin.name.to_string());
+    let by = request.extensions().get::<Caller>().map(|caller| caller.name().to_owned());
     let by = by.ok_or_else(|| HttpProblem::internal("the request is not signed with a shared access policy"))?;
     let (job, _) = rest.cluster.changes()?.start(&id, plan, &by).await?;
     let mut body = shown(&job);

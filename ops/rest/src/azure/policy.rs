@@ -2,7 +2,7 @@
 
 use actix_web::dev::ServiceRequest;
 use actix_web::http::{StatusCode, header};
-use twin_cluster::tokens::{AuthenticatedAdmin, TokenRejection, TokenScope};
+use twin_cluster::tokens::{TokenRejection, TokenScope};
 use twin_core::ids::{SiteId, TokenName};
 use twin_mqtt::SasToken;
 
@@ -11,6 +11,7 @@ use crate::audit::{Record, SecurityEventKind};
 use crate::connections::unauthenticated::AnonymousConnection;
 use crate::request::problem::HttpProblem;
 use crate::routing::auth::source;
+use crate::routing::caller::Caller;
 
 /// The facts that handlers need about the caller's policy. In the request's extensions.
 #[derive(Clone, Debug)]
@@ -74,7 +75,7 @@ fn is_host(given: &str, name: &str) -> bool {
 pub(super) async fn admit(
     rest: &RestState,
     request: &ServiceRequest,
-) -> Result<(AuthenticatedAdmin, AzureAccessPolicy), HttpProblem> {
+) -> Result<(Caller, AzureAccessPolicy), HttpProblem> {
     let token = token(request)?;
     let named = token.policy().unwrap_or_default();
     let unknown = || {
@@ -103,7 +104,7 @@ pub(super) async fn admit(
     request.conn_data::<AnonymousConnection>().inspect(|stranger| stranger.known());
     let sees_keys = admin.scope >= TokenScope::Operate;
     let name = admin.name.clone();
-    Ok((admin, AzureAccessPolicy { name, site, sees_keys }))
+    Ok((Caller::of_token(rest.cluster.cell()?, admin)?, AzureAccessPolicy { name, site, sees_keys }))
 }
 
 #[cfg(test)]

@@ -9,11 +9,12 @@ use actix_web::{HttpResponse, ResponseError};
 use serde::Serialize;
 use twin_automation::FILTER_CODE_PREFIX;
 use twin_cluster::FeatureError;
-use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
+use twin_cluster::tokens::TokenScope;
 use twin_core::refusal::Refusal;
 use utoipa::ToSchema;
 
 use crate::limits::ITEM_TEXT_BYTES_MAX;
+use crate::routing::caller::{Caller, Credential};
 
 /// Content type of every error.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
@@ -165,10 +166,17 @@ impl HttpProblem {
     }
 
     /// The token holds, but may not do this.
-    pub(crate) fn scope(admin: &AuthenticatedAdmin, needed: TokenScope) -> Self {
-        let (has, needed) = (admin.scope.as_str(), needed.as_str());
-        let detail =
-            format!("this request requires a token with scope {needed}, but token {} has scope {has}", admin.name);
+    pub(crate) fn scope(caller: &Caller, needed: TokenScope) -> Self {
+        let has = caller.scope().as_str();
+        let needed = needed.as_str();
+        let detail = match &caller.credential {
+            Credential::Token(admin) => {
+                format!("this request requires a token with scope {needed}, but token {} has scope {has}", admin.name)
+            }
+            Credential::Session(session, _) => {
+                format!("this request requires a role with scope {needed}, but {} has scope {has}", session.name)
+            }
+        };
         let mut problem = Self::new(StatusCode::FORBIDDEN, "insufficient-scope", detail);
         problem.0.scope = Some(needed);
         problem

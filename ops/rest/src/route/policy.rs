@@ -53,7 +53,7 @@ pub(crate) enum CellOf {
     SiteInBody,
 }
 
-/// How a route is limited to the site of a site's token.
+/// How a route is limited for a token or person with one site, or a group of sites.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SiteTokens {
     /// The route refuses such a token.
@@ -62,9 +62,9 @@ pub(crate) enum SiteTokens {
     OwnToken,
     /// The handler reaches twins only through a limited [`ClusterAccess`](crate::ClusterAccess).
     ClusterAccess,
-    /// The query parameter `site` must be the token's site, and is added if it is missing.
+    /// The query parameter `site` must be one of the caller's sites. It is added for a caller with one site; the handler limits a group.
     SiteParameter,
-    /// The path must name the token's site.
+    /// The path must name one of the caller's sites.
     SiteInPath,
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod console;
 pub(crate) mod content;
 pub(crate) mod fleet;
 pub(crate) mod monitoring;
+pub(crate) mod people;
 pub(crate) mod sites;
 pub(crate) mod twins;
 
@@ -29,6 +30,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         fleet::routes(),
         cluster::routes(),
         access::routes(),
+        people::routes(),
         console::routes(),
         monitoring::routes(),
         openapi::pages::routes(),

@@ -4,8 +4,10 @@ use actix_web::HttpRequest;
 use actix_web::dev::ServiceRequest;
 use actix_web::http::header::HeaderMap;
 use actix_web::http::{StatusCode, header};
-use twin_cluster::tokens::{AuthenticatedAdmin, TokenRejection};
+use twin_cluster::tokens::TokenRejection;
+use twin_people::SessionError;
 
+use super::caller::{Caller, Rejection};
 use super::forward::ActiveNode;
 use crate::RestState;
 use crate::audit::SecurityEventKind;
@@ -26,16 +28,19 @@ pub(crate) fn source(request: &ServiceRequest) -> String {
 ///
 /// **Invariant:** a token is refused only by what there was when the request came. This node may have lost the lead without knowing it, and
 /// the token may have been made under the next one.
-pub(crate) async fn admit(rest: &RestState, request: &ServiceRequest) -> Result<AuthenticatedAdmin, HttpProblem> {
+pub(crate) async fn admit(rest: &RestState, request: &ServiceRequest) -> Result<Caller, HttpProblem> {
     let token = shown(request.headers())?;
-    let admitted = match rest.cluster.cell.registry().admit(token) {
+    let admitted = match Caller::identify(&rest.cluster.cell, token) {
         // Boxed, so that nobody else carries the room that this needs.
-        Err(TokenRejection::Unknown) => Box::pin(look_for(rest, token)).await?,
+        Err(rejection) if rejection.is_unknown() => Box::pin(look_for(rest, token)).await?,
         admitted => admitted,
     };
-    let admin = admitted.map_err(|not| refuse(rest, request, not))?;
+    let caller = admitted.map_err(|rejection| match rejection {
+        Rejection::Token(not) => refuse(rest, request, not),
+        Rejection::Session(error) => refuse_session(rest, request, error),
+    })?;
     request.conn_data::<AnonymousConnection>().inspect(|stranger| stranger.known());
-    Ok(admin)
+    Ok(caller)
 }
 
 /// Looks for a token that this node does not know. If it is active, it proves its lead. If not, it waits until its copy has the token, or all
@@ -43,16 +48,16 @@ pub(crate) async fn admit(rest: &RestState, request: &ServiceRequest) -> Result<
 ///
 /// # Errors
 /// 503: the copy may lack it.
-async fn look_for(rest: &RestState, token: &str) -> Result<Result<AuthenticatedAdmin, TokenRejection>, HttpProblem> {
+async fn look_for(rest: &RestState, token: &str) -> Result<Result<Caller, Rejection>, HttpProblem> {
     if rest.nodes.active() == ActiveNode::Here {
-        return Ok(rest.cluster.cell.registry().admit_proven(token).await);
+        return Ok(Caller::identify_proven(&rest.cluster.cell, token).await);
     }
     let (came, mut looks) = (rest.clock.monotonic(), tokio::time::interval(COPY_LOOK_INTERVAL));
     loop {
         let waited = rest.clock.monotonic().saturating_sub(came);
         let is_whole = rest.nodes.staleness().is_some_and(|age| age <= waited);
-        let admitted = rest.cluster.cell.registry().admit(token);
-        if is_whole || !matches!(admitted, Err(TokenRejection::Unknown)) {
+        let admitted = Caller::identify(&rest.cluster.cell, token);
+        if is_whole || !admitted.as_ref().is_err_and(Rejection::is_unknown) {
             return Ok(admitted);
         }
         if waited > COPY_PATIENCE {
@@ -62,15 +67,12 @@ async fn look_for(rest: &RestState, token: &str) -> Result<Result<AuthenticatedA
     }
 }
 
-/// The admin whose token a request shows that [`admit`] let in.
+/// The caller of a request that [`admit`] let in.
 ///
 /// # Errors
 /// 401: it ended since.
-pub(crate) fn admitted(rest: &RestState, request: &HttpRequest) -> Result<AuthenticatedAdmin, HttpProblem> {
-    rest.cluster
-        .cell
-        .registry()
-        .admit(shown(request.headers())?)
+pub(crate) fn admitted(rest: &RestState, request: &HttpRequest) -> Result<Caller, HttpProblem> {
+    Caller::identify(&rest.cluster.cell, shown(request.headers())?)
         .map_err(|_| refused("the token has just expired or been revoked"))
 }
 
@@ -126,5 +128,27 @@ fn refuse(rest: &RestState, request: &ServiceRequest, not: TokenRejection) -> Ht
             ))
         }
         TokenRejection::Unavailable(refusal) => refusal.into(),
+    }
+}
+
+fn refuse_session(rest: &RestState, request: &ServiceRequest, error: SessionError) -> HttpProblem {
+    if !matches!(error, SessionError::Refused(_)) {
+        let from = source(request);
+        rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
+            record.from = Some(from);
+            record.target = Some(format!("{} {}", request.method(), request.path()));
+            record.detail = Some(error.to_string());
+        });
+    }
+    error.into()
+}
+
+impl From<SessionError> for HttpProblem {
+    fn from(error: SessionError) -> Self {
+        match error {
+            SessionError::Refused(refusal) => refusal.into(),
+            SessionError::NoRole { .. } => Self::new(StatusCode::UNAUTHORIZED, "no-role", error.to_string()),
+            _ => refused(&error.to_string()),
+        }
     }
 }

@@ -25,13 +25,16 @@ pub(super) fn authorize(headers: &mut HeaderMap) -> bool {
     has_proxy_credentials
 }
 
-/// Reads bytes, since other applications' cookies need not be ASCII.
 fn bearer_of_cookie(headers: &HeaderMap) -> Option<HeaderValue> {
-    let token = headers
+    HeaderValue::from_bytes(&["Bearer ".as_bytes(), cookie(headers, COOKIE_NAME)?].concat()).ok()
+}
+
+/// The value of a cookie. Reads bytes, since other applications' cookies need not be ASCII.
+pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
+    headers
         .get_all(COOKIE)
         .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'))
-        .find_map(|cookie| cookie.trim_ascii().strip_prefix(COOKIE_NAME.as_bytes())?.strip_prefix(b"="))?;
-    HeaderValue::from_bytes(&["Bearer ".as_bytes(), token].concat()).ok()
+        .find_map(|cookie| cookie.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
 }
 
 /// Turns a 401 into a 403 with the same body. After any 401, a browser forgets the proxy's password and prompts for it again.

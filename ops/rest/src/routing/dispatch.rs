@@ -1,7 +1,7 @@
 //! Routes requests to their handlers.
 //!
-//! A request passes these steps in order: metrics and tracing; forwarding to the leader of its cell; authentication; the limit of a site's
-//! token; forwarding to the node that the path names; and, in [`guard`], the scope and the audit log.
+//! A request passes these steps in order: metrics and tracing; forwarding to the leader of its cell; authentication; the limit to the caller's
+//! sites; forwarding to the node that the path names; and, in [`guard`], the scope and the audit log.
 
 use std::future::{Ready, ready};
 use std::rc::Rc;
@@ -137,9 +137,9 @@ async fn answer(
         return request.into_response(answer);
     }
     // Authentication precedes 404 and 405, so a client without a token does not learn which routes exist.
-    let admin = if needs_token {
+    let caller = if needs_token {
         match admit(rest, &request).await {
-            Ok(admin) => Some(admin),
+            Ok(caller) => Some(caller),
             Err(problem) => return request.into_response(problem.response()),
         }
     } else {
@@ -149,7 +149,7 @@ async fn answer(
         let response = not_found(&request);
         return request.into_response(response);
     };
-    let confined = admin.as_ref().map_or(Ok(()), |admin| confine(leads, route, admin, &mut request));
+    let confined = caller.as_ref().map_or(Ok(()), |caller| confine(leads, route, caller, &mut request));
     if let Err(problem) = confined.and_then(|()| path.route(request.method())) {
         return request.into_response(problem.response());
     }
@@ -158,9 +158,9 @@ async fn answer(
     {
         return request.into_response(answer);
     }
-    match admin {
+    match caller {
         None => route.call(request).await,
-        Some(admin) => guard(route, admin, rest, request).await,
+        Some(caller) => guard(route, caller, rest, request).await,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Around every route: is the token's scope enough, and what of it goes into the audit log.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -10,9 +11,10 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::web::{Bytes, Data};
 use actix_web::{HttpMessage as _, HttpRequest};
 use tokio::sync::oneshot;
-use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
+use twin_cluster::tokens::TokenScope;
 
 use super::auth::source;
+use super::caller::Caller;
 use super::site_streams::SiteStreamPermit;
 use crate::RestState;
 use crate::all_cells::continues_backup;
@@ -43,20 +45,20 @@ pub(crate) fn audit_end(request: &HttpRequest, detail: oneshot::Receiver<String>
 /// is answered. If the caller goes meanwhile, or the node is killed, the first line stays without an outcome, which is the truth.
 pub(crate) async fn guard(
     route: &Route,
-    admin: AuthenticatedAdmin,
+    caller: Caller,
     rest: &Data<RestState>,
     request: ServiceRequest,
 ) -> ServiceResponse {
     let scope = route.scope.of_token().unwrap_or(TokenScope::Operate);
-    if admin.scope < scope {
+    if caller.scope() < scope {
         let from = source(&request);
         let asked = format!("{} {}", request.method(), request.path());
-        rest.watch.seen(SecurityEventKind::ScopeRefused, admin.name.to_string(), |record| {
-            record.who = Some(admin.name.to_string());
+        rest.watch.seen(SecurityEventKind::ScopeRefused, caller.name().to_owned(), |record| {
+            record.who = Some(rest.cluster.name_of(&caller));
             record.from = Some(from);
             record.target = Some(asked);
         });
-        return request.error_response(HttpProblem::scope(&admin, scope));
+        return request.error_response(HttpProblem::scope(&caller, scope));
     }
     let kind = match (scope, request.method()) {
         (_, &Method::GET | &Method::HEAD) | (TokenScope::Read, _) => None,
@@ -66,22 +68,23 @@ pub(crate) async fn guard(
     let is_recorded_earlier =
         route.has(RouteTrait::Unaudited) || route.has(RouteTrait::Backup) && continues_backup(request.request());
     let Some(kind) = kind.filter(|_| !is_recorded_earlier) else {
-        return while_admitted(route.call(request).await, admin, rest);
+        return while_admitted(route.call(request).await, caller, rest);
     };
     // Boxed, so that reads do not carry the room that this needs from hand to hand.
-    Box::pin(recorded(kind, route, admin, rest, request)).await
+    Box::pin(recorded(kind, route, caller, rest, request)).await
 }
 
 /// A change, with its lines in the audit log.
 async fn recorded(
     kind: Kind,
     route: &Route,
-    admin: AuthenticatedAdmin,
+    caller: Caller,
     rest: &Data<RestState>,
     request: ServiceRequest,
 ) -> ServiceResponse {
     let mut record = Record::new(kind, format!("{} {}", request.method(), route.path));
-    record.who = Some(admin.name.to_string());
+    let author = Arc::new(rest.cluster.author(&caller));
+    record.who = Some(author.parent.as_deref().unwrap_or(caller.name()).to_owned());
     record.from = request.peer_addr().map(|peer| peer.to_string());
     record.target = Some(request.path().to_owned());
     if kind == Kind::Changes {
@@ -91,7 +94,8 @@ async fn recorded(
         }
     }
     // A route may do more for who may do more, and log more of it.
-    request.extensions_mut().insert(admin.clone());
+    request.extensions_mut().insert(caller.clone());
+    request.extensions_mut().insert(author);
     let response = route.call(request).await;
     record.status = Some(response.status().as_u16());
     record.code =
@@ -100,11 +104,11 @@ async fn recorded(
     let end = response.request().extensions_mut().remove::<DeferredAuditDetail>();
     if let Some(DeferredAuditDetail(ended)) = end.filter(|_| response.status().is_success()) {
         write_at_end(rest, record, ended).await;
-        return while_admitted(response, admin, rest);
+        return while_admitted(response, caller, rest);
     }
     // It is done, whatever becomes of the line; a lost one is counted and logged there.
     let _counted = rest.audit.write(record).await;
-    while_admitted(response, admin, rest)
+    while_admitted(response, caller, rest)
 }
 
 /// Writes that a change was begun, and how it ended when it has.
@@ -123,8 +127,8 @@ pub(crate) fn unaudited(error: &crate::audit::AuditError) -> HttpProblem {
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "audit-unavailable", detail).retry_after(AUDIT_RETRY_AFTER)
 }
 
-/// An answer that goes on and on ends when its token does, or when the token's site has left the cell that answers.
-fn while_admitted(response: ServiceResponse, admin: AuthenticatedAdmin, rest: &Data<RestState>) -> ServiceResponse {
+/// An answer that goes on and on ends when its token does, when the caller's rights change, or when their only site has left the cell that answers.
+fn while_admitted(response: ServiceResponse, caller: Caller, rest: &Data<RestState>) -> ServiceResponse {
     let permit = response.request().extensions_mut().remove::<SiteStreamPermit>();
     if !matches!(response.response().body().size(), BodySize::Stream) {
         return response;
@@ -133,13 +137,13 @@ fn while_admitted(response: ServiceResponse, admin: AuthenticatedAdmin, rest: &D
     let rest = response.request().app_data::<Data<RestState>>().unwrap_or(rest).clone();
     response.map_body(|_, body| {
         let checked_at = rest.clock.monotonic();
-        BoxBody::new(TokenCheckedBody { body, admin, rest, checked_at, _permit: permit })
+        BoxBody::new(TokenCheckedBody { body, caller, rest, checked_at, _permit: permit })
     })
 }
 
 struct TokenCheckedBody {
     body: BoxBody,
-    admin: AuthenticatedAdmin,
+    caller: Caller,
     rest: Data<RestState>,
     /// Monotonic.
     checked_at: Duration,
@@ -161,8 +165,8 @@ impl MessageBody for TokenCheckedBody {
         let now = self.rest.clock.monotonic();
         if now.saturating_sub(self.checked_at) >= ADMISSION_CHECK_INTERVAL {
             self.checked_at = now;
-            if !self.rest.cluster.cell.registry().still_admits(&self.admin) || self.rest.cluster.has_limit_moved() {
-                tracing::info!(token = %self.admin.name, "closing a streaming HTTP response because its token is no longer valid");
+            if !self.caller.is_current(&self.rest.cluster.cell) || self.rest.cluster.has_limit_moved() {
+                tracing::info!(caller = %self.caller.name(), "closing a streaming HTTP response because its token is no longer valid, or its rights have changed");
                 return Poll::Ready(None);
             }
         }

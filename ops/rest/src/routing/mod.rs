@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod auth;
 pub(crate) mod authentication;
+pub(crate) mod caller;
 pub(crate) mod console_session;
 pub(crate) mod dispatch;
 pub(crate) mod forward;

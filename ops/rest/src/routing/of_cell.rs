@@ -108,7 +108,7 @@ pub(crate) fn sent_on_for(request: &ServiceRequest) -> Option<CellId> {
 
 async fn find(rest: &Data<RestState>, route: &Route, request: &mut ServiceRequest) -> Result<CellId, HttpProblem> {
     // The first cell refuses a token whose scope is insufficient, so its holder learns nothing about the others.
-    if Some(admit(rest, request).await?.scope) < route.scope.of_token() {
+    if Some(admit(rest, request).await?.scope()) < route.scope.of_token() {
         return Ok(FIRST_CELL);
     }
     let registry = rest.cluster.cell.registry();

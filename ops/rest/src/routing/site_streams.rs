@@ -7,14 +7,24 @@ use std::sync::Arc;
 use actix_web::http::StatusCode;
 use parking_lot::Mutex;
 use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
 
 use crate::RestState;
 use crate::limits::{EVENTS_GONE_AFTER, EXPORTS_MAX, SITE_EXPORTS_MAX, SITE_OBSERVERS_MAX, SITE_TOKENS_SHARE};
 use crate::request::problem::HttpProblem;
 use crate::route::{Route, RouteTrait};
 
-/// A site, and the name of a kind of stream.
-type StreamKey = (SiteId, &'static str);
+/// The holder of a share of streams.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) enum StreamHolder {
+    /// All callers that have only this site.
+    Site(SiteId),
+    /// A caller with a group of sites, in one cell. A stream of all cells has a part in each.
+    Caller(Box<str>, Option<CellId>),
+}
+
+/// A holder, and the name of a kind of stream.
+type StreamKey = (StreamHolder, &'static str);
 
 /// Counts the open streams of each site's tokens on this node. Only sites with an open stream have an entry.
 #[derive(Clone, Default)]
@@ -56,7 +66,7 @@ impl Drop for SiteStreamPermit {
 pub(super) fn admit_stream(
     rest: &RestState,
     route: &Route,
-    site: &SiteId,
+    holder: StreamHolder,
 ) -> Result<Option<SiteStreamPermit>, HttpProblem> {
     let (places, all, site_max, what) = if route.has(RouteTrait::EventStream) {
         (&rest.observers, rest.observers_max, SITE_OBSERVERS_MAX, "event streams")
@@ -73,13 +83,14 @@ pub(super) fn admit_stream(
     }
     // A node with few open files has a small share, and one site must not fill that either.
     let limit = site_max.min(share.div_ceil(2));
-    let permit = rest.site_streams.try_acquire((site.clone(), what), limit);
-    permit.map(Some).ok_or_else(|| {
-        busy(
-            format!("site {site} has {limit} open {what}, which is the limit for one site; close one, or retry later"),
-            limit,
-        )
-    })
+    let permit = rest.site_streams.try_acquire((holder.clone(), what), limit);
+    let detail = || match holder {
+        StreamHolder::Site(site) => format!("site {site} has {limit} open {what}, which is the limit for one site"),
+        StreamHolder::Caller(name, _) => {
+            format!("{name} has {limit} open {what}, which is the limit for a group of sites")
+        }
+    };
+    permit.map(Some).ok_or_else(|| busy(format!("{}; close one, or retry later", detail()), limit))
 }
 
 fn busy(detail: String, limit: usize) -> HttpProblem {

@@ -1,6 +1,6 @@
-//! Limits the requests of a site's token to its site, as each route declares.
+//! Limits a request to its caller's site or group of sites, as each route declares.
 //!
-//! **Invariant:** a route that needs scope `operate` refuses such a token, whatever it declares. The node that answers decides this,
+//! **Invariant:** a route that needs scope `operate` refuses such a caller, whatever it declares. The node that answers decides this,
 //! whichever node was asked.
 
 use std::rc::Rc;
@@ -11,12 +11,14 @@ use actix_web::http::uri::PathAndQuery;
 use actix_web::http::{StatusCode, Uri};
 use actix_web::web::Data;
 use twin_cluster::FIRST_CELL;
-use twin_cluster::tokens::AuthenticatedAdmin;
+use twin_cluster::tokens::TokenScope;
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
+use twin_core::site::SiteReach;
 
 use super::auth::{admit, source};
-use super::site_streams::admit_stream;
+use super::caller::Caller;
+use super::site_streams::{StreamHolder, admit_stream};
 use crate::RestState;
 use crate::audit::SecurityEventKind;
 use crate::request::problem::HttpProblem;
@@ -24,7 +26,7 @@ use crate::request::query::parameters;
 use crate::request::segments::site_id;
 use crate::route::{Route, Scope, SiteTokens};
 
-/// The cell for a request with the token of a site: that of the site, whatever the request names. `None`: it shows another token.
+/// The cell for a caller with one site: that of the site, whatever the request names. `None`: the caller has a group, or all sites.
 ///
 /// # Errors
 /// 401, or the registry cannot be read.
@@ -33,51 +35,70 @@ pub(crate) async fn cell_of_token(
     route: &Route,
     request: &ServiceRequest,
 ) -> Result<Option<CellId>, HttpProblem> {
-    let Some(site) = admit(rest, request).await?.site else { return Ok(None) };
+    let caller = admit(rest, request).await?;
+    let SiteReach::Site(site) = reach(route, &caller) else { return Ok(None) };
     Ok(Some(match route.site_tokens {
         SiteTokens::Refused | SiteTokens::OwnToken => FIRST_CELL,
-        _ => rest.cluster.cell.registry().cell_of_site(&site)?.unwrap_or(FIRST_CELL),
+        _ => rest.cluster.cell.registry().cell_of_site(site)?.unwrap_or(FIRST_CELL),
     }))
 }
 
-/// Limits a request to the site of its token, if that has one. `rest` is of the cell that answers.
+fn reach<'a>(route: &Route, caller: &'a Caller) -> &'a SiteReach {
+    caller.rights.reach(route.scope.of_token().unwrap_or(TokenScope::Operate))
+}
+
+/// Limits a request to the sites in which its caller has the route's scope. `rest` is of the cell that answers.
 ///
 /// # Errors
-/// 403 `outside-site`; 429 where tokens of sites have their share of streams.
+/// 403 `outside-site`; 429 where limited callers have their share of streams.
 pub(crate) fn confine(
     rest: &RestState,
     route: &Route,
-    admin: &AuthenticatedAdmin,
+    caller: &Caller,
     request: &mut ServiceRequest,
 ) -> Result<(), HttpProblem> {
-    let Some(site) = &admin.site else { return Ok(()) };
-    let is_inside = match route.site_tokens {
-        _ if route.scope == Scope::Operate || rest.is_for_all_cells => false,
-        SiteTokens::Refused => false,
-        SiteTokens::OwnToken | SiteTokens::ClusterAccess => true,
-        SiteTokens::SiteParameter => force_site_parameter(request, site)?,
-        SiteTokens::SiteInPath => site_id(request.request())? == *site,
+    let reach = reach(route, caller);
+    let is_inside = match (route.site_tokens, reach) {
+        (_, SiteReach::All) => return Ok(()),
+        _ if route.scope == Scope::Operate => false,
+        (SiteTokens::Refused, _) => false,
+        (_, SiteReach::Site(_)) if rest.is_for_all_cells => false,
+        (SiteTokens::OwnToken | SiteTokens::ClusterAccess, _) => true,
+        (SiteTokens::SiteParameter, SiteReach::Site(site)) => force_site_parameter(request, site)?,
+        (SiteTokens::SiteParameter, _) => names_no_other_site(request, reach)?,
+        (SiteTokens::SiteInPath, _) => reach.contains(&site_id(request.request())?),
     };
     if !is_inside {
-        rest.watch.seen(SecurityEventKind::ScopeRefused, admin.name.to_string(), |record| {
-            record.who = Some(admin.name.to_string());
+        rest.watch.seen(SecurityEventKind::ScopeRefused, caller.name().to_owned(), |record| {
+            record.who = Some(rest.cluster.name_of(caller));
             record.from = Some(source(request));
             record.target = Some(format!("{} {}", request.method(), request.path()));
         });
         if route.site_tokens == SiteTokens::Refused {
-            let detail = format!("this token is limited to site {site}, and this route needs a token for all sites");
+            let detail =
+                format!("this token is limited to {}, and this route needs a token for all sites", describe(reach));
             return Err(HttpProblem::new(StatusCode::FORBIDDEN, "outside-site", detail));
         }
-        return Err(outside_site(site));
+        return Err(outside_site(reach));
     }
-    if let Some(permit) = admit_stream(rest, route, site)? {
+    let holder = match reach {
+        SiteReach::Site(site) => StreamHolder::Site(site.clone()),
+        _ => StreamHolder::Caller(caller.name().into(), rest.cell),
+    };
+    if let Some(permit) = admit_stream(rest, route, holder)? {
         // The guard moves it into the body of the response.
         request.extensions_mut().insert(permit);
     }
     let mut data = Extensions::new();
-    data.insert(Data::new(RestState { cluster: rest.cluster.limited_to(site.clone()), ..rest.clone() }));
+    data.insert(Data::new(RestState { cluster: rest.cluster.limited_to(reach.clone()), ..rest.clone() }));
     request.add_data_container(Rc::new(data));
     Ok(())
+}
+
+fn names_no_other_site(request: &ServiceRequest, reach: &SiteReach) -> Result<bool, HttpProblem> {
+    let given: Vec<_> = parameters(request.query_string()).map(|(_, parameter)| parameter).collect::<Result<_, _>>()?;
+    let mut named = given.iter().filter(|(name, value)| name == "site" && !value.is_empty());
+    Ok(named.all(|(_, value)| SiteId::new(value).is_ok_and(|site| reach.contains(&site))))
 }
 
 /// Adds `site` to a query that names none. False: the query names another site.
@@ -98,27 +119,41 @@ fn force_site_parameter(request: &mut ServiceRequest, site: &SiteId) -> Result<b
     Ok(true)
 }
 
-pub(super) fn outside_site(site: &SiteId) -> HttpProblem {
+fn describe(reach: &SiteReach) -> String {
+    match reach {
+        SiteReach::All => "all sites".to_owned(),
+        SiteReach::Site(site) => format!("site {site}"),
+        SiteReach::Group(group) => format!("a group of {} sites", group.len()),
+    }
+}
+
+pub(super) fn outside_site(reach: &SiteReach) -> HttpProblem {
+    let that = if reach.group().is_some() { "that group" } else { "that site" };
     let detail =
-        format!("this token can access only the twins of site {site}, but the request reaches beyond that site");
+        format!("this token can access only the twins of {}, but the request reaches beyond {that}", describe(reach));
     HttpProblem::new(StatusCode::FORBIDDEN, "outside-site", detail)
 }
 
-/// The site of a twin that is PUT: the token's, where the body names none.
+/// The site of a twin that is PUT: the caller's only site, where the body names none.
 ///
 /// # Errors
-/// 403: the body names another one than the token.
+/// 403: the body names a site that is not the caller's. 422: it names none, and the caller has several.
 pub(crate) fn site_of_put(rest: &RestState, named: Option<SiteId>) -> Result<Option<SiteId>, HttpProblem> {
-    match (rest.cluster.site_limit(), named) {
-        (None, named) => Ok(named),
-        (Some(own), Some(named)) if named != *own => Err(outside_site(own).at("/site")),
-        (Some(own), _) => Ok(Some(own.clone())),
+    match (rest.cluster.reach(), named) {
+        (reach, Some(named)) if !reach.contains(&named) => Err(outside_site(reach).at("/site")),
+        (SiteReach::Site(own), None) => Ok(Some(own.clone())),
+        (SiteReach::Group(_), None) => Err(HttpProblem::rule(
+            "missing-member",
+            "/site",
+            "site is required, because this token is limited to a group of sites",
+        )),
+        (_, named) => Ok(named),
     }
 }
 
 /// Keeps from the token of a site which other site has an id.
 pub(crate) fn without_other_site(rest: &RestState, problem: HttpProblem) -> HttpProblem {
-    if rest.cluster.site_limit().is_none() || problem.code() != "other-site" {
+    if !rest.cluster.is_limited() || problem.code() != "other-site" {
         return problem;
     }
     HttpProblem::new(

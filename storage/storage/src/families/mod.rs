@@ -25,6 +25,7 @@ pub mod home;
 pub mod home_slot;
 pub mod list_line;
 pub mod node;
+pub mod person;
 pub mod site;
 pub mod site_device;
 pub mod site_twin;
@@ -47,7 +48,7 @@ use twin_core::ids::{SiteId, TwinId};
 use crate::open::{FORMAT_NAMED_FEATURES, FORMAT_VERSION};
 
 /// How many families there are.
-pub(crate) const FAMILY_COUNT: usize = 20;
+pub(crate) const FAMILY_COUNT: usize = 21;
 
 macro_rules! families {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $table:literal;)*) => {
@@ -113,6 +114,8 @@ families! {
     Enrolment = 19, "enrolment";
     /// See [`content`].
     Content = 20, "content";
+    /// See [`person`].
+    Person = 21, "person";
 }
 
 impl Family {
@@ -233,6 +236,7 @@ mod tests {
         assert_eq!(Family::ListLine.number(), 18);
         assert_eq!(Family::Enrolment.number(), 19);
         assert_eq!(Family::Content.number(), 20);
+        assert_eq!(Family::Person.number(), 21);
         assert_eq!(Family::from_number(FAMILY_COUNT as u8 + 1), None);
     }
 

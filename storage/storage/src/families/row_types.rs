@@ -197,6 +197,18 @@ row_types! {
     REMOTE_MESSAGE = Self::automation("RemoteMessage", &[17], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::BEHAVIOURS);
     /// A block of a series' points. A move copies these before it seals the site, so a cell may hold some of a site that it does not have.
     SERIES_BLOCK = Self::automation("SeriesBlock", &[64], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::SERIES_BLOCKS);
+    /// A site's tags and time zone. The row is deleted with the site's row in the registry.
+    SITE_PROFILE = Self::automation("SiteProfile", &[65], RowOwner::Registry).needing(ClusterFeature::SITE_PROFILES);
+    /// A past alarm, the notes of an alarm, or a twin's departure.
+    RECORD = Self::automation("Record", &[66], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::RECORD);
+    /// A cleared alarm that notification has not seen yet.
+    ENDED_ALARM = Self::automation("EndedAlarm", &[80], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::NOTIFICATION);
+    /// The escalation of an alarm, with its recipients and their pending e-mails.
+    ESCALATION = Self::automation("Escalation", &[81], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::NOTIFICATION);
+    /// A period in which a twin or a site is muted.
+    MUTE = Self::automation("Mute", &[82], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::NOTIFICATION);
+    /// A person, with sessions and sign-in codes.
+    PERSON = Self::new("Person", Family::Person, RowOwner::Registry).needing(ClusterFeature::PEOPLE);
 }
 
 impl RowType {

@@ -5,8 +5,10 @@
 
 use bytes::Bytes;
 use twin_core::ids::{SiteId, TwinId};
+use twin_core::site::SiteGroup;
 
 use super::{Family, KeyError};
+use crate::{GroupReader, ReadError};
 
 /// The key family that this module describes.
 pub const FAMILY: Family = Family::SiteTwin;
@@ -39,4 +41,28 @@ pub fn decode(key: &[u8]) -> Result<(SiteId, TwinId), KeyError> {
     let site = SiteId::new(site).map_err(|why| KeyError::new(FAMILY, key, why))?;
     let twin = TwinId::new(twin).map_err(|why| KeyError::new(FAMILY, key, why))?;
     Ok((site, twin))
+}
+
+/// Reads the keys of a group's twins whose ids begin with `id_prefix`: at most `limit`, after the key `after`. Also returns whether more
+/// may follow. Blocks.
+pub fn scan_group(
+    reader: &GroupReader,
+    (group, id_prefix): (&SiteGroup, &str),
+    after: Option<&[u8]>,
+    limit: usize,
+) -> Result<(Vec<Bytes>, bool), ReadError> {
+    let mut keys = Vec::new();
+    for site in group.iter() {
+        let prefix = prefix_of_ids(site, id_prefix);
+        if after.is_some_and(|after| after > &prefix[..] && !after.starts_with(&prefix)) {
+            continue;
+        }
+        let page =
+            reader.scan(FAMILY, &prefix, after.filter(|after| after.starts_with(&prefix)), limit - keys.len())?;
+        keys.extend(page.rows.into_iter().map(|(key, _)| key));
+        if page.more || keys.len() == limit {
+            return Ok((keys, true));
+        }
+    }
+    Ok((keys, false))
 }

@@ -25,6 +25,13 @@ pub struct Site {
     pub id: String,
     /// Display name; if null, the site's id is shown.
     pub title: Option<String>,
+    /// The tags, which conditions read as `site.tags.NAME`. Absent if there are none.
+    #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Object))]
+    pub tags: serde_json::Map<String, serde_json::Value>,
+    /// The IANA time zone. Absent if the site has none, and uses UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(value_type = Enrolment, required))]
     pub enrolment: String,

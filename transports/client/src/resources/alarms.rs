@@ -36,6 +36,9 @@ pub struct Alarm {
     pub acknowledged: Option<AlarmStamp>,
     /// When and by whom the alarm was cleared; `None` while it is open.
     pub cleared: Option<AlarmStamp>,
+    /// The notes, oldest first.
+    #[serde(default)]
+    pub notes: Vec<twin_api::automation::AlarmNote>,
 }
 
 /// Selects alarms. The default is all open ones.

@@ -26,6 +26,10 @@ pub enum DefinitionKind {
     Sink,
     /// Runs JavaScript or a WebAssembly module for each twin.
     Behaviour,
+    /// Gives people a scope in some sites.
+    Role,
+    /// Says who is notified of alarms.
+    Policy,
 }
 
 impl DefinitionKind {
@@ -37,11 +41,13 @@ impl DefinitionKind {
             Self::Series => "series",
             Self::Sink => "sinks",
             Self::Behaviour => "behaviours",
+            Self::Role => "roles",
+            Self::Policy => "policies",
         })
     }
 }
 
-/// A rule, filter, series, sink or behaviour.
+/// A rule, filter, series, sink, behaviour, role or policy.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[non_exhaustive]
 pub struct Definition {
@@ -55,6 +61,9 @@ pub struct Definition {
     pub paused: Option<String>,
     /// The key that signs a webhook's requests. Returned only by the request that generated it.
     pub secret: Option<String>,
+    /// Likely mistakes, such as a role that matches no site.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// The state in each cell; `None` for a cell that did not respond.
     pub cells: BTreeMap<String, Option<DefinitionInCell>>,
     /// The definition's fields as submitted, except `url` and `token`.

@@ -11,6 +11,7 @@ mod methods;
 mod pages;
 mod reminders;
 mod series;
+mod sign_in;
 mod sites;
 mod transactions;
 mod twins;
@@ -27,7 +28,7 @@ pub use reminders::NewReminder;
 pub use series::{Series, SeriesPoint};
 pub use sites::{Enrolment, Site, SiteGateway, SiteSettings};
 pub use twin_api::automation::{
-    AlarmStamp, BehaviourLogLine, BehaviourTest, DefinitionInCell, Reminder, SinkDrops, SinkQueue, SinkTest,
+    AlarmNote, AlarmStamp, BehaviourLogLine, BehaviourTest, DefinitionInCell, Reminder, SinkDrops, SinkQueue, SinkTest,
     TwinBehaviour,
 };
 pub use twin_api::changes::{ChangeState, LateDevice, ListFault, SitePrefetch};

@@ -36,11 +36,14 @@ fn alarm_line(change: AlarmChange, alarm: &Alarm, place: &str) -> String {
     let by = |stamp: Option<&twin_automation::Stamp>| {
         stamp.and_then(|stamp| stamp.by.as_deref()).map(|by| format!(" by {}", literal(by))).unwrap_or_default()
     };
+    let note = alarm.notes.last().map(|note| format!(": {}", literal(&note.text))).unwrap_or_default();
     match change {
         AlarmChange::Opened => format!("{severity} alarm {name} on {place}{details}"),
         AlarmChange::Repeated => format!("{severity} alarm {name} on {place}, raised {} times{details}", alarm.count),
-        AlarmChange::Acknowledged => format!("Alarm {name} on {place} acknowledged{}", by(alarm.acknowledged.as_ref())),
-        AlarmChange::Cleared => format!("Alarm {name} on {place} cleared{}", by(alarm.cleared.as_ref())),
+        AlarmChange::Acknowledged => {
+            format!("Alarm {name} on {place} acknowledged{}{note}", by(alarm.acknowledged.as_ref()))
+        }
+        AlarmChange::Cleared => format!("Alarm {name} on {place} cleared{}{note}", by(alarm.cleared.as_ref())),
         AlarmChange::Notice => format!("Notice {name} from {place}{details}"),
     }
 }

@@ -56,6 +56,10 @@ fn alarm_data(change: AlarmChange, alarm: &Alarm) -> serde_json::Value {
         "acknowledged": alarm.acknowledged.as_ref().map(stamp),
         "cleared": alarm.cleared.as_ref().map(stamp),
     });
+    if !alarm.notes.is_empty() {
+        data["notes"] =
+            alarm.notes.iter().map(|note| json!({"at": rfc3339(note.at), "by": note.by, "text": note.text})).collect();
+    }
     if alarm.is_approximate {
         data["approximate"] = true.into();
     }

@@ -9,10 +9,12 @@ use twin_core::twin::Twin;
 use super::filter::Filter;
 use super::series::Series;
 use super::{Behaviour, DefinitionKind, DefinitionSet, Rule, Sink, Trigger, for_store};
+use super::{SinkFormat, StoredDefinition};
 use crate::agenda::Agenda;
 use crate::alarm::AlarmSource;
 use crate::block::BlockLayout;
 use crate::body::invalid;
+use crate::fields::SiteLookup;
 use crate::fields::{Selector, TwinFields, dotted};
 use crate::limits::TWIN_SERIES_MAX;
 use crate::store::StoreDefinition;
@@ -31,6 +33,8 @@ pub struct Definitions {
     pub sinks: Vec<Sink>,
     /// The behaviours.
     pub behaviours: Vec<Behaviour>,
+    /// The notification policies, unparsed.
+    pub policies: Vec<StoredDefinition>,
     pub(crate) filters: Vec<Filter>,
     pub(crate) series: Vec<Series>,
     /// The definitions that boxes get, each with the `where` of its definition.
@@ -61,18 +65,68 @@ impl Definitions {
                 DefinitionKind::Series => all.series.push(Series::parse(stored)?),
                 DefinitionKind::Sink => all.sinks.push(Sink::parse(stored)?),
                 DefinitionKind::Behaviour => all.behaviours.push(Behaviour::parse(stored)?),
+                DefinitionKind::Policy => all.policies.push(stored.clone()),
+                DefinitionKind::Role | DefinitionKind::SignIn => {}
             }
             all.for_stores.extend(for_store::split(stored)?);
         }
         all.check_for_loops()?;
+        if all.sinks.iter().filter(|sink| sink.format == SinkFormat::Email).nth(1).is_some() {
+            return Err(invalid("/format", "a cluster has one email sink: edit the existing one"));
+        }
         Ok(all)
+    }
+
+    /// Gives each `where` the tags of sites.
+    pub fn with_sites(mut self, sites: &SiteLookup) -> Self {
+        let selectors = self.rules.iter_mut().map(|rule| &mut rule.selector);
+        selectors
+            .chain(self.filters.iter_mut().map(|filter| &mut filter.selector))
+            .chain(self.series.iter_mut().map(|series| &mut series.selector))
+            .chain(self.sinks.iter_mut().map(|sink| &mut sink.selector))
+            .chain(self.behaviours.iter_mut().map(|behaviour| &mut behaviour.selector))
+            .chain(self.for_stores.iter_mut().map(|(selector, _)| selector))
+            .for_each(|selector| selector.bind(sites));
+        self
+    }
+
+    /// May a change of its site's tags or time zone affect a twin?
+    pub fn may_affect(&self, twin: TwinFields<'_>, agenda: &Agenda) -> bool {
+        !agenda.is_empty() || self.rules.iter().any(|rule| rule.selects(twin))
+    }
+
+    /// Are cleared alarms recorded? They are while a series has `keep` or `decimals`, which a report needs.
+    pub fn keeps_record(&self) -> bool {
+        self.block_layouts().next().is_some()
+    }
+
+    /// The series that reports can cover, by name.
+    pub fn kept_series(&self) -> impl Iterator<Item = (&DefinitionName, u64, BlockLayout)> {
+        self.series.iter().filter_map(|series| Some((&series.name, series.number, series.blocks?)))
+    }
+
+    /// Should a twin have readings in a series? Without `where`, only a twin that has the property should: not every shelf label.
+    pub fn expects_readings(&self, number: u64, twin: TwinFields<'_>) -> bool {
+        let is_expected =
+            |series: &Series| series.selector.is_some() || twin.section(SectionKind::Reported, &series.path).is_some();
+        self.selected_series(twin).any(|series| series.number == number && is_expected(series))
+    }
+
+    /// Does a series with `keep` or `decimals` select the twin?
+    pub fn has_kept_series(&self, twin: TwinFields<'_>) -> bool {
+        self.selected_series(twin).any(|series| series.blocks.is_some())
+    }
+
+    /// The sink that sends e-mail.
+    pub fn mail_sink(&self) -> Option<&Sink> {
+        self.sinks.iter().find(|sink| sink.format == SinkFormat::Email)
     }
 
     /// Do the edits after the revision `swept` affect a twin, so that it must take a turn?
     pub fn affect(&self, twin: TwinFields<'_>, agenda: &Agenda, swept: u64) -> bool {
         let mut selecting = self.rules.iter().filter(|rule| rule.selects(twin));
         if swept < self.restored_revision {
-            return !agenda.is_empty() || selecting.next().is_some();
+            return self.may_affect(twin, agenda);
         }
         let is_unchanged =
             |name: &DefinitionName| self.rules.iter().any(|rule| rule.name == *name && rule.revision <= swept);

@@ -18,7 +18,7 @@ pub const FILTER_CODE_PREFIX: &str = "filter:";
 #[derive(Clone, Debug)]
 pub(crate) struct Filter {
     name: DefinitionName,
-    selector: Selector,
+    pub(super) selector: Selector,
     tags: Option<Schema>,
     desired: Option<Schema>,
     /// The condition, and its text for messages.

@@ -25,7 +25,8 @@ pub(super) fn split(stored: &StoredDefinition) -> Result<Option<(Selector, Store
     let names: Vec<&str> = members.keys().map(|name| &**name).collect();
     let selector = Selector::parse(&Body::new(&stored.body, Path::root(), "a definition", &names)?)?;
     let (kind, name) = (stored.kind.to_string(), stored.name.clone());
-    Ok(Some((selector, StoreDefinition { kind, name, revision: stored.revision, body: Value::Object(sent) })))
+    let during = sent.remove("during");
+    Ok(Some((selector, StoreDefinition { kind, name, revision: stored.revision, body: Value::Object(sent), during })))
 }
 
 impl StoredDefinition {
@@ -77,7 +78,13 @@ impl StoreCatalog {
         self.filters.iter().find(|(own, _)| *own == revision).map(|(_, filter)| filter)
     }
 
-    fn add(&mut self, StoreDefinition { kind, name, revision, body }: StoreDefinition) -> Result<(), Refusal> {
+    fn add(
+        &mut self,
+        StoreDefinition { kind, name, revision, mut body, during }: StoreDefinition,
+    ) -> Result<(), Refusal> {
+        if let Value::Object(members) = &mut body {
+            members.extend(during.map(|during| ("during".into(), during)));
+        }
         let stored =
             |kind| StoredDefinition { kind, name, number: revision, revision, body, target: None, paused: None };
         match kind.as_str() {

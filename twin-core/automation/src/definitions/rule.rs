@@ -4,6 +4,7 @@ use twin_core::alarm::Severity;
 use twin_core::ids::DefinitionName;
 use twin_core::json::compact_len;
 use twin_core::merge::ops_of_patch;
+use twin_core::numbers::WallTime;
 use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -12,11 +13,13 @@ use twin_core::section::SectionKind;
 use twin_core::value::Value;
 
 use super::StoredDefinition;
+use super::schedule::Schedule;
 use crate::body::{Body, beyond};
 use crate::fields::{Condition, Selector, TwinFields};
 use crate::limits::{DURATION_MS_MAX, RULE_PATCHES_BYTES_MAX, RULE_PROPERTIES_MAX, SILENCE_MS_MIN};
 
-const MEMBERS: [&str; 9] = ["where", "when", "for", "until", "silentFor", "desired", "otherwise", "alarm", "run"];
+const MEMBERS: [&str; 10] =
+    ["where", "when", "for", "until", "silentFor", "during", "desired", "otherwise", "alarm", "run"];
 const SECTIONS: [SectionKind; 3] = [SectionKind::Tags, SectionKind::Desired, SectionKind::Reported];
 
 /// Sets `desired` and opens an alarm while a condition holds for a twin.
@@ -27,7 +30,8 @@ pub struct Rule {
     /// The rule runs on the box that serves a twin, and never in the cluster.
     pub runs_in_store: bool,
     pub(crate) revision: u64,
-    selector: Selector,
+    pub(super) selector: Selector,
+    pub(crate) during: Option<Schedule>,
     pub(crate) trigger: Trigger,
     pub(crate) properties: Vec<RuleProperty>,
     pub(crate) severity: Option<Severity>,
@@ -58,7 +62,16 @@ impl Rule {
         }
         body.read("run", "cluster or store", |run| run.as_str().filter(|run| ["cluster", "store"].contains(run)))?;
         let (name, revision, runs_in_store) = (stored.name.clone(), stored.revision, stored.runs_in_store());
-        let rule = Self { name, runs_in_store, revision, selector, trigger, properties, severity };
+        let rule = Self {
+            name,
+            runs_in_store,
+            revision,
+            selector,
+            during: Schedule::parse(&body)?,
+            trigger,
+            properties,
+            severity,
+        };
         if runs_in_store && matches!(rule.trigger, Trigger::Silence { .. }) {
             return Err(body.invalid(
                 "run",
@@ -85,6 +98,18 @@ impl Rule {
             Trigger::Condition { until: Some(until), .. } if until.holds(twin) => Some(false),
             Trigger::Condition { when, .. } => when.truth(twin),
             Trigger::Silence { for_ms } => Some(silent_ms() >= *for_ms),
+        }
+    }
+
+    /// May the rule start at a time, in a zone with this offset from UTC? `None` for an untrusted clock, and for a site without a zone.
+    ///
+    /// **Invariant:** a rule with an alarm is in force whenever the local time is in doubt.
+    pub(crate) fn is_in_force(&self, at: Option<WallTime>, offset_s: Option<i32>) -> bool {
+        let Some(during) = &self.during else { return true };
+        let has_alarm = self.severity.is_some();
+        match at.filter(|_| offset_s.is_some() || !has_alarm) {
+            Some(at) => during.contains(at.get().div_euclid(1000) + i64::from(offset_s.unwrap_or(0))),
+            None => has_alarm,
         }
     }
 

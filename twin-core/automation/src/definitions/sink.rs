@@ -15,8 +15,20 @@ use crate::fields::{Selector, TwinFields, dotted, reported_path};
 use crate::limits::{READING_BYTES_MAX, READINGS_MAX, TOPIC_BYTES_MAX};
 
 /// The members of a sink. `url`, `token` and `clientKey` are secret, and are taken out of the body before it is stored.
-const MEMBERS: [&str; 11] =
-    ["format", "url", "token", "where", "send", "readings", "time", "topic", "ca", "clientCertificate", "clientKey"];
+const MEMBERS: [&str; 12] = [
+    "format",
+    "url",
+    "token",
+    "from",
+    "where",
+    "send",
+    "readings",
+    "time",
+    "topic",
+    "ca",
+    "clientCertificate",
+    "clientKey",
+];
 const TOPIC_DEFAULT: &str = "twinmesh/{site}/{twin}/{type}";
 
 /// The protocol of a sink.
@@ -32,6 +44,8 @@ pub enum SinkFormat {
     Influx,
     /// A JSON message per item, at QoS 1.
     Mqtt,
+    /// The mail server for notification policies and sign-in links.
+    Email,
 }
 
 impl SinkFormat {
@@ -43,7 +57,8 @@ impl SinkFormat {
             Some("alertmanager") => Self::Alertmanager,
             Some("influx") => Self::Influx,
             Some("mqtt") => Self::Mqtt,
-            _ => return Err(invalid("/format", "format must be webhook, chat, alertmanager, influx or mqtt")),
+            Some("email") => Self::Email,
+            _ => return Err(invalid("/format", "format must be webhook, chat, alertmanager, influx, mqtt or email")),
         })
     }
 }
@@ -117,6 +132,8 @@ pub struct Sink {
     pub format: SinkFormat,
     /// The topic template of an MQTT sink.
     pub topic: String,
+    /// The sender of an e-mail sink.
+    pub from: Option<String>,
     /// The certificates.
     pub tls: SinkTls,
     /// `None` after a restore from a backup without keys.
@@ -125,7 +142,7 @@ pub struct Sink {
     pub paused: Option<String>,
     /// The revision of the last edit.
     pub revision: u64,
-    selector: Selector,
+    pub(super) selector: Selector,
     pub(crate) send: Vec<ItemKind>,
     /// The reported properties to send, each with its name in an item.
     pub(crate) readings: Vec<(Path, String)>,
@@ -138,7 +155,9 @@ impl Sink {
         let body = Body::new(&stored.body, Path::root(), "a sink", &MEMBERS)?;
         let (format, readings) = (SinkFormat::of(&stored.body)?, readings(&body)?);
         let send = match body.texts("send")? {
-            None if readings.is_empty() && format != SinkFormat::Influx => vec![ItemKind::Alarm],
+            None if readings.is_empty() && !matches!(format, SinkFormat::Influx | SinkFormat::Email) => {
+                vec![ItemKind::Alarm]
+            }
             names => names.into_iter().flatten().map(|name| item_kind(&body, name)).collect::<Result<_, _>>()?,
         };
         let time = body.text("time")?.map(|text| reported_path(&body, "time", text)).transpose()?;
@@ -150,12 +169,22 @@ impl Sink {
             SinkFormat::Influx if readings.is_empty() => {
                 Some(("readings", "an influx sink needs readings: list the reported properties to send in `readings`"))
             }
+            SinkFormat::Email if !send.is_empty() || !readings.is_empty() || body.get("where").is_some() => Some((
+                "send",
+                "an email sink has no `send`, `readings` or `where`: notification policies decide what it sends",
+            )),
+            SinkFormat::Email if body.get("from").is_none() => {
+                Some(("from", "an email sink needs `from`, the sender's address"))
+            }
+            _ if format != SinkFormat::Email && body.get("from").is_some() => {
+                Some(("from", "`from` is allowed only for a sink of format email"))
+            }
             SinkFormat::Alertmanager if sends_more => Some(("send", "an alertmanager sink sends only alarms")),
             SinkFormat::Chat if !readings.is_empty() => {
                 Some(("readings", "a chat sink cannot send reported values: remove `readings`"))
             }
-            _ if send.is_empty() && readings.is_empty() => {
-                Some(("send", "a sink needs something to deliver: set `send`, `readings` or both"))
+            SinkFormat::Alertmanager if send.is_empty() => {
+                Some(("send", "an alertmanager sink sends alarms: remove `send`"))
             }
             _ if time.is_some() && readings.is_empty() => {
                 Some(("time", "the option \"time\" applies only to sinks that send readings (reported values)"))
@@ -173,6 +202,7 @@ impl Sink {
             number: stored.number,
             format,
             topic: topic(&body)?,
+            from: body.text("from")?.map(str::to_owned),
             tls: SinkTls::of(&stored.body)?,
             target: stored.target.clone(),
             paused: stored.paused.clone(),
@@ -189,12 +219,14 @@ impl Sink {
         self.readings.iter().map(|(_, name)| name.as_str())
     }
 
-    /// Does the sink's `where` select the twin? A site's own alarms go to every sink that the site's id does not rule out.
+    /// Does the sink's `where` select the twin? A site's own alarms go to every sink that the site does not rule out.
     pub fn selects(&self, fields: TwinFields<'_>) -> bool {
-        match (&self.selector.0, fields) {
-            (Some(condition), TwinFields::Site(_)) => condition.truth(fields) != Some(false),
-            _ => self.selector.selects(fields),
-        }
+        self.selector.selects(fields)
+    }
+
+    /// Does the sink send only what notification policies hand it?
+    pub const fn is_for_policies(&self) -> bool {
+        self.send.is_empty() && self.readings.is_empty()
     }
 
     /// Does the sink send alarms?

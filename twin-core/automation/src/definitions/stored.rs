@@ -15,6 +15,7 @@ use crate::body::beyond;
 use crate::limits::{
     BEHAVIOURS_MAX, DEFINITION_BYTES_MAX, DEFINITIONS_BYTES_MAX, FILTERS_MAX, RULES_MAX, SERIES_MAX, SINKS_MAX,
 };
+use crate::limits::{POLICIES_MAX, ROLES_MAX};
 
 /// The kinds of definitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -29,6 +30,12 @@ pub enum DefinitionKind {
     Sink,
     /// Runs the user's code.
     Behaviour,
+    /// Gives people a scope in some sites. `twin-people` parses it.
+    Role,
+    /// The settings of sign-in, likewise.
+    SignIn,
+    /// Says who is notified of alarms. `twin-notification` parses it.
+    Policy,
 }
 
 impl DefinitionKind {
@@ -39,6 +46,9 @@ impl DefinitionKind {
             Self::Series => SERIES_MAX,
             Self::Sink => SINKS_MAX,
             Self::Behaviour => BEHAVIOURS_MAX,
+            Self::Role => ROLES_MAX,
+            Self::SignIn => 1,
+            Self::Policy => POLICIES_MAX,
         }
     }
 }
@@ -51,6 +61,9 @@ impl fmt::Display for DefinitionKind {
             Self::Series => "series",
             Self::Sink => "sink",
             Self::Behaviour => "behaviour",
+            Self::Role => "role",
+            Self::SignIn => "sign-in",
+            Self::Policy => "policy",
         })
     }
 }

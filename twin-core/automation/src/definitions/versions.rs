@@ -1,4 +1,4 @@
-//! Comparisons of versions in a definition's conditions.
+//! The parts of a definition's conditions that earlier releases lack, or that users get wrong.
 
 use super::StoredDefinition;
 
@@ -6,6 +6,16 @@ impl StoredDefinition {
     /// Does a condition use `VERSION()`, which an earlier release cannot parse?
     pub fn compares_versions(&self) -> bool {
         self.conditions().any(|(_, condition)| twin_query::compares_versions(condition))
+    }
+
+    /// Does the definition read a site's tags or time zone?
+    pub fn reads_site_profile(&self) -> bool {
+        self.has_schedule() || self.conditions().any(|(_, condition)| twin_query::reads_site_tags(condition))
+    }
+
+    /// Is this a rule with `during`?
+    pub fn has_schedule(&self) -> bool {
+        self.body.as_object().is_some_and(|members| members.contains_key("during"))
     }
 
     /// A warning for each condition that seems to order versions as text.

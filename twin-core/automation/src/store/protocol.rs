@@ -7,6 +7,7 @@ use twin_core::alarm::Severity;
 use twin_core::ids::{DefinitionName, GatewayName, TokenName, TwinId};
 use twin_core::limits::NESTING_MAX;
 use twin_core::numbers::Version;
+use twin_core::numbers::WallTime;
 use twin_core::record;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
@@ -97,6 +98,10 @@ record! {
         pub policy: EditPolicy,
         /// The site's tokens of scope `edit`.
         pub tokens: Vec<EditToken>,
+        /// The cell's time.
+        pub sent_at: Option<WallTime> = None,
+        /// The site's offsets from UTC in seconds, each with the time until which it applies. Empty if the site has no time zone.
+        pub offsets: Vec<(WallTime, i32)> = Vec::new(),
     }
 }
 
@@ -146,6 +151,8 @@ record! {
         pub revision: u64,
         /// The members that do not concern tags.
         pub body: Value,
+        /// A rule's `during`. An earlier release would refuse it in `body`, and so runs the rule at all hours.
+        pub during: Option<Value> = None,
     }
 }
 

@@ -49,6 +49,9 @@ pub(super) struct Evaluation {
     /// The rules have not seen the latest values.
     #[serde(skip)]
     has_news: bool,
+    /// A rule's condition holds outside its `during`.
+    #[serde(skip)]
+    awaits_period: bool,
     /// Another box has started a rule, so the device may have said something else since it was last heard.
     #[serde(skip)]
     is_overtaken: bool,
@@ -85,8 +88,9 @@ impl StoreTwin {
 
     /// Is [`Self::step_rules`] due, because values have changed, a timer runs or a firing waits?
     pub fn needs_step(&self) -> bool {
-        let Evaluation { states, has_news, .. } = &self.evaluation;
-        states.iter().any(|state| *has_news || state.phase.has_timer()) || self.next_firing().is_some()
+        let Evaluation { states, has_news, awaits_period, .. } = &self.evaluation;
+        states.iter().any(|state| *has_news || *awaits_period || state.phase.has_timer())
+            || self.next_firing().is_some()
     }
 
     /// Call this before a request for the twin's assignment is sent. Syncs must not overlap.
@@ -130,7 +134,7 @@ impl StoreTwin {
     pub fn step_rules(&mut self, site: &StoreSite, ids: (&str, &str), committed: &Value, uptime: SiteTime) -> bool {
         let rules = self.assigned_rules(site);
         let desired = self.queue.latest(committed);
-        let mut is_save_due = self.evaluation.step(&rules, ids, &desired, uptime);
+        let mut is_save_due = self.evaluation.step(site, &rules, ids, &desired, uptime);
         // Without room a transition stays unwritten, and fires at a later step.
         while let Some(at) = self.next_firing()
             && let Some(rule) = site.catalog.rule(self.rules[at].revision)
@@ -287,10 +291,18 @@ impl Evaluation {
     }
 
     /// Moves the phases. Returns whether a save is due.
-    fn step(&mut self, rules: &[&Rule], ids: (&str, &str), desired: &Value, uptime: SiteTime) -> bool {
+    fn step(
+        &mut self,
+        site: &StoreSite,
+        rules: &[&Rule],
+        ids: (&str, &str),
+        desired: &Value,
+        uptime: SiteTime,
+    ) -> bool {
         self.now = self.now.plus(uptime.since(self.uptime));
         self.uptime = uptime;
         self.has_news = false;
+        self.awaits_period = false;
         self.forget_overtaken_values();
         let mut is_save_due = false;
         let mut timing = Vec::new();
@@ -301,7 +313,11 @@ impl Evaluation {
             }
             let state = &mut self.states[at];
             let before = state.phase;
-            let conditions = rule.conditions(fields(ids, desired, &self.heard), &before);
+            let mut conditions = rule.conditions(fields(ids, desired, &self.heard), &before);
+            if conditions.starts && !before.is_active && !site.is_in_force(rule) {
+                conditions.starts = false;
+                self.awaits_period = true;
+            }
             let is_edited = state.revision != rule.revision;
             state.follow_edit(rule);
             state.phase.step(conditions, self.now, PhaseStep { is_edited, counts: true, is_approximate: false });

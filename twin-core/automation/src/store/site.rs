@@ -1,11 +1,14 @@
 //! A box's state for its whole site: the terms, the definitions, and the handhelds' tokens.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
 use super::{EditAuthor, EditId, EditPolicy, SiteTerms, StoreDefinition};
+use crate::definitions::Rule;
 use crate::definitions::{Behaviour, StoreCatalog};
 use crate::limits::TERMS_SAVE_MS;
 
@@ -33,6 +36,12 @@ pub struct StoreSite {
     /// Whether the box has a session.
     #[serde(skip)]
     pub is_connected: bool,
+    /// The machine's time, if its clock is synchronised.
+    #[serde(skip)]
+    pub synchronised_time: Option<WallTime>,
+    /// The terms have arrived in this run, so `silent_ms` is their exact age.
+    #[serde(skip)]
+    are_terms_current: bool,
     #[serde(skip)]
     run: u64,
     #[serde(skip)]
@@ -89,6 +98,7 @@ impl StoreSite {
             self.blocked.retain(|hash| terms.tokens.iter().any(|token| token.hash == *hash));
         }
         (self.terms, self.silent_ms) = (terms, 0);
+        self.are_terms_current = true;
         if !definitions.is_empty() {
             self.definitions.extend(definitions);
             self.catalog = StoreCatalog::compile(&self.definitions);
@@ -124,6 +134,14 @@ impl StoreSite {
         self.blocked.retain(|hash| *hash != token.hash);
         self.blocked.extend(is_blocked.then_some(token.hash));
         true
+    }
+
+    /// May a rule start now? The time is the cell's, counted on by the box, or after a restart that of a synchronised clock.
+    pub(super) fn is_in_force(&self, rule: &Rule) -> bool {
+        let of_cell = self.terms.sent_at.filter(|_| self.are_terms_current);
+        let now = of_cell.map(|at| at.plus(Duration::from_millis(self.silent_ms))).or(self.synchronised_time);
+        let offset_s = self.terms.offsets.iter().find(|(until, _)| now < Some(*until)).map(|(_, offset_s)| *offset_s);
+        rule.is_in_force(now.filter(|_| offset_s.is_some() || self.terms.offsets.is_empty()), offset_s)
     }
 
     pub(super) fn next_id(&self) -> EditId {

@@ -11,8 +11,10 @@ use crate::alarm::{
     Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, CLUSTER_GATEWAY, Stamp, open_device_alarms,
 };
 use crate::definitions::ItemKind;
+use crate::item::Item;
 use crate::item::ItemContent;
 use crate::limits::{BACKLOG_AGE_MS, CLEARED_ALARMS_MAX, DEVICE_ALARMS_MAX};
+use crate::record::Note;
 use crate::request::TwinResponse;
 
 impl Turn<'_, '_> {
@@ -85,18 +87,21 @@ impl Turn<'_, '_> {
         &mut self,
         action: AlarmAction,
         selector: &AlarmSelector,
-        by: String,
+        note: Note,
     ) -> Result<TwinResponse, Refusal> {
         let Some(at) = selector.find(&self.agenda.alarms)? else { return Ok(TwinResponse::NotFound) };
-        let stamp = Stamp { at: self.hooked.now(), by: Some(by) };
+        let stamp = Stamp { at: note.at, by: Some(note.by.clone()) };
+        let is_action =
+            action == AlarmAction::Clear || self.agenda.alarms[at].takes_acknowledgement(note.at, self.definitions);
+        let queued = self.effects.items.len();
         let alarm = match action {
-            AlarmAction::Acknowledge if self.agenda.alarms[at].acknowledged.is_some() => self.agenda.alarms[at].clone(),
+            AlarmAction::Acknowledge if !is_action => self.agenda.alarms[at].clone(),
             AlarmAction::Acknowledge => {
                 self.edit().alarms[at].acknowledged = Some(stamp);
                 let alarm = self.store_changed(at);
                 self.queue(
                     ItemKind::Alarm,
-                    self.hooked.now(),
+                    note.at,
                     ItemContent::Alarm(AlarmChange::Acknowledged, Box::new(alarm.clone())),
                 );
                 alarm
@@ -112,6 +117,10 @@ impl Turn<'_, '_> {
                 alarm
             }
         };
+        if let Some((Item { content: ItemContent::Alarm(_, queued), .. }, _)) = self.effects.items.get_mut(queued) {
+            queued.notes.extend((!note.text.is_empty()).then(|| note.clone()));
+        }
+        self.effects.note = note.is_kept(is_action, self.definitions).then(|| Box::new((alarm.clone(), note)));
         Ok(TwinResponse::Alarm(self.site.clone(), Box::new(alarm)))
     }
 
@@ -121,6 +130,7 @@ impl Turn<'_, '_> {
         for alarm in alarms {
             if alarm.is_open() {
                 let cleared = Alarm { cleared: Some(Stamp { at: now, by: None }), ..alarm.clone() };
+                self.effects.ended.push(cleared.clone());
                 self.queue(ItemKind::Alarm, now, ItemContent::Alarm(AlarmChange::Cleared, Box::new(cleared)));
             }
             self.effects.alarms.push((alarm, false));
@@ -170,6 +180,7 @@ impl Turn<'_, '_> {
         let is_approximate = open.is_approximate || self.is_approximate;
         let cleared = Alarm { cleared: Some(stamp), is_approximate, ..open.clone() };
         self.effects.alarms.extend([(open, false), (cleared.clone(), true)]);
+        self.effects.ended.push(cleared.clone());
         self.queue(ItemKind::Alarm, at, ItemContent::Alarm(AlarmChange::Cleared, Box::new(cleared.clone())));
 
         let alarms = &mut self.agenda.alarms;

@@ -8,6 +8,7 @@ use crate::alarm::Alarm;
 use crate::behaviour::{MailItem, Message};
 use crate::item::Item;
 use crate::points::Point;
+use crate::record::{Departure, Note};
 use crate::store::EditRecord;
 use crate::time::SiteTime;
 
@@ -24,6 +25,9 @@ pub trait Environment {
 
     /// Does the site get alarms about health without any rule?
     fn has_system_alarms(&self, site: &SiteId) -> bool;
+
+    /// The offset of the site's time zone from UTC at a time, in seconds; `None`: the site has no zone.
+    fn utc_offset_s(&self, site: &SiteId, at: WallTime) -> Option<i32>;
 
     /// The size of a site's queues for behaviours.
     fn mail_bytes(&self, site: &SiteId) -> MailBytes;
@@ -108,6 +112,8 @@ pub struct Effects {
     pub wake_added: Option<SiteTime>,
     /// Alarm rows to write (`true`) or delete, in order.
     pub alarms: Vec<(Alarm, bool)>,
+    /// The alarms that have cleared.
+    pub ended: Vec<Alarm>,
     /// Completed steps to append (`Some`) and series to remove (`None`), by the series' numbers.
     pub points: Vec<(u64, Option<Point>)>,
     /// Items to queue, each with the numbers of its sinks.
@@ -124,6 +130,10 @@ pub struct Effects {
     pub consumed: Option<(u64, u64)>,
     /// The entry for the site's list of edits.
     pub edit: Option<Box<EditRecord>>,
+    /// A note for the record of this alarm.
+    pub note: Option<Box<(Alarm, Note)>>,
+    /// The twin's deletion, for the record.
+    pub departure: Option<Box<Departure>>,
     /// The turn's counts, for metrics.
     pub counts: TurnCounts,
 }
@@ -136,5 +146,6 @@ impl Effects {
             && self.mail.is_empty()
             && self.offline_gateways.is_empty()
             && self.outages.is_empty()
+            && self.note.is_none()
     }
 }

@@ -6,15 +6,19 @@ use twin_core::section::SectionKind;
 use twin_core::time_text::parse_time;
 use twin_core::view::Scalar;
 
+use super::availability::is_polled;
 use super::turn::{Report, Turn};
+use crate::definitions::Series;
 use crate::definitions::Sink;
+use crate::fields::TwinFields;
 use crate::fields::{dotted, section_name};
 use crate::item::{Item, ItemContent};
+use crate::limits::GATEWAY_SETTLE_MS;
 use crate::limits::{READING_AHEAD_MAX, READING_BYTES_MAX, READING_TIME_MIN};
 use crate::points::Point;
 use crate::request::SeriesView;
 
-impl Turn<'_, '_> {
+impl<'t> Turn<'t, '_> {
     pub(super) fn series(&self) -> Vec<SeriesView> {
         let view = |at: &usize| {
             let series = &self.definitions.series[*at];
@@ -28,6 +32,8 @@ impl Turn<'_, '_> {
                 blocks: series.blocks,
                 site: self.site.clone(),
                 incarnation: self.hooked.twin().incarnation().unwrap_or_default(),
+                replaces: TwinFields::Live(self.hooked.twin()).replaces(),
+                swaps: Vec::new(),
             }
         };
         self.selection.series.iter().map(view).collect()
@@ -60,6 +66,46 @@ impl Turn<'_, '_> {
                 self.effects.items.push((item, vec![sink.number]));
             }
         }
+    }
+
+    /// Gives the current step of each kept series the value of a polled device, which reports only changes.
+    ///
+    /// **Invariant:** a value is repeated only while the device's gateway vouches for it, so an outage or a fault leaves a gap.
+    pub(super) fn hold_polled_values(&mut self) {
+        let twin = self.hooked.twin();
+        let Some(connection) = twin.last_gateway().map(|gateway| self.environment.gateway(gateway)) else { return };
+        if !connection.is_connected || self.polled_age_ms().is_none() || self.agenda.backlog_until.is_some() {
+            return;
+        }
+        for (series, value) in self.polled_values() {
+            let step_s = (series.step_ms / 1000).cast_signed();
+            let start_s = self.hooked.now().get().div_euclid(1000 * step_s) * step_s;
+            let current_s = self.agenda.step_of(series.number).map(|point| point.start_s);
+            // After an outage, newer values may still be in the gateway's backlog.
+            let is_settled =
+                connection.for_ms >= GATEWAY_SETTLE_MS || current_s.is_none_or(|at| at >= start_s - 2 * step_s);
+            if is_settled && current_s != Some(start_s) {
+                self.add_point(series.number, Point { start_s, min: value, max: value, is_approximate: false });
+            }
+        }
+    }
+
+    /// Asks for a turn in each step of these series.
+    pub(super) fn schedule_polled_values(&mut self) {
+        for (series, _) in self.polled_values() {
+            self.wake_at(self.now().plus(series.step_ms - series.step_ms / 10));
+        }
+    }
+
+    /// The kept series of a polled device, each with its valid value.
+    fn polled_values(&self) -> Vec<(&'t Series, f64)> {
+        let twin = self.hooked.twin();
+        let Some(stored) = twin.availability().filter(|_| is_polled(twin)) else { return Vec::new() };
+        let definitions = self.definitions;
+        let selected = self.selection.series.iter().map(|at| &definitions.series[*at]);
+        let is_valid = |series: &&Series| !stored.declared.unknown.iter().any(|value| value.path.covers(&series.path));
+        let kept = selected.filter(|series| series.blocks.is_some()).filter(is_valid);
+        kept.filter_map(|series| Some((series, number(twin.scalar(SectionKind::Reported, &series.path)?)?))).collect()
     }
 
     fn add_point(&mut self, number: u64, point: Point) {

@@ -2,6 +2,7 @@
 
 use twin_core::alarm::Severity;
 use twin_core::ids::DefinitionName;
+use twin_core::numbers::WallTime;
 use twin_core::value::Value;
 
 use super::effects::OfflineGateway;
@@ -10,6 +11,7 @@ use crate::agenda::RuleState;
 use crate::alarm::AlarmSource;
 use crate::definitions::{Rule, Trigger};
 use crate::fields::TwinFields;
+use crate::limits::SCHEDULE_CHECK_S;
 use crate::limits::{
     BACKLOG_AGE_MS, BACKLOG_QUIET_MS, GATEWAY_OFFLINE_MS, GATEWAY_SETTLE_MS, SILENCE_PRECISION_DIVISOR,
     TURN_TRANSITIONS_MAX,
@@ -159,7 +161,7 @@ impl<'t> Turn<'t, '_> {
         if rule.runs_in_store && rearm.is_none() && !is_edited {
             return;
         }
-        let conditions = self.conditions(rule, &phase);
+        let conditions = self.conditions(rule, &phase, (!phase.is_active || rearm.is_some()).then_some(age_ms));
         let is_waiting = if phase.is_active { conditions.ends } else { conditions.starts };
         if !is_waiting && !phase.has_timer() && rearm.is_none() && !is_edited {
             return;
@@ -174,6 +176,9 @@ impl<'t> Turn<'t, '_> {
             if !is_live {
                 phase.rewind(now, self.now());
             }
+            // A `for` that has run out outside the period does not count, even if no turn has marked the period's end.
+            let is_outside = |due| !phase.is_active && !self.is_in_force(rule, self.wall_time(due));
+            let is_edited = is_edited || rule.during.is_some() && phase.deadline(conditions).is_some_and(is_outside);
             let step = PhaseStep { is_edited, counts: is_live && !is_silence, is_approximate: self.is_approximate };
             for transition in phase.step(conditions, now, step).into_iter().flatten() {
                 rearm = None;
@@ -214,19 +219,42 @@ impl<'t> Turn<'t, '_> {
         }
     }
 
-    fn conditions(&mut self, rule: &Rule, phase: &RulePhase) -> Conditions {
+    /// `start_age_ms` is set if the rule can start or open its alarm again: the age of the values.
+    fn conditions(&mut self, rule: &Rule, phase: &RulePhase, start_age_ms: Option<u64>) -> Conditions {
         match &rule.trigger {
-            Trigger::Condition { .. } => rule.conditions(TwinFields::Live(self.hooked.twin()), phase),
+            Trigger::Condition { .. } => {
+                let conditions = rule.conditions(TwinFields::Live(self.hooked.twin()), phase);
+                let starts = conditions.starts && start_age_ms.is_none_or(|age_ms| self.follow_schedule(rule, age_ms));
+                Conditions { starts, ..conditions }
+            }
             Trigger::Silence { for_ms } => {
                 let deadline = self.agenda.heard_until.unwrap_or(self.now()).plus(*for_ms);
                 let is_silent = deadline <= self.now();
                 if !is_silent {
                     self.wake_at(deadline);
                 }
-                let starts = is_silent && (phase.is_active || self.could_have_been_heard(rule, *for_ms));
+                let starts = is_silent
+                    && (start_age_ms.is_none() || self.follow_schedule(rule, 0))
+                    && (phase.is_active || self.could_have_been_heard(rule, *for_ms));
                 Conditions { starts, ends: !is_silent, ..Conditions::default() }
             }
         }
+    }
+
+    /// Returns whether the rule was in force `age_ms` ago, and asks for a turn when that may change: the values may stay as they are.
+    fn follow_schedule(&mut self, rule: &Rule, age_ms: u64) -> bool {
+        let Some(during) = &rule.during else { return true };
+        let now = self.hooked.now();
+        let now_s = now.get().div_euclid(1000);
+        let offset_s = self.environment.utc_offset_s(&self.site, now).unwrap_or(0);
+        let until_check_s = SCHEDULE_CHECK_S - now_s.rem_euclid(SCHEDULE_CHECK_S);
+        let wait_s = during.until_boundary_s(now_s + i64::from(offset_s)).min(until_check_s);
+        self.wake_at(self.now().plus((wait_s * 1000 - now.get().rem_euclid(1000)).cast_unsigned()));
+        self.is_in_force(rule, now.minus_ms(age_ms))
+    }
+
+    fn is_in_force(&self, rule: &Rule, at: WallTime) -> bool {
+        rule.is_in_force(Some(at), self.environment.utc_offset_s(&self.site, at))
     }
 
     /// Has the silent device's gateway been connected for long enough? If that is offline, or a part that the device shares with others,

@@ -22,7 +22,9 @@ use super::turn::{Cause, Report, Turn};
 use crate::agenda::Agenda;
 use crate::behaviour::CauseKind;
 use crate::definitions::{Definitions, Rule, Selection};
+use crate::fields::TwinFields;
 use crate::limits::MAILBOX_REFUSE_BYTES;
+use crate::record::Departure;
 use crate::request::TwinRequest;
 
 /// The automation of one active twin.
@@ -72,6 +74,8 @@ impl TwinAutomation {
         }
         let is_delete = is_deletion(&command);
         let deleted_from = if is_delete { self.select(hooked.twin()).cloned() } else { None };
+        let is_recorded = is_delete && self.definitions.keeps_record();
+        let departure = is_recorded.then(|| Departure::of(TwinFields::Live(hooked.twin()), hooked.now()));
         let mut command = self.without_retained_rule_values(command);
         let cause = self.cause_of(&command, hooked.twin());
         let mut held = Vec::new();
@@ -101,7 +105,7 @@ impl TwinAutomation {
         let site = site.clone();
         let mut turn = Turn::new(hooked, &self.definitions, &self.selection, &mut self.agenda, environment, site);
         if is_delete {
-            turn.forget_twin();
+            turn.forget_twin(departure);
         } else {
             turn.hold_reverted(&reverted);
             turn.follow_command(&cause);

@@ -21,6 +21,7 @@ use crate::alarm::Alarm;
 use crate::definitions::{Definitions, ItemKind, Selection};
 use crate::item::{Item, ItemContent};
 use crate::limits::ITEM_PAYLOAD_BYTES_MAX;
+use crate::record::{Departure, Note};
 use crate::request::{TwinRequest, TwinResponse};
 use crate::time::SiteTime;
 
@@ -185,6 +186,7 @@ impl<'t, 'h> Turn<'t, 'h> {
                 self.drop_unselected_behaviour();
                 self.fire_reminders();
                 self.post_merged();
+                self.hold_polled_values();
                 TwinResponse::Done
             }
             TwinRequest::Sweep => {
@@ -194,11 +196,12 @@ impl<'t, 'h> Turn<'t, 'h> {
             }
             TwinRequest::PutReminder(reminder) => self.put_reminder(reminder)?,
             TwinRequest::DeleteReminder(name) => self.delete_reminder(&name),
-            TwinRequest::Alarm(action, selector, by) => {
+            TwinRequest::Alarm(action, selector, by, text) => {
                 selector.find(&self.agenda.alarms)?;
                 // The sweep may not have reached this twin yet.
                 self.import_device_alarms();
-                self.act_on_alarm(action, &selector, by).unwrap_or(TwinResponse::NotFound)
+                self.act_on_alarm(action, &selector, Note { at: self.hooked.now(), by, text })
+                    .unwrap_or(TwinResponse::NotFound)
             }
         };
         self.drop_unselected_series();
@@ -209,15 +212,18 @@ impl<'t, 'h> Turn<'t, 'h> {
         Ok(response)
     }
 
-    /// Clears the alarms of a deleted twin, and removes all its rows.
-    pub(super) fn forget_twin(&mut self) {
+    /// Clears the alarms of a deleted twin, and removes its rows. Its blocks of series and its record stay with the site.
+    pub(super) fn forget_twin(&mut self, departure: Option<Departure>) {
         if self.agenda.is_empty() {
             return;
         }
         self.leave_outage(self.hooked.now());
         let agenda = std::mem::take(self.edit());
         self.effects.wakes_removed.extend(agenda.wake_at);
-        self.effects.points.extend(agenda.steps.iter().map(|(number, _)| (*number, None)));
+        self.effects.departure = departure.map(Box::new);
+        self.effects
+            .points
+            .extend(agenda.steps.iter().flat_map(|(number, point)| [(*number, Some(*point)), (*number, None)]));
         self.forget_alarms(agenda.alarms);
     }
 
@@ -252,6 +258,7 @@ impl<'t, 'h> Turn<'t, 'h> {
 
     /// Moves the wake-up row to the earliest deadline. A row that is too early stays, so a deadline that keeps receding costs no writes.
     fn schedule(&mut self) {
+        self.schedule_polled_values();
         let reminders = self.agenda.reminders.iter().map(|reminder| reminder.due.max(self.reminders_from));
         let merged = self.agenda.behaviour.as_ref().and_then(|state| state.merged_until);
         let next = reminders.chain(merged).chain(self.deadline).min();

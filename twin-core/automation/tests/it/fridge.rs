@@ -45,6 +45,8 @@ pub(crate) struct Cell {
     connection: (bool, u64),
     mail_bytes: MailBytes,
     has_system_alarms: bool,
+    /// The second at which the offset from UTC changes, and the offsets before and after.
+    zone: Option<(i64, i32, i32)>,
 }
 
 impl Environment for Cell {
@@ -62,6 +64,10 @@ impl Environment for Cell {
 
     fn has_system_alarms(&self, _: &SiteId) -> bool {
         self.has_system_alarms
+    }
+
+    fn utc_offset_s(&self, _: &SiteId, at: WallTime) -> Option<i32> {
+        self.zone.map(|(change_s, before, after)| if at.get() / 1000 - EPOCH_S < change_s { before } else { after })
     }
 
     fn mail_bytes(&self, _: &SiteId) -> MailBytes {
@@ -108,7 +114,13 @@ impl Fridge {
             set: DefinitionSet::first(),
             open_changes: OpenChanges::NONE,
             edits: Vec::new(),
-            cell: Cell { now_ms: 0, connection: (true, 0), mail_bytes: MailBytes::default(), has_system_alarms: true },
+            cell: Cell {
+                now_ms: 0,
+                connection: (true, 0),
+                mail_bytes: MailBytes::default(),
+                has_system_alarms: true,
+                zone: None,
+            },
             seq: 0,
             declarations: 0,
             outages: Vec::new(),
@@ -311,6 +323,10 @@ impl Fridge {
             availability,
         });
         self.turn(TwinCommand::Declare { gateway: self.twin.last_gateway().unwrap().clone(), declaration }).unwrap();
+    }
+
+    pub(crate) fn set_zone(&mut self, change_s: i64, hours_before: i32, hours_after: i32) {
+        self.cell.zone = Some((change_s, hours_before * 3600, hours_after * 3600));
     }
 
     pub(crate) fn set_system_alarms(&mut self, is_on: bool) {

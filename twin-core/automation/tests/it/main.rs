@@ -15,6 +15,7 @@ mod readings;
 mod reconciling;
 mod reminders;
 mod rules;
+mod schedules;
 mod sink_routing;
 mod store_behaviours;
 mod store_box;

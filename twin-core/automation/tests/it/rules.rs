@@ -14,7 +14,7 @@ const SILENT: &str = r#"{"silentFor": "PT1H", "alarm": {"severity": "major"}}"#;
 
 fn act(fridge: &mut Fridge, action: AlarmAction, number: Option<u64>) -> TwinResponse {
     let selector = AlarmSelector { name: "warm".to_owned(), source: None, number };
-    fridge.ask(TwinRequest::Alarm(action, selector, "admin".to_owned())).unwrap()
+    fridge.ask(TwinRequest::Alarm(action, selector, "admin".to_owned(), String::new())).unwrap()
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn all_of_the_most_rules_start_although_a_turn_is_bounded() {
         );
     }
     fridge.report(9);
-    assert_eq!(fridge.open_alarms().len(), 16);
+    assert_eq!(fridge.open_alarms().len(), twin_automation::limits::TURN_TRANSITIONS_MAX);
     fridge.wait(1);
     assert_eq!(fridge.open_alarms().len(), 64);
 }

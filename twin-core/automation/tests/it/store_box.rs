@@ -69,7 +69,7 @@ impl StoreBox {
         let lacking =
             all.store_definitions().filter(|definition| !known.contains(&definition.revision)).cloned().collect();
         let tokens = vec![EditToken { name: "manager".parse().unwrap(), hash: TOKEN, remaining_ms: None }];
-        self.site.update(SiteTerms { revision, policy: self.policy.clone(), tokens }, lacking);
+        self.site.update(SiteTerms { revision, policy: self.policy.clone(), tokens, ..SiteTerms::default() }, lacking);
         self.twin.assign(&self.site, Some(assignment));
         self.save();
     }

@@ -1,6 +1,7 @@
 //! Events and alarms that are kept in rows, for observers who come back when the [ring](super::event_ring) has no longer what they missed:
 //! to another node, or after a restart.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -171,12 +172,15 @@ pub struct EventReplay {
     replays: EventReplayer,
     after: EventNo,
     wants: EventPredicate,
-    /// Events of earlier incarnations of a site are withheld.
-    site_incarnation: u64,
+    /// Events of earlier incarnations of these sites are withheld.
+    site_incarnations: SiteIncarnations,
     /// The observer may lack some, and has not heard of that yet.
     lacks_some: bool,
     is_lack_told: bool,
 }
+
+/// The current incarnations of the sites that an observer is limited to.
+pub type SiteIncarnations = Arc<HashMap<SiteId, u64>>;
 
 /// A page of kept events.
 #[derive(Debug, Default)]
@@ -195,12 +199,19 @@ impl EventReplay {
     /// `None`: it is not known which events the observer has.
     pub(crate) fn new(replays: EventReplayer, after: Option<EventNo>, wants: EventPredicate) -> Self {
         let lacks_some = after.is_none();
-        Self { replays, after: after.unwrap_or_default(), wants, site_incarnation: 0, lacks_some, is_lack_told: false }
+        Self {
+            replays,
+            after: after.unwrap_or_default(),
+            wants,
+            site_incarnations: Arc::default(),
+            lacks_some,
+            is_lack_told: false,
+        }
     }
 
-    /// For an observer of one site: withholds the events of deleted sites that had its id. They count as [missing](ReplayPage::lacks_some).
-    pub fn of_site_incarnation(self, site_incarnation: u64) -> Self {
-        Self { site_incarnation, ..self }
+    /// For an observer of some sites: withholds the events of deleted sites that had their ids. They count as [missing](ReplayPage::lacks_some).
+    pub fn of_site_incarnations(self, site_incarnations: SiteIncarnations) -> Self {
+        Self { site_incarnations, ..self }
     }
 
     /// The number up to which the pages so far contain every kept event.
@@ -213,11 +224,13 @@ impl EventReplay {
         let EventReplayer { reader, observers, runtime, places } = self.replays.clone();
         // It is never closed.
         let place = places.acquire_owned().await;
-        let (after, wants, site_incarnation) = (self.after, Arc::clone(&self.wants), self.site_incarnation);
+        let after = self.after;
+        let wants = Arc::clone(&self.wants);
+        let site_incarnations = Arc::clone(&self.site_incarnations);
         let read = runtime.spawn_blocking(move || {
             let _place = place;
             // What comes behind it the observer hears as it happens. Both kinds are read behind this look, so that neither lacks any up to it.
-            read_page(&reader, after, observers.kept_up_to(), &wants, site_incarnation)
+            read_page(&reader, after, observers.kept_up_to(), &wants, &site_incarnations)
         });
         let (mut page, up_to) = read.await.unwrap_or_else(|_| Err(owner_changed()))?;
         self.after = up_to;
@@ -233,7 +246,7 @@ fn read_page(
     after: EventNo,
     newest: EventNo,
     wants: &EventPredicate,
-    site_incarnation: u64,
+    site_incarnations: &SiteIncarnations,
 ) -> Result<(ReplayPage, EventNo), Refusal> {
     let (mut rows, mut up_to) = (Vec::new(), newest.max(after));
     for kind in EventKind::ALL {
@@ -258,7 +271,9 @@ fn read_page(
             return Ok((ReplayPage { arrival: Some(arrival), more: true, ..page }, no));
         }
         match read_event(no, &row) {
-            Ok((event, incarnation)) if incarnation >= site_incarnation => page.events.push(event),
+            Ok((event, incarnation)) if site_incarnations.get(&event.site).is_none_or(|own| incarnation >= *own) => {
+                page.events.push(event);
+            }
             // A deleted site's event, or a row that would be as unreadable the next time. The later ones are still wanted.
             _ => page.lacks_some = true,
         }

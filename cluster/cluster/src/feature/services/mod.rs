@@ -5,6 +5,7 @@ mod dry_run;
 mod nodes;
 mod open_changes;
 mod placement;
+mod site_profiles;
 mod tokens;
 
 pub use devices::Devices;
@@ -12,4 +13,5 @@ pub use dry_run::DryRun;
 pub use nodes::Nodes;
 pub use open_changes::OpenChangeRange;
 pub use placement::Placement;
+pub use site_profiles::SiteProfiles;
 pub use tokens::Tokens;

@@ -64,6 +64,7 @@ impl TokenStore<'_> {
             policy: None,
             parent: Some(ParentToken { name: admin.name.clone(), hash: parent.hash }),
             site: parent.site,
+            group: parent.group,
         };
         let mut changes: Vec<RowChange> = ended.iter().map(removal).collect();
         changes.push(RowChange::put(Family::Token, token_family::key(&name), encode(&row)));

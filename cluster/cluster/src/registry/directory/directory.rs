@@ -16,6 +16,7 @@ use twin_core::once::OwnerTime;
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
 use twin_storage::consensus::NodeId;
+use twin_storage::families::RowType;
 use twin_storage::families::{
     Family, cell as cell_family, cluster as cluster_family, node as node_family, site as site_family,
 };
@@ -300,6 +301,9 @@ impl Directory {
             RowChange::put(Family::Cluster, cluster_family::key(), encode(&cluster)),
         ];
         rows.extend(self.token_store().site_tokens_removal(site)?);
+        if self.may_write(&RowType::SITE_PROFILE) {
+            rows.push(RowChange::delete(Family::Automation, RowType::SITE_PROFILE.site_prefix(None, site)));
+        }
         if self.has_further_cells() {
             rows.push(RowChange::delete(Family::Cluster, cluster_family::site_move(site)));
         }

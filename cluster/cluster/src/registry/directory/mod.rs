@@ -34,7 +34,7 @@ mod views;
 pub use cell_removal::CellChangeError;
 pub use cells::FIRST_CELL_NAME;
 pub(crate) use cells::{ClaimRow, in_another_cell};
-pub(crate) use directory::Directory;
+pub(crate) use directory::{Directory, unreadable};
 pub(crate) use gates::{ClosedGateGuard, GateEntryGuard, SiteGates};
 pub(crate) use nodes::gateway_address;
 pub use nodes::{is_founder_of_others, is_of_member};

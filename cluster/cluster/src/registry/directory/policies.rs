@@ -40,6 +40,9 @@ impl TokenStore<'_> {
         if row.has_ended(now) {
             return Err(TokenRejection::Expired { name });
         }
-        Ok((AuthenticatedAdmin { name, scope: row.scope, site: None, hash: row.hash }, policy.site.clone()))
+        Ok((
+            AuthenticatedAdmin { name, scope: row.scope, site: None, group: None, hash: row.hash },
+            policy.site.clone(),
+        ))
     }
 }

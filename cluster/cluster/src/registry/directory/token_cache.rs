@@ -94,6 +94,7 @@ mod tests {
             policy: None,
             parent: None,
             site: None,
+            group: None,
         }
     }
 

@@ -65,6 +65,8 @@ record! {
         pub parent: Option<ParentToken> = None,
         /// The only site that the token reaches; `None`: all.
         pub site: Option<SiteId> = None,
+        /// The condition that selects the only sites that the token reaches.
+        pub group: Option<String> = None,
     }
 }
 
@@ -93,6 +95,8 @@ pub struct TokenView {
     pub console_of: Option<TokenName>,
     /// The only site that the token reaches; `None`: all.
     pub site: Option<SiteId>,
+    /// The condition that selects the only sites that the token reaches.
+    pub group: Option<String>,
 }
 
 /// A token that is to be made.
@@ -108,6 +112,8 @@ pub struct TokenRequest {
     pub policy_site: Option<SiteId>,
     /// The only site that it is to reach; `None`: all. Not for a policy, nor with [`TokenScope::Operate`].
     pub site: Option<SiteId>,
+    /// The condition that selects the only sites that it is to reach, in place of `site`.
+    pub group: Option<String>,
 }
 
 /// A new token. Its text is here and nowhere else.
@@ -128,6 +134,8 @@ pub struct AuthenticatedAdmin {
     pub scope: TokenScope,
     /// The only site that the token reaches; `None`: all.
     pub site: Option<SiteId>,
+    /// The condition that selects the only sites that the token reaches.
+    pub group: Option<String>,
     pub(super) hash: [u8; 32],
 }
 
@@ -196,7 +204,17 @@ pub(super) fn view(name: TokenName, row: &TokenRow, now: WallTime) -> TokenView 
     let policy_site = row.policy.as_ref().map(|policy| policy.site.clone());
     let console_of = row.parent.as_ref().map(|parent| parent.name.clone());
     let site = row.site.clone();
-    TokenView { name, scope, created_at, expires_at, expired: row.has_ended(now), policy_site, console_of, site }
+    TokenView {
+        name,
+        scope,
+        created_at,
+        expires_at,
+        expired: row.has_ended(now),
+        policy_site,
+        console_of,
+        site,
+        group: row.group.clone(),
+    }
 }
 
 /// Deletes a token's row.
@@ -263,7 +281,7 @@ impl TokenStore<'_> {
                 if is_for_boxes {
                     return Err(TokenRejection::ForBoxes { name });
                 }
-                Ok(AuthenticatedAdmin { name, scope: row.scope, site: row.site, hash: given })
+                Ok(AuthenticatedAdmin { name, scope: row.scope, site: row.site, group: row.group, hash: given })
             }
             _ => Err(TokenRejection::Unknown),
         }
@@ -317,8 +335,8 @@ impl TokenStore<'_> {
         random: &dyn SecureRandom,
         once: Option<KeyedChange>,
     ) -> Result<NewToken, TokenError> {
-        let TokenRequest { name, scope, lives_for, policy_site, site } = wanted;
-        if site.is_some() && (scope == TokenScope::Operate || policy_site.is_some()) {
+        let TokenRequest { name, scope, lives_for, policy_site, site, group } = wanted;
+        if (site.is_some() || group.is_some()) && (scope == TokenScope::Operate || policy_site.is_some()) {
             let message = "a site token must have scope read or steer (update twins), and cannot be an Azure shared access policy".to_owned();
             return Err(Refusal::Invalid { message }.into());
         }
@@ -339,7 +357,7 @@ impl TokenStore<'_> {
             (text, hash, None)
         };
         let expires_at = lives_for.map(|lives_for| now.plus(lives_for));
-        let row = TokenRow { created_at: now, scope, hash, expires_at, policy, parent: None, site };
+        let row = TokenRow { created_at: now, scope, hash, expires_at, policy, parent: None, site, group };
         let mut changes: Vec<RowChange> = spent.into_iter().collect();
         changes.push(RowChange::put(Family::Token, token_family::key(&name), encode(&row)));
         writing.commit(changes).await?;
@@ -421,6 +439,7 @@ impl TokenStore<'_> {
             policy: None,
             parent: None,
             site: None,
+            group: None,
         };
         self.directory.token_counts.clear();
         writing

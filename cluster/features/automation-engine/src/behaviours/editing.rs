@@ -53,6 +53,9 @@ impl Automation {
             let mut runner = runtime.settings.runners.lock_any().await;
             runner.check(code).await.map_err(refusal_of)?;
         }
+        if tried.definition.reads_site_profile() {
+            self.cell.require(ClusterFeature::SITE_PROFILES).await?;
+        }
         if tried.definition.compares_versions() {
             self.cell.require(ClusterFeature::VERSION_COMPARISON).await?;
         }

@@ -6,7 +6,7 @@ mod cells;
 mod dead_bus;
 mod delivery;
 mod outages;
-mod series;
+pub mod series;
 mod servers;
 mod sinks;
 mod twins;
@@ -23,7 +23,7 @@ use crate::gateway::Store;
 use crate::looks::until;
 use crate::world::World;
 
-fn warm_rule() -> Value {
+pub fn warm_rule() -> Value {
     json!({
         "when": "properties.reported.temperature > 8", "until": "properties.reported.temperature < 6",
         "desired": {"fan": true}, "otherwise": {"fan": false}, "alarm": {"severity": "critical"},
@@ -45,7 +45,7 @@ fn webhook(receiver: &Receiver) -> Value {
     json!({"format": "webhook", "url": format!("http://{}/hook/s3cret", receiver.addr), "send": ["alarm", "event", "reminder"]})
 }
 
-async fn report(gateway: &Gateway, twin: &str, temperature: f64) {
+pub async fn report(gateway: &Gateway, twin: &str, temperature: f64) {
     let receipt = gateway.report(&TwinId::new(twin).unwrap(), &json!({ "temperature": temperature })).await.unwrap();
     receipt.acked().await.unwrap();
 }

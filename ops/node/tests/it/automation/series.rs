@@ -22,7 +22,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// A clock whose wall time advances with its monotonic time.
 #[derive(Default)]
-struct FastClock(AheadClock);
+pub struct FastClock(pub AheadClock);
 
 impl Clock for FastClock {
     fn wall(&self) -> WallTime {
@@ -81,8 +81,9 @@ async fn ranges_cover_old_points_blocks_and_the_current_step_until_the_twin_is_d
     store.client.send("DELETE", "twins/fridge", &[], None).expect(204);
     store.client.put("twins/fridge", json!({"site": "store"})).expect(201);
     assert_eq!(minima(&store, "?from=1970-01-01"), [0.0; 0], "the next twin of the id");
-    // An edit begins a round of expiry.
-    store.client.put("series/t", definition("P2D")).expect(200);
+    // The site's report keeps them until they expire. An edit begins a round of expiry.
+    clock.0.advance(2 * HOUR);
+    store.client.put("series/t", definition("PT30M")).expect(200);
     until(|| stored_blocks(&store), |blocks| *blocks == 0);
     store.world.node.shutdown().await;
 }

@@ -30,7 +30,7 @@ pub(super) async fn apply(request: &HttpRequest, rest: &RestState, item: BulkIte
                 precondition: Precondition::Absent,
                 credentials,
             };
-            match rest.cluster.call(&device, create.by(author(request, rest)), bytes).await {
+            match rest.cluster.call(&device, create.by(author(request)), bytes).await {
                 Ok(_) => fields.store_status_reason(rest, &device, "").await,
                 Err(Refusal::PreconditionFailed { .. }) => {
                     let detail = format!("device {device} is already registered");
@@ -48,7 +48,7 @@ pub(super) async fn apply(request: &HttpRequest, rest: &RestState, item: BulkIte
             let tags = tags.map(|patch| at_root(ChangeKind::Merge(patch)));
             let desired = desired.map(|patch| at_root(ChangeKind::Merge(patch).again()));
             let steer = TwinCommand::SteerBriefly { tags, desired, precondition };
-            rest.cluster.call(&device, steer.by(author(request, rest)), bytes).await?;
+            rest.cluster.call(&device, steer.by(author(request)), bytes).await?;
             Ok(())
         }
         BulkOperation::Delete(precondition) => deregister(rest, &device, &precondition).await,

@@ -6,9 +6,12 @@ use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::access as api;
+use twin_automation::SiteCondition;
 use twin_cluster::tokens::{NewToken, TokenError, TokenRequest, TokenScope, TokenView};
 use twin_core::ids::SiteId;
+use twin_core::site::SiteReach;
 use twin_core::value::{Members, Number, Value};
+use twin_people::{Rights, Session};
 use twin_storage::ClusterFeature;
 use utoipa::ToSchema;
 
@@ -23,6 +26,7 @@ use crate::request::query::QueryParameters;
 use crate::request::segments::{parse_site, parse_token, token_name};
 use crate::route::routes;
 use crate::routing::auth::admitted;
+use crate::routing::caller::Credential;
 use crate::routing::guard::audit_detail;
 
 routes! {
@@ -93,6 +97,9 @@ pub(crate) struct PostBody {
     /// `azureSite`.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     site: Option<String>,
+    /// In place of `site`: limits the token to the sites for which this condition holds at the time of each request.
+    #[schema(example = "site.tags.region = 'north'")]
+    sites: Option<String>,
 }
 
 /// Builds the body that shows a token's secret.
@@ -110,6 +117,31 @@ fn token_body(token: TokenView) -> api::Token {
         azure_site: token.policy_site.map(|site| site.to_string()),
         console_of: token.console_of.map(|name| name.to_string()),
         site: token.site.map(|site| site.to_string()),
+        sites: token.group,
+        ..api::Token::default()
+    }
+}
+
+/// Describes a person's session as a token.
+pub(crate) fn session_body(session: &Session) -> api::Token {
+    let own = api::Token {
+        name: session.name.to_string(),
+        scope: session.rights.scope.as_str().to_owned(),
+        expires_at: time(session.until),
+        person: true,
+        ..api::Token::default()
+    };
+    with_sites(own, &session.rights)
+}
+
+/// Adds the sites that the caller reaches now.
+fn with_sites(token: api::Token, rights: &Rights) -> api::Token {
+    let ids = |reach: &SiteReach| reach.sites().map(|sites| sites.iter().map(ToString::to_string).collect());
+    let read = rights.reach(TokenScope::Read);
+    let steer_sites = Some(rights.reach(TokenScope::Steer)).filter(|steer| *steer != read).and_then(ids);
+    match read {
+        SiteReach::Site(site) => api::Token { site: Some(site.to_string()), ..token },
+        _ => api::Token { read_sites: ids(read), steer_sites, ..token },
     }
 }
 
@@ -130,9 +162,15 @@ impl From<TokenError> for HttpProblem {
 
 async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let admin = admitted(&rest, &request)?;
-    let own = rest.cluster.own_token(&admin).await?;
-    json(StatusCode::OK, &token_body(own.ok_or(TokenError::NotFound { name: admin.name })?))
+    let caller = admitted(&rest, &request)?;
+    let body = match caller.credential {
+        Credential::Session(session, _) => session_body(&session),
+        Credential::Token(admin) => {
+            let own = rest.cluster.own_token(&admin).await?.ok_or(TokenError::NotFound { name: admin.name })?;
+            with_sites(token_body(own), &caller.rights)
+        }
+    };
+    json(StatusCode::OK, &body)
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -144,7 +182,8 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["name", "scope", "expiresInSeconds", "azureSite", "site"], "a new token")?;
+    let given =
+        members(body.value, &["name", "scope", "expiresInSeconds", "azureSite", "site", "sites"], "a new token")?;
     let name = parse_token(text(&given, "name", "the name of the new token")?).map_err(|p| p.at("/name"))?;
     let scope = text(&given, "scope", "\"read\", \"steer\", \"operate\" or \"edit\"")?;
     let scope = TokenScope::from_text(scope).ok_or_else(|| {
@@ -164,7 +203,15 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
             "a token of scope \"edit\" must be limited to a site: set `site`",
         ));
     }
-    let limited = site.as_ref().map(|site| format!(", site {site}"));
+    let group = group_in(&given)?;
+    if group.is_some() && (scope == TokenScope::Operate || policy_site.is_some() || site.is_some()) {
+        let detail = "a token with `sites` must have scope \"read\" or \"steer\", and neither site nor azureSite";
+        return Err(HttpProblem::rule("token-of-site", "/sites", detail));
+    }
+    let limited = site
+        .as_ref()
+        .map(|site| format!(", site {site}"))
+        .or_else(|| group.as_ref().map(|group| format!(", sites {group}")));
     let mut asked = vec![name.as_str(), scope.as_str(), &ends];
     asked.extend(policy_site.as_ref().map(SiteId::as_str));
     asked.extend(limited.as_deref());
@@ -178,9 +225,21 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
             registry.require_feature(ClusterFeature::STORE_EDITS).await?;
         }
     }
-    let made =
-        rest.cluster.registry()?.add_token(TokenRequest { name, scope, lives_for, policy_site, site }, once).await?;
-    let body = new_token_body(made);
+    let mut reach = SiteReach::All;
+    if let Some(group) = &group {
+        // An earlier release would give the token all sites.
+        rest.cluster.registry()?.require_feature(ClusterFeature::PEOPLE).await?;
+        let people = rest.cluster.people()?;
+        people.forget_directory();
+        reach = people.directory()?.group(group)?;
+    }
+    let made = rest
+        .cluster
+        .registry()?
+        .add_token(TokenRequest { name, scope, lives_for, policy_site, site, group }, once)
+        .await?;
+    let mut body = new_token_body(made);
+    body.about.read_sites = reach.sites().map(|sites| sites.iter().map(ToString::to_string).collect());
     Ok(HttpResponse::build(StatusCode::CREATED)
         .insert_header((header::CACHE_CONTROL, "no-store"))
         .content_type(crate::request::body::JSON)
@@ -207,6 +266,15 @@ fn site_in(given: &Members, name: &str) -> Result<Option<SiteId>, HttpProblem> {
         return Ok(None);
     }
     parse_site(text(given, name, "a site id")?).map(Some).map_err(|problem| problem.at(format!("/{name}")))
+}
+
+fn group_in(given: &Members) -> Result<Option<String>, HttpProblem> {
+    if matches!(given.get("sites"), None | Some(Value::Null)) {
+        return Ok(None);
+    }
+    let condition = text(given, "sites", "a condition")?;
+    SiteCondition::parse(condition)?;
+    Ok(Some(condition.to_owned()))
 }
 
 fn life(given: Option<&Value>) -> Result<Option<Duration>, HttpProblem> {

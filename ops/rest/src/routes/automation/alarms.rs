@@ -6,6 +6,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_api::MissingCell;
 use twin_api::automation as api;
+use twin_automation::limits::NOTE_CHARS_MAX;
 use twin_automation::{AlarmAction, AlarmSelector, AlarmSource, Stamp};
 use twin_automation_engine::limits::ALARM_PAGE_MAX;
 use twin_automation_engine::{AlarmQuery, ListedAlarm};
@@ -15,15 +16,16 @@ use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
+use super::description::NoteInput;
 use crate::RestState;
 use crate::all_cells::{PARTIAL, missing_cells, suggest_partial};
-use crate::request::body::bodiless;
+use crate::request::body::{AcceptedContentType, check_content_type, malformed, members, read_bytes};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::{alarm_action, collection, parse_site, site_id, twin_id};
 use crate::route::{CellOf, Route, SiteTokens, routes};
-use crate::routes::twins::history::author;
+use crate::routing::auth::admitted;
 
 routes! {
     GET "/alarms" => list {
@@ -58,6 +60,7 @@ routes! {
                 ("source" = Option<String>, Query, description = "The alarm's source. Required if several sources (device, rule, system) have an open alarm with this name", pattern = "^(device|rule|behaviour|system)?$"),
                 ("number" = Option<String>, Query, description = "The alarm's `number`. If given, a delayed request cannot affect a later alarm with the same name", pattern = "^[0-9]*$"),
             ),
+            request_body(content = Option<NoteInput>, content_type = "application/json"),
             responses(
                 (status = 200, description = "The updated alarm", body = AlarmBody<'_>),
                 (status = 404, description = "The {owner} or the open alarm was not found"),
@@ -114,6 +117,10 @@ pub(crate) struct AlarmBody<'a> {
     details_cut: bool,
     acknowledged: Option<api::AlarmStamp>,
     cleared: Option<api::AlarmStamp>,
+    /// The notes, oldest first. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    notes: Vec<api::AlarmNote>,
 }
 
 /// A page of alarms.
@@ -150,6 +157,12 @@ impl<'a> From<&'a ListedAlarm> for AlarmBody<'a> {
             details_cut: alarm.is_cut,
             acknowledged: alarm.acknowledged.as_ref().map(stamp),
             cleared: alarm.cleared.as_ref().map(stamp),
+            notes: alarm
+                .notes
+                .iter()
+                .filter(|note| !note.text.is_empty())
+                .map(|note| api::AlarmNote { at: rfc3339(note.at), by: note.by.clone(), text: note.text.clone() })
+                .collect(),
         }
     }
 }
@@ -197,9 +210,26 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     json(StatusCode::OK, &AlarmPageBody { items, next, missing: missing_cells(&rest, missing)? })
 }
 
+/// Reads the optional body `{"note"}`. Without a note the text is empty.
+async fn read_note(request: &HttpRequest, payload: Payload) -> Result<String, HttpProblem> {
+    let bytes = read_bytes(request, payload.into_inner()).await?;
+    if bytes.is_empty() {
+        return Ok(String::new());
+    }
+    check_content_type(request, AcceptedContentType::Json)?;
+    let body = twin_core::json::parse(&bytes, "the body").map_err(|error| malformed(&error))?;
+    let given = members(body, &["note"], "an action on an alarm")?;
+    let note = given.get("note").filter(|note| **note != Value::Null).map_or(Some(""), Value::as_str).map(str::trim);
+    let note = note.filter(|note| note.chars().count() <= NOTE_CHARS_MAX && !note.contains(char::is_control));
+    note.map(str::to_owned).ok_or_else(|| {
+        let detail = format!("note must be one line of at most {NOTE_CHARS_MAX} characters");
+        HttpProblem::rule("bad-note", "/note", detail).with_limit(NOTE_CHARS_MAX as u64)
+    })
+}
+
 async fn act(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["source", "number"])?;
-    bodiless(payload, "acknowledging or clearing an alarm").await?;
+    let text = read_note(&request, payload).await?;
     let (name, action) = alarm_action(&request)?;
     let missing = HttpProblem::new(
         StatusCode::NOT_FOUND,
@@ -209,14 +239,11 @@ async fn act(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     let source = choice(&query, "source", &AlarmSource::ALL.map(|source| (source.name(), source)))?;
     let selector = AlarmSelector { name, source, number: query.number("number", 0..=u64::MAX)? };
     let action = (if action == "clear" { AlarmAction::Clear } else { AlarmAction::Acknowledge }, selector);
-    let author = author(&request, &rest);
-    let (automation, by) = (
-        rest.cluster.automation(),
-        author.parent.as_deref().or(author.token.as_deref()).unwrap_or_default().to_owned(),
-    );
+    let automation = rest.cluster.automation();
+    let note = (rest.cluster.name_of(&admitted(&rest, &request)?), text);
     let alarm = match collection(&request)?.as_str() {
-        "sites" => automation.act_on_site_alarm(&site_id(&request)?, action, by).await?,
-        _ => automation.act_on_alarm(&twin_id(&request)?, action, by).await?,
+        "sites" => automation.act_on_site_alarm(&site_id(&request)?, action, note).await?,
+        _ => automation.act_on_alarm(&twin_id(&request)?, action, note).await?,
     };
     json(StatusCode::OK, &AlarmBody::from(&alarm.ok_or(missing)?))
 }

@@ -1,4 +1,4 @@
-//! `/api/v1/rules`, `/filters`, `/series`, `/sinks` and `/behaviours`, which share their handlers.
+//! `/api/v1/rules`, `/filters`, `/series`, `/sinks`, `/behaviours`, `/roles`, `/policies` and `/sign-in`, which share their handlers.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,14 @@ use twin_automation_engine::CellStatus;
 use twin_core::ids::DefinitionName;
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
+use twin_notification::Notification;
+use twin_people::SignIn;
 use utoipa::ToSchema;
 
-use super::description::{BehaviourInput, FilterInput, RuleInput, SeriesInput, SinkInput};
+use super::description::{
+    BehaviourInput, FilterInput, PolicyInput, RoleInput, RuleInput, SeriesInput, SignInInput, SinkInput,
+};
+use super::warnings::warnings;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::request::document::json;
@@ -47,7 +52,7 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("storing a definition (the request is safe to retry)"),
         variants: each_kind,
-        schemas: [RuleInput, FilterInput, SeriesInput, SinkInput, BehaviourInput],
+        schemas: [RuleInput, FilterInput, SeriesInput, SinkInput, BehaviourInput, RoleInput, PolicyInput],
         openapi(
             tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
             description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing.",
@@ -68,28 +73,61 @@ routes! {
             responses((status = 204, description = "Deleted"), (status = 404, description = "{Kind} not found")),
         )
     }
+
+    GET "/sign-in" => get {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "access", operation_id = "getSignIn", summary = "Reads how people sign in, and checks the identity provider",
+            responses((status = 200, description = "The settings", body = DefinitionBody<'_>), (status = 404, description = "Sign-in is not set up")),
+        )
+    }
+
+    PUT "/sign-in" => put {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Refused("storing a definition (the request is safe to retry)"),
+        openapi(
+            tag = "access", operation_id = "putSignIn", summary = "Sets how people sign in",
+            request_body(content = SignInInput, content_type = "application/json"),
+            responses(
+                (status = 200, description = "Replaced", body = DefinitionBody<'_>),
+                (status = 201, description = "Created", body = DefinitionBody<'_>),
+                (status = 409, description = "A node runs an older release that does not support sign-in"),
+            ),
+        )
+    }
+
+    DELETE "/sign-in" => delete {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Refused("deleting a definition"),
+        openapi(
+            tag = "access", operation_id = "deleteSignIn", summary = "Turns sign-in off. People's sessions stop working",
+            responses((status = 204, description = "Deleted"), (status = 404, description = "Sign-in is not set up")),
+        )
+    }
 }
 
-/// The route for each kind of definition. Reading a sink needs scope `operate`, because it shows the receiver's address.
-fn each_kind(template: Route) -> [Route; 5] {
-    let of = |kind, kinds| template.variant(&[("kind", kind), ("kinds", kinds)]);
-    let sinks = Route { scope: Scope::Operate, ..of("sink", "sinks") };
-    [of("rule", "rules"), of("filter", "filters"), of("series", "series"), of("behaviour", "behaviours"), sinks]
+/// The route for each kind of definition. Reading sinks, roles and policies needs scope `operate`, because they show addresses.
+fn each_kind(template: Route) -> Vec<Route> {
+    let of = |(kind, kinds)| template.variant(&[("kind", kind), ("kinds", kinds)]);
+    let open = [("rule", "rules"), ("filter", "filters"), ("series", "series"), ("behaviour", "behaviours")].map(of);
+    let closed = [("sink", "sinks"), ("role", "roles"), ("policy", "policies")].map(of);
+    open.into_iter().chain(closed.map(|route| Route { scope: Scope::Operate, ..route })).collect()
 }
 
 /// The path segment of each kind.
-const COLLECTIONS: [(&str, DefinitionKind); 5] = [
+const COLLECTIONS: [(&str, DefinitionKind); 8] = [
     ("rules", DefinitionKind::Rule),
     ("filters", DefinitionKind::Filter),
     ("series", DefinitionKind::Series),
     ("sinks", DefinitionKind::Sink),
     ("behaviours", DefinitionKind::Behaviour),
+    ("roles", DefinitionKind::Role),
+    ("policies", DefinitionKind::Policy),
+    ("sign-in", DefinitionKind::SignIn),
 ];
 
 /// Members that a GET adds. A PUT ignores them, so that a definition can be read, edited and put back.
-const READ_ONLY: [&str; 5] = ["name", "revision", "cells", "endpoint", "paused"];
+const READ_ONLY: [&str; 6] = ["name", "revision", "cells", "endpoint", "paused", "warnings"];
 
-/// A rule, filter, series, sink or behaviour: the members of its PUT request, except `url`, `token`, `clientKey` and code, and its state.
+/// A definition: the members of its PUT request, except `url`, secrets and code, and its state.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Definition)]
 pub(crate) struct DefinitionBody<'a> {
@@ -109,6 +147,10 @@ pub(crate) struct DefinitionBody<'a> {
     /// The key that signs a webhook's requests. Returned only by the PUT that generated it.
     #[serde(skip_serializing_if = "Option::is_none")]
     secret: Option<&'a str>,
+    /// Likely mistakes, such as a role that matches no site. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    warnings: Vec<String>,
     /// The state in each cell, by the cell's name.
     cells: BTreeMap<&'a str, MaybeCellBody>,
 }
@@ -152,6 +194,7 @@ impl<'a> DefinitionBody<'a> {
             endpoint: definition.target.as_ref().map(|target| target.endpoint.as_str()),
             paused: definition.paused.as_deref(),
             secret: None,
+            warnings: Vec::new(),
             cells: cells
                 .iter()
                 .map(|(name, status)| (name.as_str(), MaybeCellBody(status.as_ref().map(in_cell))))
@@ -167,6 +210,11 @@ fn kind(request: &HttpRequest) -> Result<DefinitionKind, HttpProblem> {
     found
         .map(|(_, kind)| kind)
         .ok_or_else(|| HttpProblem::internal(format!("internal error: unknown resource type {collection}")))
+}
+
+fn kind_and_name(request: &HttpRequest) -> Result<(DefinitionKind, DefinitionName), HttpProblem> {
+    let kind = kind(request)?;
+    Ok((kind, if kind == DefinitionKind::SignIn { SignIn::definition_name() } else { definition_name(request)? }))
 }
 
 pub(super) fn not_found(kind: DefinitionKind, name: &DefinitionName) -> HttpProblem {
@@ -187,36 +235,50 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     let mut definitions = automation.definitions().await?.all;
     definitions.retain(|definition| definition.kind == kind);
     let cells = if definitions.is_empty() { Vec::new() } else { automation.status().await? };
-    let items = definitions.iter().map(|definition| DefinitionBody::new(definition, &cells)).collect();
+    let mut items = Vec::new();
+    for definition in &definitions {
+        items.push(DefinitionBody {
+            warnings: warnings(&rest, definition).await?,
+            ..DefinitionBody::new(definition, &cells)
+        });
+    }
     json(StatusCode::OK, &DefinitionsBody { items })
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let (kind, name) = (kind(&request)?, definition_name(&request)?);
+    let (kind, name) = kind_and_name(&request)?;
     let automation = rest.cluster.automation().of_all_sites()?;
     let definitions = automation.definitions().await?;
     let definition = definitions.get(kind, &name).ok_or_else(|| not_found(kind, &name))?;
-    json(StatusCode::OK, &DefinitionBody::new(definition, &automation.status().await?))
+    let warnings = warnings(&rest, definition).await?;
+    json(StatusCode::OK, &DefinitionBody { warnings, ..DefinitionBody::new(definition, &automation.status().await?) })
 }
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let (kind, name) = (kind(&request)?, definition_name(&request)?);
+    let (kind, name) = kind_and_name(&request)?;
     let (body, automation) = (read_definition(&request, payload).await?, rest.cluster.automation().of_all_sites()?);
     let outcome = match kind {
         DefinitionKind::Behaviour => super::behaviours::put(&automation, &name, body).await?,
+        DefinitionKind::Role => rest.cluster.people()?.put_role(&name, body).await?,
+        DefinitionKind::SignIn => rest.cluster.people()?.put_sign_in(body).await?,
+        DefinitionKind::Policy => rest.cluster.cell()?.feature::<Notification>().put_policy(&name, body).await?,
         kind => automation.put(kind, &name, body).await?,
     };
     // The definition is stored, and its secret must reach the caller.
     let cells = automation.status().await.unwrap_or_default();
-    let body =
-        DefinitionBody { secret: outcome.new_secret.as_deref(), ..DefinitionBody::new(&outcome.definition, &cells) };
+    let warnings = warnings(&rest, &outcome.definition).await.unwrap_or_default();
+    let body = DefinitionBody {
+        secret: outcome.new_secret.as_deref(),
+        warnings,
+        ..DefinitionBody::new(&outcome.definition, &cells)
+    };
     let to = body.endpoint.map(|endpoint| format!(", to {endpoint}")).unwrap_or_default();
     audit_detail(&request, format!("revision {}{to}", body.revision));
     json(if outcome.is_created { StatusCode::CREATED } else { StatusCode::OK }, &body)
 }
 
 async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let (kind, name) = (kind(&request)?, definition_name(&request)?);
+    let (kind, name) = kind_and_name(&request)?;
     bodiless(payload, "deleting a definition").await?;
     let existed = rest.cluster.automation().of_all_sites()?.remove(kind, &name).await?;
     if existed { Ok(HttpResponse::NoContent().finish()) } else { Err(not_found(kind, &name)) }

@@ -2,6 +2,8 @@
 
 #![allow(dead_code, reason = "the types document bodies that `twin-automation` parses")]
 
+use std::collections::BTreeMap;
+
 use utoipa::ToSchema;
 use utoipa::openapi::RefOr;
 use utoipa::openapi::path::ParameterIn;
@@ -44,6 +46,9 @@ pub(super) struct RuleInput {
     /// `store`: the rule runs on the box that serves a twin, also while the store is offline. `cluster` by default.
     #[schema(nullable = false, pattern = "^(cluster|store)$")]
     run: Option<String>,
+    /// The periods of the site's local time in which the rule may start: one, or an array.
+    #[schema(nullable = false, value_type = Option<serde_json::Value>, example = json!({"days": ["mon", "tue"], "from": "04:00", "to": "02:30"}))]
+    during: Option<()>,
 }
 
 /// The alarm that is open while the rule is active.
@@ -100,7 +105,7 @@ pub(super) struct SeriesInput {
 #[schema(rename_all = "camelCase")]
 pub(super) struct SinkInput {
     /// The protocol.
-    #[schema(pattern = "^(webhook|chat|alertmanager|influx|mqtt)$")]
+    #[schema(pattern = "^(webhook|chat|alertmanager|influx|mqtt|email)$")]
     format: String,
     /// The receiver's URL, whose host must be in `--sink-hosts`. Never returned. If omitted, an existing sink keeps its URL.
     #[schema(nullable = false, max_length = 2048)]
@@ -120,6 +125,9 @@ pub(super) struct SinkInput {
     /// The reported property that holds the time of a reading.
     #[schema(nullable = false)]
     time: Option<String>,
+    /// The sender's address of an e-mail sink, whose `url` begins with `smtp://` or `smtps://`.
+    #[schema(nullable = false)]
+    from: Option<String>,
     /// The topic of an MQTT sink; `twinmesh/{site}/{twin}/{type}` by default.
     #[schema(nullable = false)]
     topic: Option<String>,
@@ -239,6 +247,121 @@ pub(super) struct BehaviourTestInput {
 pub(super) struct MessageInput {
     /// Any JSON of up to 16 KiB.
     payload: Option<serde_json::Value>,
+}
+
+/// Gives people a scope in some sites.
+#[derive(ToSchema)]
+pub(super) struct RoleInput {
+    #[schema(pattern = "^(read|steer|operate)$")]
+    scope: String,
+    /// `all`, or a condition on sites. Optional if every member is a pattern.
+    #[schema(nullable = false, example = "site.tags.region = 'north'")]
+    sites: Option<String>,
+    /// E-mail addresses. A pattern with `{site}` or `{site.tags.NAME}` gives each match its own sites.
+    #[schema(nullable = false)]
+    members: Option<Vec<String>>,
+    /// For each claim of the identity provider, the values or patterns that make a person a member.
+    #[schema(nullable = false, example = json!({"groups": ["store-{site}"]}))]
+    claims: Option<BTreeMap<String, Vec<String>>>,
+}
+
+/// Says how people sign in.
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SignInInput {
+    /// The console's address. The provider's redirect URI is this, followed by `/sign-in/callback`.
+    console_url: String,
+    /// Whom a person without a role should ask.
+    #[schema(nullable = false)]
+    contact: Option<String>,
+    /// Whether listed members can sign in by a link in an e-mail; by default only if there is no `issuer`.
+    #[schema(nullable = false)]
+    links: Option<bool>,
+    /// The OpenID Connect issuer, whose host must be in `--sink-hosts`.
+    #[schema(nullable = false)]
+    issuer: Option<String>,
+    #[schema(nullable = false)]
+    client_id: Option<String>,
+    /// Never returned. If omitted, the same client of the same issuer keeps its secret.
+    #[schema(nullable = false)]
+    client_secret: Option<String>,
+    /// Scopes to request besides `openid`, `email` and `profile`.
+    #[schema(nullable = false)]
+    scopes: Option<Vec<String>>,
+    /// Whether an address counts without `email_verified`. Only for a provider of one organisation.
+    #[schema(nullable = false)]
+    trust_addresses: Option<bool>,
+    /// PEM certificates to trust in place of the system's.
+    #[schema(nullable = false)]
+    ca: Option<String>,
+}
+
+/// Says who is notified of alarms, and who next if nobody acknowledges.
+#[derive(ToSchema)]
+pub(super) struct PolicyInput {
+    /// Selects the twins by their id, site and tags; all by default.
+    #[schema(nullable = false)]
+    r#where: Option<String>,
+    /// The names of the alarms; all by default.
+    #[schema(nullable = false)]
+    alarms: Option<Vec<String>>,
+    /// Any of `warning`, `major` and `critical`; all by default.
+    #[schema(nullable = false)]
+    severity: Option<Vec<String>>,
+    #[schema(inline)]
+    steps: Vec<PolicyStep>,
+    /// Is notified by a step that reaches nobody.
+    #[schema(inline)]
+    fallback: Recipient,
+}
+
+#[derive(ToSchema)]
+struct PolicyStep {
+    #[schema(inline)]
+    to: Recipient,
+    /// The time since the alarm opened, in ISO 8601; none by default.
+    #[schema(nullable = false)]
+    after: Option<String>,
+    /// The interval at which the step repeats.
+    #[schema(nullable = false)]
+    every: Option<String>,
+    /// The most times that it repeats.
+    #[schema(nullable = false)]
+    count: Option<u32>,
+}
+
+/// Exactly one of these members.
+#[derive(ToSchema)]
+struct Recipient {
+    /// The people of this role whose sites include the alarm's.
+    #[schema(nullable = false)]
+    role: Option<String>,
+    /// An e-mail address.
+    #[schema(nullable = false)]
+    address: Option<String>,
+    /// The name of a sink.
+    #[schema(nullable = false)]
+    sink: Option<String>,
+}
+
+/// A note on an alarm.
+#[derive(ToSchema)]
+pub(super) struct NoteInput {
+    #[schema(max_length = 500, example = "stock moved")]
+    note: Option<String>,
+}
+
+/// A mute. It needs `for` or `until`, at most seven days ahead.
+#[derive(ToSchema)]
+pub(super) struct MuteInput {
+    /// A duration in ISO 8601.
+    #[schema(nullable = false, example = "PT2H")]
+    r#for: Option<String>,
+    /// A time in RFC 3339.
+    #[schema(nullable = false)]
+    until: Option<String>,
+    #[schema(min_length = 1, example = "cleaning")]
+    reason: String,
 }
 
 /// Describes the parameter `name`, if a route's path has it.

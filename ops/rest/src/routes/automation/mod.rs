@@ -1,14 +1,18 @@
-//! Rules, filters, series, sinks, behaviours, alarms and reminders.
+//! Rules, filters, series, sinks, behaviours, alarms, mutes, reminders and reports.
 
 pub(crate) mod alarms;
 pub(crate) mod behaviours;
 pub(crate) mod definitions;
 mod description;
 pub(crate) mod edits;
+mod mutes;
 pub(crate) mod reminders;
+mod report;
+mod report_csv;
 pub(crate) mod rule_test;
 pub(crate) mod series;
 pub(crate) mod sinks;
+mod warnings;
 
 use crate::route::Route;
 
@@ -18,7 +22,9 @@ pub(crate) fn routes() -> Vec<Route> {
         behaviours::routes(),
         definitions::routes(),
         edits::routes(),
+        mutes::routes(),
         reminders::routes(),
+        report::routes(),
         rule_test::routes(),
         series::routes(),
         sinks::routes(),

@@ -68,6 +68,21 @@ pub(crate) struct SeriesBody<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     approximate: Vec<String>,
+    /// The devices that this one has replaced, latest first. The points before each replacement are theirs. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    swaps: Vec<SwapBody<'a>>,
+}
+
+/// The replacement of a device.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Swap)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SwapBody<'a> {
+    /// The replaced device.
+    pub(super) device_id: &'a str,
+    /// The time of the replacement.
+    pub(super) at: String,
 }
 
 /// The series that select a twin.
@@ -84,7 +99,9 @@ impl<'a> From<&'a SeriesView> for SeriesBody<'a> {
         let (step, points) = (duration_text::write(series.step_ms), series.points.iter().map(point).collect());
         let approximate = series.points.iter().filter(|point| point.is_approximate).map(|of| point(of).0).collect();
         let keep = series.blocks.map(|layout| duration_text::write(layout.keep_ms));
-        Self { name: series.name.as_str(), path: &series.path, step, keep, points, approximate }
+        let swaps =
+            series.swaps.iter().map(|(former, at)| SwapBody { device_id: former.as_str(), at: rfc3339(*at) }).collect();
+        Self { name: series.name.as_str(), path: &series.path, step, keep, points, approximate, swaps }
     }
 }
 

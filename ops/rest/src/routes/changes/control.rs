@@ -239,8 +239,6 @@ async fn revert(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &body)
 }
 
-/// The name of the caller's admin token. That of a console token would mean nothing after its session.
 fn started_by(rest: &RestState, request: &HttpRequest) -> Result<String, HttpProblem> {
-    let admin = admitted(rest, request)?;
-    Ok(rest.cluster.author(&admin).parent.as_deref().unwrap_or(admin.name.as_str()).to_owned())
+    Ok(rest.cluster.name_of(&admitted(rest, request)?))
 }

@@ -28,6 +28,7 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::route::routes;
 use crate::routes::access::tokens::new_token_body;
+use crate::routes::people::sign_in::start_session;
 use crate::routing::auth::admitted;
 use crate::routing::guard::unaudited;
 
@@ -98,11 +99,10 @@ impl ConsoleCodes {
 async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     bodiless(payload, "creating a console sign-in code").await?;
-    let admin = admitted(&rest, &request)?;
-    if rest.cluster.is_of_console(&admin)? {
+    let Some(admin) = rest.cluster.admin_token(&admitted(&rest, &request)?)?.cloned() else {
         let detail = "a console session's token cannot create sign-in codes: use an admin token";
         return Err(HttpProblem::new(StatusCode::CONFLICT, "token-of-console", detail));
-    }
+    };
     let code = rest.codes.give(admin, rest.clock.monotonic());
     let code = code.ok_or_else(|| HttpProblem::internal("failed to get random bytes from the operating system"))?;
     let body = api::ConsoleCode { code, expires_in_seconds: CONSOLE_CODE_LIFE.as_secs() };
@@ -115,6 +115,10 @@ async fn exchange(request: HttpRequest, payload: Payload, rest: Data<RestState>)
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["code"], "a sign-in request")?;
     let code = given.get("code").and_then(Value::as_str).unwrap_or_default();
+    // Only a person's code has a dot.
+    if code.contains('.') {
+        return Ok(secret(&render(&Box::pin(start_session(&request, &rest, code)).await?)?));
+    }
     let from = request.peer_addr();
     let Some(admin) = rest.codes.take(code, rest.clock.monotonic()) else {
         let from = from.map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string());

@@ -1,12 +1,11 @@
 //! `/api/v1/console:signIn` and `/api/v1/console:signOut`: the cookie that keeps a browser signed in.
 //!
-//! **Invariant:** the cookie holds a [console token](super::codes), never an admin token. So a session has its parent's scope and
-//! site, expires with the parent or after 12 hours, and is valid on every node.
+//! **Invariant:** the cookie holds a [console token](super::codes) or a person's session, never an admin token. So it expires after
+//! 12 hours at the latest, and is valid on every node. A console token has its parent's scope and sites, and ends with it.
 
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use twin_cluster::tokens::AuthenticatedAdmin;
 
 use crate::RestState;
 use crate::audit::{Kind, Record};
@@ -15,6 +14,7 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::route::routes;
 use crate::routing::auth::{admitted, shown};
+use crate::routing::caller::Caller;
 use crate::routing::console_session::{expired_cookie, session_cookie};
 
 routes! {
@@ -53,10 +53,11 @@ async fn sign_in(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
 async fn sign_out(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     bodiless(payload, "signing out").await?;
-    let admin = console_token(&rest, &request)?;
-    rest.cluster.revoke_own_token(&admin).await?;
+    let caller = console_token(&rest, &request)?;
+    let who = rest.cluster.name_of(&caller);
+    rest.cluster.sign_out(&caller).await?;
     let mut record = Record::new(Kind::Changes, "POST /console:signOut".to_owned());
-    record.who = Some(admin.name.to_string());
+    record.who = Some(who);
     record.from = request.peer_addr().map(|peer| peer.to_string());
     record.status = Some(StatusCode::NO_CONTENT.as_u16());
     // A failing audit log must not keep a session open. The log counts the lost line.
@@ -64,12 +65,10 @@ async fn sign_out(request: HttpRequest, payload: Payload, rest: Data<RestState>)
     Ok(with_cookie(expired_cookie()))
 }
 
-/// The caller, whose token must be a console token.
-fn console_token(rest: &RestState, request: &HttpRequest) -> Result<AuthenticatedAdmin, HttpProblem> {
-    let admin = admitted(rest, request)?;
-    if rest.cluster.is_of_console(&admin)? {
-        return Ok(admin);
-    }
+/// The caller, who must not use an admin token.
+fn console_token(rest: &RestState, request: &HttpRequest) -> Result<Caller, HttpProblem> {
+    let caller = admitted(rest, request)?;
+    let Some(admin) = rest.cluster.admin_token(&caller)? else { return Ok(caller) };
     let detail =
         format!("token {} is not a console token; `twinctl console` prints a link that creates one", admin.name);
     Err(HttpProblem::new(StatusCode::CONFLICT, "not-a-console-token", detail))

@@ -89,14 +89,15 @@ async fn receive(
     size_bytes: u64,
 ) -> Result<ContentUpload, HttpProblem> {
     let query = QueryParameters::read(request, &["name", "keep", "public"])?;
-    let (id, admin) = (content_id(request)?, admitted(rest, request)?);
+    let id = content_id(request)?;
+    let caller = admitted(rest, request)?;
     let options = UploadOptions {
         name: query.get("name").map(str::to_owned),
         is_kept: query.flag("keep")?,
         is_public: query.flag("public")?,
     };
-    if options.is_public.is_some() && admin.scope < TokenScope::Operate {
-        return Err(HttpProblem::scope(&admin, TokenScope::Operate));
+    if options.is_public.is_some() && caller.scope() < TokenScope::Operate {
+        return Err(HttpProblem::scope(&caller, TokenScope::Operate));
     }
     let mut upload = contents_for_write(rest, request).await?.begin_upload(id, size_bytes, options).await?;
     while let Some(bytes) = next_bytes(payload).await? {

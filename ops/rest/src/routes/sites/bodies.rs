@@ -5,6 +5,7 @@ use twin_cluster::{
     ConflictPolicy, EnrolmentPolicy, GatewayStatus, GatewayView, PlacedBy, PlacementView, SiteView,
     UnmetUplinkRequirement, UplinkView,
 };
+use twin_core::refusal::Refusal;
 use twin_transports::link::LinkRoute;
 use utoipa::ToSchema;
 
@@ -20,6 +21,12 @@ pub(crate) struct PutBody {
     /// Display name; unchanged if absent. If null or empty, the site's id is shown.
     #[schema(max_length = 100, example = "Kassel Harbour")]
     title: Option<String>,
+    /// Strings, numbers and booleans, which replace all tags; unchanged if absent.
+    #[schema(value_type = Option<Object>, example = json!({"region": "north"}))]
+    tags: Option<()>,
+    /// An IANA time zone; unchanged if absent. If null, the site has none, and uses UTC.
+    #[schema(example = "Europe/Berlin")]
+    time_zone: Option<String>,
     /// Unchanged if absent; `registered` for a new site.
     enrolment: Option<api::Enrolment>,
     /// Unchanged if absent; `replace` for a new site.
@@ -138,7 +145,10 @@ pub(super) fn gateway_body(gateway: GatewayView) -> api::Gateway {
     }
 }
 
-pub(super) fn site_body(site: SiteView) -> api::Site {
+pub(super) fn site_body(rest: &RestState, site: SiteView) -> Result<api::Site, Refusal> {
+    let profile = rest.cluster.site_profile(&site.id)?;
+    let tags =
+        profile.tags.iter().map(|(name, value)| (name.to_string(), serde_json::to_value(value).unwrap_or_default()));
     let enrolment = match site.enrolment {
         EnrolmentPolicy::Registered => "registered",
         EnrolmentPolicy::Open => "open",
@@ -148,8 +158,10 @@ pub(super) fn site_body(site: SiteView) -> api::Site {
         ConflictPolicy::Replace => "replace",
         ConflictPolicy::DenyNew => "deny-new",
     };
-    api::Site {
+    Ok(api::Site {
         id: site.id.to_string(),
+        tags: tags.collect(),
+        time_zone: profile.time_zone,
         title: Some(site.title).filter(|title| !title.is_empty()),
         enrolment: enrolment.to_owned(),
         credential_conflict: conflict.to_owned(),
@@ -160,14 +172,14 @@ pub(super) fn site_body(site: SiteView) -> api::Site {
         deleting: site.deleting,
         uplink: Some(uplink_body(site.uplink)),
         gateways: site.gateways.into_iter().map(gateway_body).collect(),
-    }
+    })
 }
 
 /// Builds the body of a site from this node's own copy. A standby knows nothing of the gateways' sessions.
-pub(super) fn site_copy_body(rest: &RestState, site: SiteView) -> api::Site {
-    let mut body = site_body(site);
+pub(super) fn site_copy_body(rest: &RestState, site: SiteView) -> Result<api::Site, Refusal> {
+    let mut body = site_body(rest, site)?;
     if rest.is_active() {
-        return body;
+        return Ok(body);
     }
     if let Some(uplink) = &mut body.uplink {
         uplink.connections = None;
@@ -176,5 +188,5 @@ pub(super) fn site_copy_body(rest: &RestState, site: SiteView) -> api::Site {
     for gateway in &mut body.gateways {
         gateway.connected = None;
     }
-    body
+    Ok(body)
 }

@@ -11,6 +11,7 @@ use futures_util::stream::{self, Stream};
 use twin_api::sites as api;
 use twin_cluster::{SitePage, Sites};
 use twin_core::ids::SiteId;
+use twin_core::refusal::Refusal;
 
 use super::bodies::{site_body, site_copy_body};
 use crate::RestState;
@@ -61,7 +62,11 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
         let next = page.next.as_ref().map(ToString::to_string);
         json(
             StatusCode::OK,
-            &api::Sites { sites: bodies(&rest, copy.is_some(), page).collect(), next, missing: Vec::new() },
+            &api::Sites {
+                sites: bodies(&rest, copy.is_some(), page).collect::<Result<_, _>>()?,
+                next,
+                missing: Vec::new(),
+            },
         )?
     } else {
         let parts = parts(rest.clone(), rest.cluster.sites()?, copy.is_some(), page);
@@ -77,8 +82,8 @@ fn cursor(text: &str) -> Result<SiteId, HttpProblem> {
     })
 }
 
-fn bodies(rest: &RestState, is_copy: bool, page: SitePage) -> impl Iterator<Item = api::Site> {
-    page.sites.into_iter().map(move |site| if is_copy { site_copy_body(rest, site) } else { site_body(site) })
+fn bodies(rest: &RestState, is_copy: bool, page: SitePage) -> impl Iterator<Item = Result<api::Site, Refusal>> {
+    page.sites.into_iter().map(move |site| if is_copy { site_copy_body(rest, site) } else { site_body(rest, site) })
 }
 
 /// The next part of an answer with all sites.
@@ -107,7 +112,7 @@ fn parts(rest: Data<RestState>, sites: Sites, is_copy: bool, first: SitePage) ->
                 if !out.ends_with(b"[") {
                     out.push(b',');
                 }
-                serde_json::to_writer(&mut out, &site)?;
+                serde_json::to_writer(&mut out, &site.map_err(io::Error::other)?)?;
             }
             let next = next.map_or(NextSitePage::Nothing, NextSitePage::Behind);
             if matches!(next, NextSitePage::Nothing) {

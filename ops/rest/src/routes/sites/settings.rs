@@ -6,6 +6,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 use twin_api::sites as api;
+use twin_automation_engine::ProfileChange;
 use twin_cluster::{ConflictPolicy, DeletionHandle, EnrolmentPolicy, FIRST_CELL, SiteChange, SiteChangeOutcome};
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::numbers::CellId;
@@ -85,9 +86,9 @@ const KEYS: &str = "A client-chosen key that makes this write safe to retry. A r
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = site_id(&request)?;
     if let Some(copy) = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
-        return Ok(copy.tell(json(StatusCode::OK, &site_copy_body(&rest, rest.cluster.site_of_copy(&id)?))?));
+        return Ok(copy.tell(json(StatusCode::OK, &site_copy_body(&rest, rest.cluster.site_of_copy(&id)?)?)?));
     }
-    json(StatusCode::OK, &site_body(rest.cluster.site(&id).await?))
+    json(StatusCode::OK, &site_body(&rest, rest.cluster.site(&id).await?)?)
 }
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -97,11 +98,12 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(
         body.value,
-        &["title", "enrolment", "credentialConflict", "systemAlarms", "uplink", "place"],
+        &["title", "tags", "timeZone", "enrolment", "credentialConflict", "systemAlarms", "uplink", "place"],
         "a site",
     )?;
     let title = given.get("title").map(title).transpose()?;
     let place = place(given.get("place"))?;
+    let profile = ProfileChange::parse(&given)?;
     let uplink = match given.get("uplink") {
         None | Some(Value::Null) => Members::new(),
         Some(uplink) => members_at(&Path::root().child("uplink"), uplink.clone(), &["mode", "proxy"], "`uplink`")?,
@@ -131,11 +133,16 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     asked.extend(has_system_alarms.map(|is_on| format!("system alarms {is_on}")));
     asked.extend(title.iter().map(|title| format!("title {title}")));
     asked.extend(place.iter().map(|place| format!("cell {:?} by {:?}", place.cell, place.by)));
+    asked.extend(profile_in_words(&given));
     let asked: Vec<&str> = asked.iter().map(String::as_str).collect();
     let once = keyed(&request, "site 1", &asked)?;
     audit_detail(&request, asked_in_words(&given));
     let asked_cell =
         place.as_ref().and_then(|place| place.cell.as_ref()).map(|cell| cell_named(&rest, cell)).transpose()?;
+    let automation = rest.cluster.automation().of_this_cell()?;
+    if profile.is_some() {
+        automation.require_site_profiles().await?;
+    }
     is_placed(&rest, &id, asked_cell).await?;
     // While a site is on its way it takes no change but this one.
     let only_moves = once.is_none() && given.len() == 1 && place.is_some() && rest.cluster.site(&id).await.is_ok();
@@ -146,6 +153,11 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
         let outcome = rest.cluster.sites()?.put_site_once(&id, change, once.clone()).await;
         outcome.map_err(|refusal| rest.cluster.blame_cell(rest.cluster.id(), refusal.into()))?
     };
+    if let Some(profile) = profile {
+        // Also for a retry: the first attempt may have ended between the two writes.
+        let key = request.headers().get("idempotency-key").and_then(|key| key.to_str().ok());
+        automation.change_site_profile(&id, profile.with_key(key.map(str::to_owned))).await?;
+    }
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     let mut site = rest.cluster.site(&id).await?;
     if let Some(place) = place {
@@ -153,7 +165,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
         let cell = asked_cell.filter(|_| !created);
         put_in_place(&rest, &mut site, cell, place).await?;
     }
-    let mut response = json(status, &site_body(site))?;
+    let mut response = json(status, &site_body(&rest, site)?)?;
     if once.is_some() {
         tell_outcome(&mut response, &format!("created={}", if created { "?1" } else { "?0" }), replayed);
     }
@@ -204,6 +216,12 @@ pub(crate) fn title(given: &Value) -> Result<String, HttpProblem> {
     Ok(title.to_owned())
 }
 
+fn profile_in_words(given: &Members) -> impl Iterator<Item = String> {
+    ["tags", "timeZone"]
+        .into_iter()
+        .filter_map(|name| Some(format!("{name} {}", twin_core::json::to_compact(given.get(name)?))))
+}
+
 /// Describes a requested change of a site, for the audit log.
 fn asked_in_words(given: &Members) -> String {
     let uplink = |name: &str| given.get("uplink").and_then(Value::as_object).and_then(|uplink| uplink.get(name));
@@ -225,6 +243,7 @@ fn asked_in_words(given: &Members) -> String {
         .collect::<Vec<_>>();
     let is_auto =
         given.get("place").and_then(Value::as_object).and_then(|place| place.get("auto")) == Some(&Value::Bool(true));
+    asked.extend(profile_in_words(given));
     asked.extend(is_auto.then(|| "automatic placement".to_owned()));
     if asked.is_empty() { "no setting given".to_owned() } else { asked.join(", ") }
 }

@@ -199,8 +199,7 @@ async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
         &rest.cluster,
     )?;
     if rest.is_for_all_cells {
-        let registry = rest.cluster.registry()?;
-        let home = filter.site.as_ref().map(|site| registry.cell_of_site(site)).transpose()?;
+        let home = filter.site.as_ref().map(|site| rest.cluster.cell_of_site(site)).transpose()?;
         return Box::pin(all_cells::observe(&request, &rest, home.map(|cell| cell.unwrap_or(FIRST_CELL)))).await;
     }
     if let Some(site) = filter.site.as_ref().filter(|_| !is_part(&request)) {
@@ -216,8 +215,7 @@ async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
     let twin = twin_id(&request)?;
     let filter = EventFilter::of_twin(Some(twin.clone()), &query)?;
     if rest.is_for_all_cells {
-        return Box::pin(all_cells::observe(&request, &rest, Some(rest.cluster.registry()?.cell_of_twin(&twin)?)))
-            .await;
+        return Box::pin(all_cells::observe(&request, &rest, Some(rest.cluster.cell_of_twin(&twin)?))).await;
     }
     let Some(place) = take_place(&request, &rest)? else {
         document_of(&rest, &twin, TwinCommand::Read, 0).await?;

@@ -2,6 +2,7 @@
 
 use twin_cluster::ReportSelection;
 use twin_cluster::event_ring::ObserverEvent;
+use twin_cluster::replay::SiteIncarnations;
 use twin_core::event::{TwinEvent, TwinEventKind};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::limits::TWIN_ID_BYTES_MAX;
@@ -9,6 +10,7 @@ use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::report::PackedReport;
 use twin_core::section::SectionKind;
+use twin_core::site::SiteGroup;
 use twin_query::{ParsedQuery, TwinField};
 
 use super::queries::not_understood;
@@ -21,8 +23,10 @@ use crate::request::segments::parse_site;
 #[derive(Debug, Default)]
 pub(crate) struct EventFilter {
     pub(crate) site: Option<SiteId>,
-    /// The incarnation of that site. Kept events of earlier ones do not pass.
-    pub(crate) site_incarnation: u64,
+    /// The caller's group. Events of other sites do not pass.
+    pub(crate) group: Option<SiteGroup>,
+    /// The incarnations of that site, or else of the group's. Kept events of earlier ones do not pass.
+    pub(crate) site_incarnations: SiteIncarnations,
     pub(crate) twin: Option<TwinId>,
     prefix: Option<String>,
     place: Option<DocumentPath>,
@@ -100,13 +104,13 @@ impl EventFilter {
             ObserverEvent::Twin(event) => self.passes_twin(event),
             // Who asks for twins by name or for a place in them asks for no gateways.
             ObserverEvent::Gateway(change) => {
-                self.site.as_ref().is_none_or(|site| *site == change.gateway.site)
+                self.has_site(&change.gateway.site)
                     && self.twin.is_none()
                     && self.prefix.is_none()
                     && self.place.is_none()
                     && self.condition.is_none()
             }
-            ObserverEvent::Arrival(arrival) => self.site.as_ref().is_none_or(|site| *site == arrival.site),
+            ObserverEvent::Arrival(arrival) => self.has_site(&arrival.site),
             ObserverEvent::Departure { .. } | ObserverEvent::MoreReports => false,
         }
     }
@@ -144,8 +148,13 @@ impl EventFilter {
         self.place.is_none() && self.names(twin, site) && self.concerns(twin, site)
     }
 
-    fn names(&self, twin: &TwinId, site: &SiteId) -> bool {
+    fn has_site(&self, site: &SiteId) -> bool {
         self.site.as_ref().is_none_or(|wanted| wanted == site)
+            && self.group.as_ref().is_none_or(|group| group.contains(site))
+    }
+
+    fn names(&self, twin: &TwinId, site: &SiteId) -> bool {
+        self.has_site(site)
             && self.twin.as_ref().is_none_or(|wanted| wanted == twin)
             && self.prefix.as_ref().is_none_or(|prefix| twin.as_str().starts_with(prefix))
     }

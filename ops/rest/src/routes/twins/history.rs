@@ -7,7 +7,7 @@ use actix_web::web::Data;
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_api::twins as api;
-use twin_cluster::tokens::AuthenticatedAdmin;
+
 use twin_core::history::{Author, HistoryEntry, SectionDiff};
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
@@ -98,6 +98,7 @@ impl<'a> From<&'a SectionDiff> for DiffBody<'a> {
 impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
     fn from(HistoryEntry { version, at, by, tags, desired }: &'a HistoryEntry) -> Self {
         let by = api::Author {
+            person: by.person.as_deref().map(str::to_owned),
             token: by.token.as_deref().map(str::to_owned),
             parent: by.parent.as_deref().map(str::to_owned),
             policy: by.policy.as_deref().map(str::to_owned),
@@ -119,9 +120,8 @@ impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
 }
 
 /// The author of the changes that a request makes.
-pub(crate) fn author(request: &HttpRequest, rest: &RestState) -> Arc<Author> {
-    let author = request.extensions().get::<AuthenticatedAdmin>().map(|admin| rest.cluster.author(admin));
-    Arc::new(author.unwrap_or_default())
+pub(crate) fn author(request: &HttpRequest) -> Arc<Author> {
+    request.extensions().get::<Arc<Author>>().cloned().unwrap_or_default()
 }
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

@@ -220,7 +220,7 @@ async fn slot_unless_scan(
     ask: &QueryRequest,
     is_stale: bool,
 ) -> Result<Option<OwnedSemaphorePermit>, HttpProblem> {
-    let has_site = ask.site.is_some() || rest.cluster.site_limit().is_some();
+    let has_site = ask.site.is_some() || rest.cluster.is_limited();
     if !has_site && matches!(ask.question.reach(), ScanScope::All | ScanScope::Prefix(_)) {
         return Ok(None);
     }

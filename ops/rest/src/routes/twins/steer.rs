@@ -67,7 +67,7 @@ pub(crate) async fn steer(
     body_bytes: usize,
     how: WriteOptions,
 ) -> Result<HttpResponse, HttpProblem> {
-    let change = once(how.change(rest, twin, change).await?, how.key).by(author(&how.request, rest));
+    let change = once(how.change(rest, twin, change).await?, how.key).by(author(&how.request));
     // Before the change: what happens to it then is not missed, and where there is no room nothing was done.
     let waiting = how.wait.map(|wait| wait.begin(rest, how.request, twin)).transpose()?;
     let answer = rest.cluster.call(twin, change, REQUEST_BYTES + body_bytes).await?;

@@ -86,7 +86,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let ids: Vec<String> = patches.keys().map(TwinId::to_string).collect();
     audit_detail(&request, format!("twins {}", ids.join(" ")));
 
-    let (author, has_key) = (author(&request, &rest), key.is_some());
+    let (author, has_key) = (author(&request), key.is_some());
     // The twin with the lowest id remembers the key.
     let commands = patches.into_iter().map(|(twin, change)| {
         let change = match key.take() {

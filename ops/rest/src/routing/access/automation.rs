@@ -6,13 +6,16 @@ use twin_automation::store::{EditPolicy, EditRecord, PolicyChange};
 use twin_automation::{
     AlarmAction, AlarmSelector, BehaviourView, HeldValue, NewReminder, ReminderView, SeriesRange, SeriesView,
 };
-use twin_automation_engine::{AlarmPage, AlarmQuery, Automation, AutomationSettings, ListedAlarm};
+use twin_automation_engine::{
+    AlarmPage, AlarmQuery, Automation, AutomationSettings, ListedAlarm, Report, ReportRequest,
+};
 use twin_cluster::FeatureError;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
 use twin_core::value::Value;
+use twin_notification::Notification;
 
 use super::ClusterAccess;
 use crate::request::problem::HttpProblem;
@@ -30,17 +33,17 @@ impl ClusterAccess {
 }
 
 impl AutomationAccess<'_> {
-    /// The handle that edits definitions. Refused for a site's token.
+    /// The handle that edits definitions. Refused for a limited caller.
     pub(crate) fn of_all_sites(&self) -> Result<Automation, HttpProblem> {
         Ok(self.access.node()?.first_cell().feature())
     }
 
-    /// The handle of the request's cell, without a limit. Refused for a site's token.
+    /// The handle of the request's cell, without a limit. Refused for a limited caller.
     pub(crate) fn of_this_cell(&self) -> Result<Automation, HttpProblem> {
         Ok(self.access.cell()?.feature())
     }
 
-    /// This node's settings. Refused for a site's token.
+    /// This node's settings. Refused for a limited caller.
     pub(crate) fn settings(&self) -> Result<Arc<AutomationSettings>, HttpProblem> {
         Ok(self.access.cell()?.feature_context().settings())
     }
@@ -50,30 +53,46 @@ impl AutomationAccess<'_> {
         query: AlarmQuery,
         is_partial: bool,
     ) -> Result<(AlarmPage, Vec<CellId>), Refusal> {
-        self.automation.alarms(AlarmQuery { site: self.access.limit(query.site)?, ..query }, is_partial).await
+        self.automation
+            .alarms(AlarmQuery { site: self.access.limit(query.site)?, ..query }, self.access.group(), is_partial)
+            .await
     }
 
     pub(crate) async fn act_on_alarm(
         &self,
         twin: &TwinId,
         action: (AlarmAction, AlarmSelector),
-        by: String,
+        note: (String, String),
     ) -> Result<Option<ListedAlarm>, FeatureError> {
-        self.automation.act_on_alarm(twin, self.access.site_limit(), action, by).await
+        self.automation.act_on_alarm(twin, self.access.limit_of(twin).await?.as_ref(), action, note).await
     }
 
     pub(crate) async fn act_on_site_alarm(
         &self,
         site: &SiteId,
         action: (AlarmAction, AlarmSelector),
-        by: String,
-    ) -> Result<Option<ListedAlarm>, Refusal> {
-        self.access.limit(Some(site.clone()))?;
-        self.automation.act_on_site_alarm(site, action, by).await
+        note: (String, String),
+    ) -> Result<Option<ListedAlarm>, FeatureError> {
+        self.access.check(site)?;
+        self.automation.act_on_site_alarm(site, action, note).await
+    }
+
+    /// The notification of the request's cell, for use with this site only.
+    pub(crate) fn notification(&self, site: &SiteId) -> Result<Notification, Refusal> {
+        self.access.check(site).map(|()| self.access.cell.feature())
+    }
+
+    pub(crate) fn report_series(&self) -> Result<Vec<DefinitionName>, Refusal> {
+        self.automation.report_series()
+    }
+
+    pub(crate) async fn report(&self, request: ReportRequest) -> Result<Option<Report>, Refusal> {
+        self.access.check(&request.site)?;
+        self.automation.report(request).await
     }
 
     pub(crate) async fn edit_policy(&self, site: &SiteId) -> Result<EditPolicy, Refusal> {
-        self.access.limit(Some(site.clone()))?;
+        self.access.check(site)?;
         self.automation.edit_policy(site).await
     }
 
@@ -82,17 +101,17 @@ impl AutomationAccess<'_> {
         site: &SiteId,
         change: PolicyChange,
     ) -> Result<EditPolicy, FeatureError> {
-        self.access.limit(Some(site.clone()))?;
+        self.access.check(site)?;
         self.automation.change_edit_policy(site, change).await
     }
 
     pub(crate) async fn edits(&self, site: &SiteId, only_overruled: bool) -> Result<Vec<EditRecord>, Refusal> {
-        self.access.limit(Some(site.clone()))?;
+        self.access.check(site)?;
         self.automation.edits(site, only_overruled).await
     }
 
     pub(crate) async fn reminders(&self, twin: &TwinId) -> Result<Vec<ReminderView>, Refusal> {
-        self.automation.reminders(twin, self.access.site_limit()).await
+        self.automation.reminders(twin, self.access.limit_of(twin).await?.as_ref()).await
     }
 
     pub(crate) async fn put_reminder(
@@ -100,15 +119,15 @@ impl AutomationAccess<'_> {
         twin: &TwinId,
         reminder: NewReminder,
     ) -> Result<(ReminderView, bool), FeatureError> {
-        self.automation.put_reminder(twin, self.access.site_limit(), reminder).await
+        self.automation.put_reminder(twin, self.access.limit_of(twin).await?.as_ref(), reminder).await
     }
 
     pub(crate) async fn delete_reminder(&self, twin: &TwinId, name: DefinitionName) -> Result<bool, Refusal> {
-        self.automation.delete_reminder(twin, self.access.site_limit(), name).await
+        self.automation.delete_reminder(twin, self.access.limit_of(twin).await?.as_ref(), name).await
     }
 
     pub(crate) async fn behaviour(&self, twin: &TwinId) -> Result<Option<BehaviourView>, Refusal> {
-        self.automation.behaviour(twin, self.access.site_limit()).await
+        self.automation.behaviour(twin, self.access.limit_of(twin).await?.as_ref()).await
     }
 
     pub(crate) async fn send_message(
@@ -117,11 +136,11 @@ impl AutomationAccess<'_> {
         message: (DefinitionName, &Value),
         once: Option<KeyedChange>,
     ) -> Result<Option<(String, bool)>, Refusal> {
-        self.automation.send_message(twin, self.access.site_limit(), message, once).await
+        self.automation.send_message(twin, self.access.limit_of(twin).await?.as_ref(), message, once).await
     }
 
     pub(crate) async fn held_values(&self, twin: &TwinId) -> Result<Vec<HeldValue>, Refusal> {
-        self.automation.held_values(twin, self.access.site_limit()).await
+        self.automation.held_values(twin, self.access.limit_of(twin).await?.as_ref()).await
     }
 
     pub(crate) async fn series(
@@ -130,6 +149,6 @@ impl AutomationAccess<'_> {
         name: Option<&DefinitionName>,
         range: SeriesRange,
     ) -> Result<Vec<SeriesView>, Refusal> {
-        self.automation.series(twin, self.access.site_limit(), name, range).await
+        self.automation.series(twin, self.access.limit_of(twin).await?.as_ref(), name, range).await
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use twin_changes::{Changes, DeviceJobsPage};
 use twin_cluster::followers::TwinFollower;
-use twin_cluster::tokens::{AuthenticatedAdmin, NewToken, TokenError, TokenView};
 use twin_cluster::{
     CellHandle, IdempotentCallAnswer, MethodAnswer, MethodCall, MqttDevices, NodeHandle, RegistryHandle, SiteView,
     Sites, TwinPage, TwinQuery,
@@ -12,29 +11,31 @@ use twin_cluster::{
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::grain::TransactionResult;
-use twin_core::history::{Author, HistoryEntry};
+use twin_core::history::HistoryEntry;
 use twin_core::ids::{ChangeId, GatewayId, SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
+use twin_core::site::{SiteGroup, SiteProfile, SiteReach};
 use twin_core::used_keys::KeyedChange;
 use twin_query::ParsedQuery;
 use twin_query_engine::{ExportPage, ExportQuery, PartialAnswer, QueryEngine, QueryError, QueryPage, QueryRequest};
 
+use crate::limits::REQUEST_BYTES;
 use crate::request::problem::HttpProblem;
 use crate::routing::site_tokens::outside_site;
 
-/// The cell that answers a request, and the site that the request is limited to. Cheap to clone.
+/// The cell that answers a request, and the sites that the request is limited to. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ClusterAccess {
     /// Reaches all sites, so it is private to routing.
     pub(in crate::routing) cell: CellHandle,
-    site: Option<SiteId>,
+    reach: SiteReach,
 }
 
-/// Handles that reach all sites. Each is refused with 403 `outside-site` for a site's token.
+/// Handles that reach all sites. Each is refused with 403 `outside-site` for a limited caller.
 impl ClusterAccess {
     pub(crate) fn cell(&self) -> Result<&CellHandle, HttpProblem> {
-        self.site.as_ref().map_or(Ok(&self.cell), |site| Err(outside_site(site)))
+        if self.is_limited() { Err(outside_site(&self.reach)) } else { Ok(&self.cell) }
     }
 
     pub(crate) fn node(&self) -> Result<&NodeHandle, HttpProblem> {
@@ -62,35 +63,64 @@ impl ClusterAccess {
 impl ClusterAccess {
     /// Creates access to all sites of a cell.
     pub(crate) const fn new(cell: CellHandle) -> Self {
-        Self { cell, site: None }
+        Self { cell, reach: SiteReach::All }
     }
 
-    /// Limits the access to one site, for which twins of other sites do not exist.
-    pub(in crate::routing) fn limited_to(&self, site: SiteId) -> Self {
-        Self { cell: self.cell.clone(), site: Some(site) }
+    /// Limits the access to some sites, for which twins of other sites do not exist.
+    pub(in crate::routing) fn limited_to(&self, reach: SiteReach) -> Self {
+        Self { cell: self.cell.clone(), reach }
     }
 
-    /// The only site that the request may reach; `None`: all.
-    pub(crate) const fn site_limit(&self) -> Option<&SiteId> {
-        self.site.as_ref()
+    /// Limits a group's access further, to the site of one of its twins.
+    pub(crate) async fn within_site_of(&self, twin: &TwinId) -> Result<Self, Refusal> {
+        Ok(self.limited_to(self.limit_of(twin).await?.map_or(SiteReach::All, SiteReach::Site)))
     }
 
-    /// Has the site that the request is limited to moved to another cell?
+    pub(crate) const fn reach(&self) -> &SiteReach {
+        &self.reach
+    }
+
+    pub(crate) const fn is_limited(&self) -> bool {
+        !matches!(self.reach, SiteReach::All)
+    }
+
+    /// Has the only site of the request moved to another cell?
     pub(crate) fn has_limit_moved(&self) -> bool {
-        let is_elsewhere =
-            |site| matches!(self.cell.registry().cell_of_site(site), Ok(Some(cell)) if cell != self.id());
-        self.site.as_ref().is_some_and(is_elsewhere)
+        let SiteReach::Site(site) = &self.reach else { return false };
+        matches!(self.cell.registry().cell_of_site(site), Ok(Some(cell)) if cell != self.id())
     }
 
-    /// The site to read, where a request asks for one site or for all.
+    /// The site to read, where a request asks for one site or for all. With `None`, the reader must still apply [`Self::group`].
     pub(super) fn limit(&self, wanted: Option<SiteId>) -> Result<Option<SiteId>, Refusal> {
-        wanted.as_ref().map_or(Ok(()), |site| self.check(site))?;
-        Ok(wanted.or_else(|| self.site.clone()))
+        match (wanted, &self.reach) {
+            (Some(site), _) => self.check(&site).map(|()| Some(site)),
+            (None, SiteReach::Site(own)) => Ok(Some(own.clone())),
+            (None, SiteReach::All | SiteReach::Group(_)) => Ok(None),
+        }
     }
 
-    fn check(&self, site: &SiteId) -> Result<(), Refusal> {
-        let is_reached = self.site.as_ref().is_none_or(|own| own == site);
-        if is_reached { Ok(()) } else { Err(Refusal::SiteNotFound { site: site.clone() }) }
+    pub(super) const fn group(&self) -> Option<&SiteGroup> {
+        self.reach.group()
+    }
+
+    pub(super) fn check(&self, site: &SiteId) -> Result<(), Refusal> {
+        if self.reach.contains(site) { Ok(()) } else { Err(Refusal::SiteNotFound { site: site.clone() }) }
+    }
+
+    /// The site to which a command for a twin is limited; `None`: the caller has all sites. The twin checks it in the command's own turn.
+    pub(super) async fn limit_of(&self, twin: &TwinId) -> Result<Option<SiteId>, Refusal> {
+        if let Ok(limit) = self.limit_of_copy(twin) {
+            return Ok(limit);
+        }
+        // Only the twin's owner can say that it does not exist. This node may be behind, or the site may just have left.
+        Box::pin(self.cell.call(twin, TwinCommand::ReadAlarms, REQUEST_BYTES)).await?;
+        self.limit_of_copy(twin)
+    }
+
+    fn limit_of_copy(&self, twin: &TwinId) -> Result<Option<SiteId>, Refusal> {
+        let Some(group) = self.group() else { return self.limit(None) };
+        let site = self.cell.feature_context().site_of_twin(twin)?.filter(|site| group.contains(site));
+        site.map(Some).ok_or_else(|| Refusal::NotFound { twin: twin.to_string() })
     }
 }
 
@@ -102,19 +132,25 @@ impl ClusterAccess {
         command: TwinCommand,
         bytes: usize,
     ) -> Result<CommandAnswer, Refusal> {
-        self.cell.call(twin, self.cell.confine(command, self.site_limit())?, bytes).await
+        let limit = match command.names_site().filter(|_| self.group().is_some()) {
+            Some(site) => self.limit(Some(site.clone()))?,
+            None => self.limit_of(twin).await?,
+        };
+        self.cell.call(twin, self.cell.confine(command, limit.as_ref())?, bytes).await
     }
 
     pub(crate) async fn transact(&self, commands: BTreeMap<TwinId, TwinCommand>, bytes: usize) -> TransactionResult {
-        self.cell.transact(commands, bytes, self.site_limit()).await
+        let Some(first) = commands.keys().next() else { return self.cell.transact(commands, bytes, None).await };
+        let limit = self.limit_of(first).await?;
+        self.cell.transact(commands, bytes, limit.as_ref()).await
     }
 
     pub(crate) async fn read_copy(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
-        self.cell.read_copy(twin, self.cell.confine(command, self.site_limit())?).await
+        self.cell.read_copy(twin, self.cell.confine(command, self.limit_of_copy(twin)?.as_ref())?).await
     }
 
     pub(crate) async fn call_method(&self, twin: &TwinId, call: MethodCall) -> Result<MethodAnswer, Refusal> {
-        self.cell.call_method(twin, MethodCall { site_limit: self.site.clone(), ..call }).await
+        self.cell.call_method(twin, MethodCall { site_limit: self.limit_of(twin).await?, ..call }).await
     }
 
     pub(crate) async fn call_method_once(
@@ -123,23 +159,23 @@ impl ClusterAccess {
         call: MethodCall,
         once: KeyedChange,
     ) -> Result<IdempotentCallAnswer, Refusal> {
-        self.cell.call_method_once(twin, MethodCall { site_limit: self.site.clone(), ..call }, once).await
+        self.cell.call_method_once(twin, MethodCall { site_limit: self.limit_of(twin).await?, ..call }, once).await
     }
 
     pub(crate) async fn history(&self, twin: &TwinId) -> Result<Vec<HistoryEntry>, Refusal> {
-        self.cell.history(twin, self.site_limit()).await
+        self.cell.history(twin, self.limit_of(twin).await?.as_ref()).await
     }
 
     pub(crate) async fn history_of_copy(&self, twin: &TwinId) -> Result<Vec<HistoryEntry>, Refusal> {
-        self.cell.history_of_copy(twin, self.site_limit()).await
+        self.cell.history_of_copy(twin, self.limit_of_copy(twin)?.as_ref()).await
     }
 
     pub(crate) async fn list_twins(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
-        self.cell.list_twins(TwinQuery { site: self.limit(query.site)?, ..query }).await
+        self.cell.list_twins_of(TwinQuery { site: self.limit(query.site)?, ..query }, self.group().cloned()).await
     }
 
     pub(crate) async fn list_copy(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
-        self.cell.list_copy(TwinQuery { site: self.limit(query.site)?, ..query }).await
+        self.cell.list_copy(TwinQuery { site: self.limit(query.site)?, ..query }, self.group().cloned()).await
     }
 
     pub(crate) async fn query(&self, request: QueryRequest) -> Result<QueryPage, QueryError> {
@@ -154,9 +190,16 @@ impl ClusterAccess {
         self.queries().query_part(self.limit_query(request)?, is_stale).await
     }
 
-    pub(crate) async fn device_jobs(&self, request: &QueryRequest) -> Result<DeviceJobsPage, Refusal> {
+    /// Refused for a group.
+    pub(crate) async fn device_jobs(
+        &self,
+        request: &QueryRequest,
+    ) -> Result<Result<DeviceJobsPage, Refusal>, HttpProblem> {
+        if self.group().is_some() {
+            return Err(outside_site(&self.reach));
+        }
         let changes: Changes = self.cell.node().first_cell().feature();
-        changes.device_jobs(&self.limit_query(request.clone())?).await
+        Ok(changes.device_jobs(&self.limit_query(request.clone())?).await)
     }
 
     pub(crate) async fn pending_change(&self, site: &SiteId, twin: &TwinId) -> Result<Option<ChangeId>, Refusal> {
@@ -186,6 +229,11 @@ impl ClusterAccess {
     pub(crate) fn site_of_copy(&self, site: &SiteId) -> Result<SiteView, Refusal> {
         self.check(site)?;
         self.cell.sites().site_of_copy(site)
+    }
+
+    pub(crate) fn site_profile(&self, site: &SiteId) -> Result<SiteProfile, Refusal> {
+        self.check(site)?;
+        self.cell.feature_context().site_profiles().of(site)
     }
 
     pub(crate) async fn devices(
@@ -222,7 +270,7 @@ impl ClusterAccess {
     }
 
     fn queries(&self) -> QueryEngine {
-        QueryEngine::new(self.cell.feature_context())
+        QueryEngine::new(self.cell.feature_context()).within(self.group().cloned())
     }
 
     fn limit_query(&self, request: QueryRequest) -> Result<QueryRequest, Refusal> {
@@ -230,28 +278,8 @@ impl ClusterAccess {
     }
 }
 
-/// The caller's own token, and facts that concern no site.
+/// Facts about cells, and about the cell that has an id.
 impl ClusterAccess {
-    pub(crate) fn author(&self, admin: &AuthenticatedAdmin) -> Author {
-        self.cell.registry().author(admin.name.as_str())
-    }
-
-    pub(crate) async fn own_token(&self, admin: &AuthenticatedAdmin) -> Result<Option<TokenView>, Refusal> {
-        self.cell.registry().token(&admin.name).await
-    }
-
-    pub(crate) async fn revoke_own_token(&self, admin: &AuthenticatedAdmin) -> Result<(), TokenError> {
-        self.cell.registry().revoke_token(&admin.name).await
-    }
-
-    pub(crate) fn is_of_console(&self, admin: &AuthenticatedAdmin) -> Result<bool, Refusal> {
-        self.cell.registry().is_of_console(admin)
-    }
-
-    pub(crate) async fn add_console_token(&self, admin: &AuthenticatedAdmin) -> Result<NewToken, TokenError> {
-        self.cell.registry().add_console_token(admin).await
-    }
-
     pub(crate) fn id(&self) -> CellId {
         self.cell.id()
     }
@@ -270,6 +298,30 @@ impl ClusterAccess {
 
     pub(crate) fn cell_ids(&self) -> Result<Vec<CellId>, Refusal> {
         self.cell.registry().cell_ids()
+    }
+
+    /// The cells that have the caller's sites now.
+    pub(crate) fn own_cells(&self) -> Result<Vec<CellId>, Refusal> {
+        self.cell.feature_context().cells_of(self.group())
+    }
+
+    /// The number of the caller's sites in a cell.
+    pub(crate) fn site_count_of(&self, cell: CellId) -> Result<usize, Refusal> {
+        let Some(sites) = self.reach.sites() else { return self.cell.registry().site_count_of(cell) };
+        sites.iter().map(|site| Ok(usize::from(self.cell_of_site(site)? == Some(cell)))).sum()
+    }
+
+    /// `None` also for a site that is not the caller's.
+    pub(crate) fn cell_of_site(&self, site: &SiteId) -> Result<Option<CellId>, Refusal> {
+        if self.reach.contains(site) { self.cell.registry().cell_of_site(site) } else { Ok(None) }
+    }
+
+    pub(crate) fn cell_of_twin(&self, twin: &TwinId) -> Result<CellId, Refusal> {
+        self.cell.registry().cell_of_twin(twin)
+    }
+
+    pub(crate) async fn proven_placement(&self) -> Result<Option<u64>, Refusal> {
+        self.cell.registry().proven_placement().await
     }
 
     pub(crate) fn is_cell_down(&self, cell: CellId) -> bool {

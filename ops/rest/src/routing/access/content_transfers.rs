@@ -8,7 +8,7 @@ use super::ClusterAccess;
 
 impl ClusterAccess {
     pub(crate) async fn content_transfers(&self, site: &SiteId) -> Result<SiteTransfers, Refusal> {
-        self.limit(Some(site.clone()))?;
+        self.check(site)?;
         self.cell.feature::<ContentDelivery>().transfers(site).await
     }
 }

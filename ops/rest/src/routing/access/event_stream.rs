@@ -4,7 +4,7 @@
 //! was committed, or hears that some are missing. Wherever the live stream has a gap, because the observer was away or too slow, the
 //! [kept events](twin_cluster::replay) behind the last one that it has come first.
 //!
-//! **Invariant:** a stream of one site has no event of a deleted site with that id. Kept events carry their site's incarnation. Those in the
+//! **Invariant:** a stream of some sites has no event of a deleted site with one of their ids. Kept events carry their site's incarnation. Those in the
 //! ring do not, so such a stream is not resumed from the ring across the site's departure.
 
 use std::collections::VecDeque;
@@ -48,9 +48,11 @@ impl ClusterAccess {
         after: Option<Result<EventId, StreamResetReason>>,
     ) -> Result<FilteredSubscription, Refusal> {
         filter.site = self.limit(filter.site)?;
-        if let Some(site) = &filter.site {
-            filter.site_incarnation = self.cell.site_incarnation(site)?;
-        }
+        filter.group = self.group().cloned();
+        let sites = filter.site.clone().map(|site| vec![site]).or_else(|| self.reach().sites()).unwrap_or_default();
+        let incarnations =
+            sites.into_iter().map(|site| self.cell.site_incarnation(&site).map(|incarnation| (site, incarnation)));
+        filter.site_incarnations = Arc::new(incarnations.collect::<Result<_, _>>()?);
         Ok(FilteredSubscription { observation: self.cell.observe_with(&filter.reports(), after).await, filter })
     }
 }
@@ -66,7 +68,7 @@ impl FilteredSubscription {
         // A merged stream follows its site through moves. For any other, a site that left may have been replaced in another cell.
         let ends_site = |observed: &Arc<EventWithId>| match &observed.event {
             ObserverEvent::Departure { site, is_deleted } => {
-                filter.site.as_ref() == Some(site) && (*is_deleted || !is_part)
+                filter.site_incarnations.contains_key(site) && (*is_deleted || !is_part)
             }
             _ => false,
         };
@@ -325,7 +327,7 @@ impl EventObserver {
 fn replay_after(cell: &CellHandle, heard: Option<EventNo>, filter: &Arc<EventFilter>) -> EventReplay {
     let wanted = Arc::clone(filter);
     let wants: EventPredicate = Arc::new(move |twin, site| wanted.passes_what_happened_to(twin, site));
-    cell.replay(heard, wants).of_site_incarnation(filter.site_incarnation)
+    cell.replay(heard, wants).of_site_incarnations(filter.site_incarnations.clone())
 }
 
 /// The id of the same position in the ring, for an observer that has at least the kept events up to `no`.

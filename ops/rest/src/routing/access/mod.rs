@@ -1,13 +1,14 @@
-//! The only way from a handler to the cluster, limited to the site of the request's token if that has one.
+//! The only way from a handler to the cluster, limited to the sites of the request's caller.
 //!
-//! **Invariant:** whatever a handler asks for, a site's token reaches that site only. The handles that reach all sites are private to routing.
-//! `cluster_access` applies the limit to commands and reads, `automation` to alarms, reminders and series, `event_stream` to events,
+//! **Invariant:** whatever a handler asks for, a caller reaches their own sites only. The handles that reach all sites are private to routing.
+//! `cluster_access` applies the limit to commands and reads, `people` concerns the caller, `automation` to alarms, reminders and series, `event_stream` to events,
 //! and `summaries` to the summary of sites.
 
 mod automation;
 mod cluster_access;
 mod content_transfers;
 mod event_stream;
+mod people;
 mod summaries;
 
 pub(crate) use cluster_access::ClusterAccess;

@@ -102,9 +102,14 @@ pub(crate) async fn summarize(
         let summary = rest.summaries.of(rest.cell.unwrap_or(FIRST_CELL));
         let mut latest = summary.0.lock().await;
         latest.renew(rest, counts).await?;
-        match sought {
-            None => latest.body.clone(),
-            Some(sought) => render_summary(latest.at, counts, &matching(&latest.sites, sought))?,
+        let is_own = |site: &&SiteSummaryBody| SiteId::new(&site.id).is_ok_and(|id| rest.cluster.reach().contains(&id));
+        let own: Option<Vec<_>> = rest.cluster.group().map(|_| latest.sites.iter().filter(is_own).cloned().collect());
+        match (sought, own) {
+            (None, None) => latest.body.clone(),
+            (None, Some(own)) => render_summary(latest.at, counts, &own)?,
+            (Some(sought), own) => {
+                render_summary(latest.at, counts, &matching(own.as_ref().unwrap_or(&latest.sites), sought))?
+            }
         }
     };
     Ok(HttpResponse::Ok().content_type(JSON).body(body))

@@ -100,12 +100,14 @@ struct RemoteRefusal {
 }
 
 /// Refusals that say the same of the merged answer as of a cell's part. All others mean that the cell does not answer.
-const PASSED_ON: [&str; 10] = [
+const PASSED_ON: [&str; 12] = [
     "answer-too-large",
     "bad-cursor",
     "bad-question",
     "busy",
     "insufficient-scope",
+    "no-role",
+    "outside-site",
     "site-not-found",
     "staleness-unknown",
     "token-expired",

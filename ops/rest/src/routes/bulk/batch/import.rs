@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use twin_cluster::CellHandle;
-use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
+use twin_cluster::tokens::TokenScope;
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::history::Author;
@@ -34,6 +34,7 @@ use crate::routes::twins::documents::at_site;
 use crate::routes::twins::history::author;
 use crate::routes::twins::twin_formats::{IdentityMembers, NormalizedTwin, in_our_form};
 use crate::routing::authentication::DeviceAuthentication;
+use crate::routing::caller::Caller;
 
 routes! {
     POST "/imports" => import {
@@ -99,10 +100,10 @@ const MEMBERS: [&str; 9] =
 
 async fn import(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let counts = rest.metrics.batches.imports.clone();
-    let admin = request.extensions().get::<AuthenticatedAdmin>().cloned();
-    let admin = admin.filter(|admin| admin.scope >= TokenScope::Operate);
-    let take_over = admin.map(|admin| CredentialImportAudit::new(&request, &admin, rest.audit.clone()));
-    let author = author(&request, &rest);
+    let caller = request.extensions().get::<Caller>().cloned().filter(|caller| caller.scope() >= TokenScope::Operate);
+    let take_over =
+        caller.map(|caller| CredentialImportAudit::new(&request, rest.cluster.name_of(&caller), rest.audit.clone()));
+    let author = author(&request);
     let import = BatchImport { cluster: rest.cluster.cell()?.clone(), author, take_over, served: BTreeSet::new() };
     open(&request, payload, &rest, import, counts)
 }

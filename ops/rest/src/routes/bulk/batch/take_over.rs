@@ -3,7 +3,7 @@
 //! **Invariant:** the first line is on the disk before any of that takes effect, as that of every change of credentials.
 
 use actix_web::HttpRequest;
-use twin_cluster::tokens::AuthenticatedAdmin;
+
 use twin_core::refusal::Refusal;
 
 use crate::audit::{AuditLog, Kind, Record};
@@ -17,9 +17,9 @@ pub(super) struct CredentialImportAudit {
 }
 
 impl CredentialImportAudit {
-    pub(super) fn new(request: &HttpRequest, admin: &AuthenticatedAdmin, audit: AuditLog) -> Self {
+    pub(super) fn new(request: &HttpRequest, who: String, audit: AuditLog) -> Self {
         let mut record = Record::new(Kind::Changes, "POST /imports");
-        record.who = Some(admin.name.to_string());
+        record.who = Some(who);
         record.from = request.peer_addr().map(|peer| peer.to_string());
         record.target = Some(request.path().to_owned());
         record.detail = Some("importing device credentials".to_owned());

@@ -79,7 +79,7 @@ pub(crate) enum BatchResult<'a> {
 
 async fn update(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let counts = rest.metrics.batches.updates.clone();
-    open(&request, payload, &rest, BatchUpdate(author(&request, &rest)), counts)
+    open(&request, payload, &rest, BatchUpdate(author(&request)), counts)
 }
 
 struct BatchUpdate(Arc<Author>);

@@ -126,7 +126,7 @@ impl ClusterStore<'_> {
     }
 
     fn authored(&self, command: TwinCommand) -> TwinCommand {
-        if command.may_steer() { command.by(author(self.request, self.rest)) } else { command }
+        if command.may_steer() { command.by(author(self.request)) } else { command }
     }
 }
 
@@ -154,7 +154,7 @@ impl TwinStore for ClusterStore<'_> {
 
     async fn read_if_elsewhere(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
         // The request of a site's token follows its site.
-        if self.rest.cluster.site_limit().is_some() {
+        if self.rest.cluster.is_limited() {
             return Ok(None);
         }
         let Some(cell) = self.other_cell_of(twin)? else { return Ok(None) };

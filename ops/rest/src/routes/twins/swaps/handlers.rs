@@ -5,6 +5,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::twins as api;
 use twin_core::ids::TwinId;
+use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
 use utoipa::ToSchema;
 
@@ -102,6 +103,12 @@ async fn replace(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
     }
     let (is_same_model, is_forced) = (flag(&given, "sameModel")?, flag(&given, "force")?);
     audit_detail(&request, format!("by {new}{}", if is_forced { ", forced" } else { "" }));
+    // A group replaces within one site. The old device is gone if this request is a retry.
+    let cluster = match rest.cluster.within_site_of(&old).await {
+        Err(missing @ Refusal::NotFound { .. }) => rest.cluster.within_site_of(&new).await.or(Err(missing))?,
+        cluster => cluster?,
+    };
+    let rest = Data::new(RestState { cluster, ..(**rest).clone() });
     let replacement = Replacement { old, new, is_same_model, is_forced };
     let store = ClusterStore { rest: &rest, request: &request };
     let omitted = Box::pin(swap(&rest, async || replacement.run(&store).await)).await;

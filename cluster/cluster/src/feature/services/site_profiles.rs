@@ -1,0 +1,39 @@
+//! The tags and time zones of sites, by a copy of the registry.
+
+use twin_core::ids::SiteId;
+use twin_core::refusal::Refusal;
+use twin_core::site::SiteProfile;
+use twin_storage::GroupReader;
+use twin_storage::families::{Family, RowType, site};
+
+use crate::registry::directory::unreadable;
+use crate::rows::decode;
+
+/// The sites of all cells, in the registry that this reader reads. Reads block.
+#[derive(Clone, Copy)]
+pub struct SiteProfiles<'a>(pub &'a GroupReader);
+
+impl SiteProfiles<'_> {
+    /// A site's profile, which is empty if it was never set.
+    pub fn of(self, site: &SiteId) -> Result<SiteProfile, Refusal> {
+        let row = self.0.get(Family::Automation, &RowType::SITE_PROFILE.site_prefix(None, site)).map_err(unreadable)?;
+        row.map_or_else(|| Ok(SiteProfile::default()), |row| decode("site profile", &row).map_err(unreadable))
+    }
+
+    /// All sites in order, with their profiles.
+    pub fn all(self) -> Result<Vec<(SiteId, SiteProfile)>, Refusal> {
+        let mut sites = Vec::new();
+        let mut after: Option<bytes::Bytes> = None;
+        loop {
+            let page = self.0.scan(Family::Site, &[], after.as_deref(), usize::MAX).map_err(unreadable)?;
+            for (key, _) in page.rows {
+                let id = site::decode(&key).map_err(unreadable)?;
+                sites.push((id.clone(), self.of(&id)?));
+                after = Some(key);
+            }
+            if !page.more {
+                return Ok(sites);
+            }
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The rows of alarms, and notification's access to them.
+//!
+//! **Invariant:** [`AlarmRows`] reads alarms and writes rows under the lock of all batches. So it sees an acknowledgement that is still in
+//! flight, and what it queues follows that acknowledgement or precedes it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use twin_automation::{Alarm, AlarmChange, Definitions, Environment as _, Item, ItemContent, SiteLookup, SiteTime};
+use twin_cluster::rows::encode;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_storage::families::RowType;
+
+use crate::batch::Batch;
+use crate::feature::Automation;
+use crate::jobs::Leader;
+use crate::keys;
+use crate::queues::ItemClass;
+use crate::runtime::site_lookup;
+
+/// The part of a key that names what an alarm is about, and is the same when the alarm opens again: twin, NUL, source, severity, name.
+pub fn alarm_subject(twin: Option<&TwinId>, alarm: &Alarm) -> Bytes {
+    let twin = twin.map_or("", TwinId::as_str).as_bytes();
+    [twin, &[0, alarm.source as u8, alarm.severity as u8], alarm.name.as_bytes()].concat().into()
+}
+
+impl Batch<'_> {
+    /// Writes or deletes the row by which an alarm is listed.
+    pub(crate) fn set_alarm(&mut self, site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm, is_kept: bool) {
+        self.set(keys::alarm(site, twin, alarm), is_kept.then(|| encode(alarm)));
+        self.note_changed_alarms(site);
+    }
+
+    /// Hands a cleared alarm to the record, and to notification, which may not have seen it open.
+    pub(crate) fn end_alarm(&mut self, site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm) {
+        let definitions = self.runtime.definitions();
+        if definitions.keeps_record() {
+            self.record_alarm(site, twin, alarm);
+        }
+        if !definitions.policies.is_empty() {
+            let key = [keys::of_site(&RowType::ENDED_ALARM, site), alarm_subject(twin, alarm)].concat();
+            self.set(key.into(), Some(encode(alarm)));
+        }
+    }
+
+    fn note_changed_alarms(&mut self, site: &SiteId) {
+        if let Some(sites) = self.ledger.changed_alarms.as_mut().filter(|sites| !sites.contains(site)) {
+            sites.insert(site.clone());
+        }
+    }
+}
+
+/// Rows on their way into one entry. Only those of [open](Self::is_open) sites may be written.
+pub struct AlarmRows<'a, 'b> {
+    batch: &'a mut Batch<'b>,
+    leader: &'a Leader,
+}
+
+impl AlarmRows<'_, '_> {
+    /// Is the site in this cell, and neither moving nor being deleted?
+    pub fn is_open(&self, site: &SiteId) -> bool {
+        self.leader.is_open(site)
+    }
+
+    /// Reads a site's clock, and stores it with the entry.
+    pub fn store_clock(&mut self, site: &SiteId) -> SiteTime {
+        self.batch.clocks.insert(site.clone());
+        self.leader.runtime.site_time(site)
+    }
+
+    /// Reads a row as the latest entry leaves it, applied or not.
+    pub fn get<T: DeserializeOwned>(&self, key: &Bytes) -> Option<T> {
+        self.batch.get(key)
+    }
+
+    /// Writes or deletes a row.
+    pub fn set(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.batch.set(key, value);
+    }
+
+    /// Reads an occurrence of an alarm, if it is still open.
+    pub fn open_alarm(&self, site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm) -> Option<Alarm> {
+        let open: Alarm = self.get(&keys::alarm_position(&RowType::OPEN_ALARM, site, twin, Some(alarm.number)))?;
+        (open.opened_at == alarm.opened_at).then(|| self.with_notes(site, twin, open))
+    }
+
+    /// Adds its notes to an alarm.
+    pub fn with_notes(&self, site: &SiteId, twin: Option<&TwinId>, alarm: Alarm) -> Alarm {
+        self.batch.with_notes(site, twin, alarm)
+    }
+
+    /// Has [`Automation::take_changed_alarms`] name a site.
+    pub fn note_change(&mut self, site: &SiteId) {
+        self.batch.note_changed_alarms(site);
+    }
+
+    /// Queues a message about an alarm for a sink.
+    pub fn enqueue(&mut self, (site, twin): (&SiteId, Option<&TwinId>), sink: u64, change: AlarmChange, alarm: Alarm) {
+        let content = ItemContent::Alarm(change, Box::new(Alarm { sinks: Vec::new(), ..alarm }));
+        let item = Item::new(twin.cloned(), self.leader.cell.clock().wall(), content);
+        self.batch.enqueue(site, sink, encode(&item), ItemClass::of(&item));
+    }
+
+    /// Counts a dropped e-mail in the status of its sink.
+    pub fn count_dropped(&mut self, site: &SiteId, sink: u64, reason: &str) {
+        self.batch.count_dropped(site, sink, reason);
+    }
+}
+
+impl Automation {
+    /// Commits what `fill` writes, and waits until that is applied.
+    pub async fn write_alarm_rows<T>(&self, fill: impl FnOnce(&mut AlarmRows<'_, '_>) -> T) -> Result<T, Refusal> {
+        let leader = self.leader()?;
+        leader.runtime.write(|batch| fill(&mut AlarmRows { batch, leader: &leader })).await
+    }
+
+    /// The sites whose alarms have changed since the last call; `None`: any site. The changes may still be in flight.
+    pub fn take_changed_alarms(&self) -> Result<Option<Vec<SiteId>>, Refusal> {
+        let changed = self.leader()?.runtime.ledger.lock().changed_alarms.replace(<_>::default());
+        Ok(changed.map(|sites| sites.into_iter().collect()))
+    }
+
+    /// The definitions that this cell's leader uses, and the lookup for further conditions.
+    pub fn definitions_in_use(&self) -> Result<(Arc<Definitions>, SiteLookup), Refusal> {
+        let runtime = self.leader()?.runtime;
+        Ok((runtime.definitions(), site_lookup(&runtime.context)))
+    }
+
+    /// Reads a site's clock.
+    pub fn site_time(&self, site: &SiteId) -> Result<SiteTime, Refusal> {
+        Ok(self.leader()?.runtime.site_time(site))
+    }
+
+    /// Sets the number of waiting e-mails and the latest error in the status of their sink.
+    pub fn set_mail_status(&self, sink: u64, waiting: u64, error: Option<String>) -> Result<(), Refusal> {
+        let runtime = self.leader()?.runtime;
+        let mut ledger = runtime.ledger.lock();
+        let queues = ledger.sinks.entry(sink).or_default();
+        let since = queues.mail_failure.take().map_or_else(|| self.cell.clock().wall(), |(_, since)| since);
+        queues.mail_failure = error.map(|error| (error, since));
+        queues.waiting_mails = waiting;
+        Ok(())
+    }
+}

@@ -1,0 +1,209 @@
+//! Writes and trims a site's record: past alarms, notes, and the departures of twins.
+//!
+//! **Invariant:** a full record loses the oldest entries of the twin that has the most, so a flapping device pushes out no other's.
+
+use std::collections::{BinaryHeap, VecDeque};
+
+use bytes::Bytes;
+use tokio::time::{Instant, timeout_at};
+use twin_automation::{Alarm, Departure, Environment as _, Note, RecordEntry, SiteTime};
+use twin_cluster::rows::encode;
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::WallTime;
+use twin_core::record;
+use twin_core::refusal::Refusal;
+use twin_storage::GroupReader;
+use twin_storage::families::RowType;
+
+use crate::alarm_list::ListedAlarm;
+use crate::batch::Batch;
+use crate::jobs::{Leader, pause};
+use crate::keys::{self, FAMILY};
+use crate::limits::{EXPIRY_INTERVAL, NOTES_MAX, PAGE, RECORD_BYTES_MAX, RECORD_KEEP_MS, RECORD_TRIM_BYTES};
+
+record! {
+    pub(crate) struct RecordRow {
+        /// The site's time of the last change. A wrong wall clock erases nothing.
+        written: SiteTime,
+        pub(crate) entry: RecordEntry,
+    }
+}
+
+fn notes_key(site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm) -> Bytes {
+    keys::record(site, twin, (alarm.opened_at, alarm.number), b'n')
+}
+
+fn notes_in(row: Option<RecordRow>) -> Vec<Note> {
+    if let Some(RecordRow { entry: RecordEntry::Notes(notes), .. }) = row { notes } else { Vec::new() }
+}
+
+/// Adds the notes that have a text to an alarm. Only an alarm on which somebody has acted is looked up.
+fn add_notes(mut alarm: Alarm, read: impl FnOnce(&Alarm) -> Option<RecordRow>) -> Alarm {
+    if alarm.acknowledged.is_some() || alarm.cleared.as_ref().is_some_and(|stamp| stamp.by.is_some()) {
+        alarm.notes = notes_in(read(&alarm));
+        alarm.notes.retain(|note| !note.text.is_empty());
+    }
+    alarm
+}
+
+/// Adds its notes to a listed alarm. Blocks.
+pub(crate) fn with_notes(reader: &GroupReader, ListedAlarm { site, twin, alarm }: ListedAlarm) -> ListedAlarm {
+    let alarm = add_notes(alarm, |alarm| keys::read(reader, &notes_key(&site, twin.as_ref(), alarm)).ok()?);
+    ListedAlarm { site, twin, alarm }
+}
+
+/// The latest departure of a twin from a site. Blocks.
+pub(crate) fn departure(reader: &GroupReader, site: &SiteId, twin: &TwinId) -> Result<Option<Departure>, Refusal> {
+    let row = keys::read(reader, &departure_key(site, twin))?;
+    Ok(if let Some(RecordRow { entry: RecordEntry::Departure(departure), .. }) = row { Some(departure) } else { None })
+}
+
+/// The key is behind the twin's other entries, so a full record keeps it longest.
+fn departure_key(site: &SiteId, twin: &TwinId) -> Bytes {
+    keys::record(site, Some(twin), (WallTime::new(i64::MAX), 0), b'd')
+}
+
+impl Batch<'_> {
+    pub(crate) fn with_notes(&self, site: &SiteId, twin: Option<&TwinId>, alarm: Alarm) -> Alarm {
+        add_notes(alarm, |alarm| self.get(&notes_key(site, twin, alarm)))
+    }
+
+    pub(crate) fn record_alarm(&mut self, site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm) {
+        let key = keys::record(site, twin, (alarm.opened_at, alarm.number), b'a');
+        self.record(site, key, RecordEntry::Alarm(Box::new(Alarm { sinks: Vec::new(), ..alarm.clone() })));
+    }
+
+    /// Adds a note, unless it repeats the last one, as a retry does. A full list keeps its first notes and the latest.
+    pub(crate) fn record_note(&mut self, site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm, note: Note) {
+        let key = notes_key(site, twin, alarm);
+        let mut notes = notes_in(self.get(&key));
+        if note.text.is_empty() || notes.last().is_none_or(|last| last.by != note.by || last.text != note.text) {
+            notes.truncate(NOTES_MAX - 1);
+            notes.push(note);
+            self.record(site, key, RecordEntry::Notes(notes));
+        }
+    }
+
+    pub(crate) fn record_departure(&mut self, site: &SiteId, twin: &TwinId, departure: Departure) {
+        self.record(site, departure_key(site, twin), RecordEntry::Departure(departure));
+    }
+
+    fn record(&mut self, site: &SiteId, key: Bytes, entry: RecordEntry) {
+        let value = encode(&RecordRow { written: self.runtime.site_time(site), entry });
+        let grown = self.ledger.recorded_bytes.entry(site.clone()).or_default();
+        *grown += (key.len() + value.len()) as u64;
+        if *grown > RECORD_TRIM_BYTES {
+            self.runtime.signals.record.notify_one();
+        }
+        self.clocks.insert(site.clone());
+        self.set(key, Some(value));
+    }
+
+    /// Deletes an entry that has not expired, and counts it.
+    fn drop_entry(&mut self, site: &SiteId, key: Bytes) {
+        let counter = keys::record(site, keys::twin_of_alarm(&key).as_ref(), (WallTime::default(), 0), b'x');
+        let before = match self.get(&counter) {
+            Some(RecordRow { entry: RecordEntry::Dropped(before, _), .. }) => before,
+            _ => 0,
+        };
+        let entry = RecordEntry::Dropped(before + 1, keys::parse_record(&key).0.min(self.runtime.context.clock.wall()));
+        self.set(counter, Some(encode(&RecordRow { written: self.runtime.site_time(site), entry })));
+        self.set(key, None);
+    }
+}
+
+/// Trims all records once an hour, and one that has grown by much at once. Never returns.
+pub(crate) async fn run(leader: &Leader) {
+    let mut all_at = Instant::now();
+    loop {
+        let sites = if timeout_at(all_at, leader.runtime.signals.record.notified()).await.is_ok() {
+            let mut ledger = leader.runtime.ledger.lock();
+            Ok(ledger.recorded_bytes.extract_if(|_, bytes| *bytes > RECORD_TRIM_BYTES).map(|(site, _)| site).collect())
+        } else {
+            all_at = Instant::now() + EXPIRY_INTERVAL;
+            leader.blocking(|leader| keys::sites_with(leader.cell.reader(), &RowType::RECORD)).await
+        };
+        for site in sites.unwrap_or_default() {
+            let begun = Instant::now();
+            if let Err(refusal) = trim(leader, &site).await {
+                tracing::debug!(%site, %refusal, "failed to trim the record of past alarms; retrying later");
+            }
+            // Half of the time is left to other work.
+            pause(begun.elapsed()).await;
+        }
+    }
+}
+
+async fn trim(leader: &Leader, site: &SiteId) -> Result<(), Refusal> {
+    let Some(now) = leader.runtime.running_time(site).filter(|_| leader.is_open(site)) else { return Ok(()) };
+    let prefix = keys::of_site(&RowType::RECORD, site);
+    let read = move |leader: &Leader| {
+        let mut expired = Vec::new();
+        let mut owners: Vec<OwnerRows> = Vec::new();
+        let mut owner = None;
+        keys::each(leader.cell.reader(), (FAMILY, &prefix), |key, value| {
+            let row: RecordRow = keys::parse(value)?;
+            if now.since(row.written) > RECORD_KEEP_MS {
+                expired.push(Bytes::copy_from_slice(key));
+            } else if !matches!(row.entry, RecordEntry::Dropped(..)) {
+                let twin = Some(keys::twin_of_alarm(key));
+                if owner != twin {
+                    owner = twin;
+                    owners.push(VecDeque::new());
+                }
+                let at = owners.len() - 1;
+                owners[at].push_back((Bytes::copy_from_slice(key), (key.len() + value.len()) as u64));
+            }
+            Ok(())
+        })?;
+        Ok((expired, excess(owners, RECORD_BYTES_MAX)))
+    };
+    let (expired, dropped) = leader.blocking(read).await?;
+    let pages = expired.chunks(PAGE).map(|page| (page, false)).chain(dropped.chunks(PAGE).map(|page| (page, true)));
+    for (page, is_dropped) in pages {
+        let delete = |batch: &mut Batch<'_>| {
+            if !leader.is_open(site) {
+                return Err(owner_changed());
+            }
+            for key in page.iter().cloned() {
+                if is_dropped { batch.drop_entry(site, key) } else { batch.set(key, None) }
+            }
+            Ok(())
+        };
+        leader.runtime.write(delete).await??;
+    }
+    Ok(())
+}
+
+/// The keys and sizes of one twin's entries, oldest first.
+type OwnerRows = VecDeque<(Bytes, u64)>;
+
+/// Picks the entries whose removal brings a record within its budget.
+fn excess(mut owners: Vec<OwnerRows>, budget_bytes: u64) -> Vec<Bytes> {
+    let size = |rows: &OwnerRows| rows.iter().map(|(_, bytes)| bytes).sum::<u64>();
+    let mut largest: BinaryHeap<(u64, usize)> = owners.iter().map(size).zip(0..).collect();
+    let mut total: u64 = owners.iter().map(size).sum();
+    let mut picked = Vec::new();
+    while total > budget_bytes
+        && let Some((own_bytes, at)) = largest.pop()
+        && let Some((key, bytes)) = owners[at].pop_front()
+    {
+        total -= bytes;
+        largest.push((own_bytes - bytes, at));
+        picked.push(key);
+    }
+    picked
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flapping_device_loses_its_own_oldest_entries() {
+        let rows = |twin: &str, count| (0..count).map(|at| (format!("{twin}{at}").into(), 10)).collect();
+        assert_eq!(excess(vec![rows("quiet", 2), rows("flapping", 6)], 50), ["flapping0", "flapping1", "flapping2"]);
+        assert!(excess(vec![rows("quiet", 2), rows("flapping", 6)], 80).is_empty());
+    }
+}

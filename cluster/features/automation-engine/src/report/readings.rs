@@ -1,0 +1,189 @@
+//! Turns a device's points into daily extremes and gaps, without I/O.
+
+use std::ops::Range;
+
+use twin_automation::{Alarm, AlarmSource, Point};
+use twin_core::numbers::WallTime;
+
+/// A time without readings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// The beginning and the end.
+    pub time: Range<WallTime>,
+    /// The cause.
+    pub cause: GapCause,
+}
+
+/// The cause of a gap, as far as the record shows one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GapCause {
+    /// A gateway, or a bus that several devices share, was offline.
+    Outage,
+    /// The device was offline, or its sensor was faulty.
+    Fault,
+    /// The readings are older than the series' `keep`.
+    Expiry,
+    /// No alarm explains the gap. The device may not have been installed yet.
+    Unknown,
+}
+
+impl GapCause {
+    /// The cause's name in JSON.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Outage => "outage",
+            Self::Fault => "fault",
+            Self::Expiry => "expiry",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// The time that a report covers.
+pub(super) struct Period {
+    /// The start of each local day, and the end of the last.
+    pub(super) boundaries: Vec<WallTime>,
+    pub(super) step_ms: i64,
+    /// A time without readings is a gap only if it is longer.
+    pub(super) gap_ms: i64,
+}
+
+/// The readings of one device.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Readings {
+    /// The minimum and maximum of each day; empty before the first point.
+    pub(super) days: Vec<Option<(f64, f64)>>,
+    /// The times with readings.
+    covered: Vec<Range<i64>>,
+}
+
+impl Readings {
+    /// Adds points, which are cheapest in order. A step that spans midnight counts for both days.
+    pub(super) fn add(&mut self, period: &Period, points: impl IntoIterator<Item = Point>) {
+        let days = period.boundaries.len() - 1;
+        self.days.resize(days, None);
+        let mut day = 0;
+        for point in points {
+            let start = point.start_s.saturating_mul(1000);
+            let end = start.saturating_add(period.step_ms);
+            if !(period.boundaries[day].get()..period.boundaries[day + 1].get()).contains(&start) {
+                day = period.boundaries.partition_point(|at| at.get() <= start).clamp(1, days) - 1;
+            }
+            let overlaps =
+                |day: &usize| period.boundaries[*day].get() < end && start < period.boundaries[day + 1].get();
+            for day in (day..days).take_while(overlaps) {
+                let (min, max) = self.days[day].unwrap_or((point.min, point.max));
+                self.days[day] = Some((min.min(point.min), max.max(point.max)));
+            }
+            match self.covered.last_mut() {
+                Some(last) if (last.start..=last.end + period.gap_ms).contains(&start) => last.end = last.end.max(end),
+                _ => self.covered.push(start..end),
+            }
+        }
+    }
+
+    /// Adds the readings of a device that this one has replaced.
+    pub(super) fn merge(&mut self, former: Self) {
+        self.days.resize(self.days.len().max(former.days.len()), None);
+        for (own, former) in self.days.iter_mut().zip(former.days) {
+            *own = own.iter().copied().chain(former).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+        }
+        self.covered.extend(former.covered);
+    }
+
+    /// The number of separate times with readings, which bounds the number of gaps.
+    pub(super) const fn runs(&self) -> usize {
+        self.covered.len()
+    }
+
+    /// The gaps within a time, in order. Readings before `kept_from` may have expired. `explain` finds the cause of a later gap.
+    pub(super) fn gaps(
+        &mut self,
+        period: &Period,
+        (within, kept_from): (Range<WallTime>, WallTime),
+        explain: impl Fn(&Range<WallTime>) -> GapCause,
+    ) -> Vec<Gap> {
+        self.covered.sort_unstable_by_key(|run| run.start);
+        let end = within.end.get();
+        let mut from = within.start.get();
+        let mut gaps = Vec::new();
+        for run in self.covered.iter().chain([&(end..end)]) {
+            let to = run.start.min(end);
+            if to - from > period.gap_ms {
+                let split = if from == within.start.get() { kept_from.get().clamp(from, to) } else { from };
+                let time = WallTime::new(split)..WallTime::new(to);
+                gaps.extend(
+                    (from < split).then(|| Gap { time: WallTime::new(from)..time.start, cause: GapCause::Expiry }),
+                );
+                gaps.extend((split < to).then(|| Gap { cause: explain(&time), time }));
+            }
+            from = from.max(run.end);
+        }
+        gaps
+    }
+}
+
+/// The cause of a gap by the alarms of its device and of its site. An alarm counts only if it was open for half of the gap, leaving
+/// aside the `grace_ms` that pass before such an alarm opens.
+pub(super) fn cause(gap: &Range<WallTime>, of_device: &[Alarm], of_site: &[Alarm], grace_ms: i64) -> GapCause {
+    let explain = |alarms: &[Alarm], is_relevant: fn(&Alarm) -> bool| {
+        let overlap = |alarm: &Alarm| {
+            let until = alarm.cleared.as_ref().map_or(gap.end, |stamp| stamp.at).min(gap.end);
+            (until.get() - alarm.opened_at.max(gap.start).get()).max(0)
+        };
+        let open_ms: i64 = alarms.iter().filter(|alarm| is_relevant(alarm)).map(overlap).sum();
+        open_ms > 0 && 2 * open_ms >= gap.end.get() - gap.start.get() - grace_ms
+    };
+    if explain(of_device, |alarm| ["device-offline", "sensor-fault"].contains(&alarm.name.as_str())) {
+        GapCause::Fault
+    } else if explain(of_site, |alarm| alarm.name.ends_with("-offline") || alarm.source == AlarmSource::Rule) {
+        GapCause::Outage
+    } else {
+        GapCause::Unknown
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twin_automation::Stamp;
+    use twin_core::alarm::Severity;
+
+    use super::*;
+
+    const HOUR_MS: i64 = 3_600_000;
+
+    fn hour(hour: i64) -> WallTime {
+        WallTime::new(hour * HOUR_MS)
+    }
+
+    fn alarm(name: &str, hours: Range<i64>) -> Alarm {
+        let open = Alarm::new(1, AlarmSource::System, name.to_owned(), Severity::Major, hour(hours.start));
+        Alarm { cleared: Some(Stamp { at: hour(hours.end), by: None }), ..open }
+    }
+
+    #[test]
+    fn points_become_days_and_gaps_with_their_causes() {
+        // The second day has 23 hours.
+        let period = Period { boundaries: [0, 24, 47, 71].map(hour).into(), step_ms: HOUR_MS, gap_ms: HOUR_MS };
+        let point = |at: i64| Point { start_s: at * 3600, min: at as f64, max: at as f64, is_approximate: false };
+        let mut readings = Readings::default();
+        readings.add(&period, (40..=47).chain(49..50).chain(60..62).chain([80]).map(point));
+        let mut replaced = Readings::default();
+        replaced.add(&period, (10..30).map(point));
+        readings.merge(replaced);
+        assert_eq!(readings.days, [Some((10.0, 23.0)), Some((24.0, 46.0)), Some((47.0, 61.0))]);
+
+        let of_device = [alarm("sensor-fault", 50..60)];
+        let of_site = [alarm("gateway-offline", 31..40), alarm("gateway-offline", 63..64), alarm("box-fault", 0..71)];
+        let gaps = readings.gaps(&period, (hour(0)..hour(71), hour(4)), |gap| cause(gap, &of_device, &of_site, 0));
+        let found: Vec<_> = gaps
+            .iter()
+            .map(|gap| (gap.time.start.get() / HOUR_MS, gap.time.end.get() / HOUR_MS, gap.cause.name()))
+            .collect();
+        assert_eq!(
+            found,
+            [(0, 4, "expiry"), (4, 10, "unknown"), (30, 40, "outage"), (50, 60, "fault"), (62, 71, "unknown")]
+        );
+    }
+}

@@ -1,0 +1,316 @@
+//! The escalation of one alarm: a state machine over the alarm, its policies and the site's clock. No I/O.
+//!
+//! **Invariants**
+//! - No step fires, and no e-mail about the opening is due, while the alarm is acknowledged or muted.
+//! - Whoever may believe that the alarm is open is told of its end.
+
+use twin_automation::limits::ACKNOWLEDGEMENT_MS;
+use twin_automation::{Alarm, AlarmChange, SiteTime, Stamp};
+use twin_core::alarm::Severity;
+use twin_core::ids::DefinitionName;
+use twin_core::numbers::WallTime;
+use twin_core::record;
+
+use crate::limits::{RECIPIENTS_MAX, REOPEN_MS};
+use crate::policy::{Policy, Target};
+
+record! {
+    /// The row of one alarm, which outlasts the alarm by [`REOPEN_MS`].
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct Escalation {
+        /// The latest occurrence, without its notes.
+        pub(crate) alarm: Alarm,
+        ladders: Vec<Ladder>,
+        /// Set while steps wait: since when.
+        stopped_at: Option<SiteTime>,
+        /// When the acknowledgement was seen; `None` also once it has lapsed.
+        acknowledged_at: Option<SiteTime>,
+        pub(crate) ended_at: Option<SiteTime>,
+        pub(crate) recipients: Vec<Recipient>,
+        /// The sinks that a step has reached, by number, each with whether it believes that the alarm is open.
+        sinks: Vec<(u64, bool)>,
+    }
+}
+
+record! {
+    /// The progress of one policy.
+    #[derive(Clone, Debug, PartialEq)]
+    struct Ladder {
+        policy: u64,
+        revision: u64,
+        /// The beginning, moved on by each time that steps have waited.
+        since: SiteTime,
+        /// The steps up to this long after `since` have fired.
+        fired_ms: Option<u64>,
+    }
+}
+
+record! {
+    /// A person whom a step has reached.
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct Recipient {
+        pub(crate) address: String,
+        /// The role that the person must still have when an e-mail is sent.
+        pub(crate) role: Option<DefinitionName>,
+        /// A step without delay has reached the person, who so hears even of an alarm that cleared before its e-mail left.
+        is_first: bool,
+        /// The person may believe that the alarm is open.
+        pub(crate) is_told: bool,
+        /// An e-mail about the alarm's present state is due.
+        pub(crate) is_due: bool,
+    }
+}
+
+/// Whom a target means for an alarm's site.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Addressees {
+    pub(crate) addresses: Vec<String>,
+    pub(crate) sink: Option<u64>,
+}
+
+/// The circumstances of an alarm.
+pub(crate) struct Facts<'a> {
+    pub(crate) now: SiteTime,
+    pub(crate) wall: WallTime,
+    pub(crate) is_muted: bool,
+    /// The policies that select the alarm.
+    pub(crate) policies: &'a [&'a Policy],
+    pub(crate) resolve: &'a dyn Fn(&Target) -> Addressees,
+}
+
+/// The effects of a change besides the row.
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    /// Messages for sinks, by their numbers.
+    pub(crate) messages: Vec<(u64, AlarmChange, Alarm)>,
+    /// Somebody was left out, because the alarm has too many recipients.
+    pub(crate) has_overflowed: bool,
+}
+
+/// Follows an alarm. `ended` is an occurrence that has cleared since the last call, and `open` the one that is open now.
+pub(crate) fn follow(
+    mut row: Option<Escalation>,
+    ended: Option<&Alarm>,
+    open: Option<&Alarm>,
+    facts: &Facts<'_>,
+) -> (Option<Escalation>, Output) {
+    let mut output = Output::default();
+    row = row.filter(|row| !row.is_over(facts.now));
+    for alarm in ended.into_iter().chain(open) {
+        let is_new = row.as_ref().is_none_or(|row| !row.is_of(alarm));
+        if row.is_none() && facts.policies.is_empty() {
+            continue;
+        }
+        let row = row.get_or_insert_with(|| Escalation::new(alarm, facts.now));
+        if is_new {
+            row.reopen(alarm, facts, &mut output);
+        }
+        row.observe(alarm, facts, &mut output);
+        // A new occurrence fires its first steps even if it has cleared already.
+        if alarm.is_open() || is_new {
+            row.advance(facts, &mut output);
+        }
+        if !alarm.is_open() {
+            row.end(alarm.cleared.clone(), facts, &mut output);
+        }
+    }
+    if let Some(row) = row.as_mut().filter(|_| open.is_none()) {
+        row.end(None, facts, &mut output);
+    }
+    let is_unused = |row: &Escalation| facts.policies.is_empty() && row.recipients.is_empty() && row.sinks.is_empty();
+    (row.filter(|row| !is_unused(row)), output)
+}
+
+impl Escalation {
+    /// Begins as if an earlier occurrence had just ended.
+    fn new(alarm: &Alarm, now: SiteTime) -> Self {
+        Self {
+            alarm: alarm.clone(),
+            ladders: Vec::new(),
+            stopped_at: Some(now),
+            acknowledged_at: None,
+            ended_at: Some(now),
+            recipients: Vec::new(),
+            sinks: Vec::new(),
+        }
+    }
+
+    /// Is the row about this occurrence?
+    pub(crate) fn is_of(&self, alarm: &Alarm) -> bool {
+        self.alarm.number == alarm.number && self.alarm.opened_at == alarm.opened_at
+    }
+
+    fn is_over(&self, now: SiteTime) -> bool {
+        self.ended_at.is_some_and(|at| now >= at.plus(REOPEN_MS))
+            && self.recipients.iter().all(|recipient| !recipient.is_due)
+    }
+
+    /// The time at which [`follow`] has something to do although nothing has changed.
+    pub(crate) fn deadline(&self, policies: &[&Policy]) -> Option<SiteTime> {
+        if let Some(at) = self.ended_at {
+            return self.recipients.iter().all(|recipient| !recipient.is_due).then(|| at.plus(REOPEN_MS));
+        }
+        let next = |ladder: &Ladder| {
+            let policy = policies.iter().find(|policy| policy.number == ladder.policy)?;
+            policy
+                .steps
+                .iter()
+                .filter_map(|step| step.next_ms(ladder.fired_ms))
+                .min()
+                .map(|at_ms| ladder.since.plus(at_ms))
+        };
+        self.ladders.iter().filter(|_| self.stopped_at.is_none()).filter_map(next).chain(self.lapse()).min()
+    }
+
+    /// When the acknowledgement lapses.
+    fn lapse(&self) -> Option<SiteTime> {
+        self.acknowledged_at.filter(|_| self.alarm.severity == Severity::Critical).map(|at| at.plus(ACKNOWLEDGEMENT_MS))
+    }
+
+    fn reopen(&mut self, alarm: &Alarm, facts: &Facts<'_>, output: &mut Output) {
+        self.end(None, facts, output);
+        if self.ended_at.take().is_some_and(|at| facts.now >= at.plus(REOPEN_MS)) {
+            self.ladders.clear();
+        }
+        self.alarm = Alarm { acknowledged: None, ..alarm.clone() };
+        self.acknowledged_at = None;
+    }
+
+    /// Takes the alarm's details and acknowledgement.
+    fn observe(&mut self, alarm: &Alarm, facts: &Facts<'_>, output: &mut Output) {
+        let is_acknowledged = alarm.acknowledged != self.alarm.acknowledged;
+        self.alarm = Alarm {
+            cleared: self.alarm.cleared.clone().filter(|_| self.ended_at.is_some()),
+            notes: Vec::new(),
+            ..alarm.clone()
+        };
+        if is_acknowledged {
+            self.acknowledged_at = Some(facts.now);
+            self.stop(facts.now);
+            self.tell_sinks(AlarmChange::Acknowledged, output);
+        }
+    }
+
+    fn stop(&mut self, now: SiteTime) {
+        self.stopped_at.get_or_insert(now);
+        self.recipients.iter_mut().for_each(|recipient| recipient.is_due = false);
+    }
+
+    fn advance(&mut self, facts: &Facts<'_>, output: &mut Output) {
+        if self.lapse().is_some_and(|at| at <= facts.now) {
+            self.acknowledged_at = None;
+            self.ladders.clear();
+        }
+        if facts.is_muted || self.acknowledged_at.is_some() {
+            return self.stop(facts.now);
+        }
+        let stopped_at = self.stopped_at.take();
+        self.ladders.retain(|ladder| facts.policies.iter().any(|policy| policy.number == ladder.policy));
+        for ladder in &mut self.ladders {
+            ladder.since = ladder.since.plus(stopped_at.map_or(0, |at| facts.now.since(at)));
+        }
+        if stopped_at.is_some() && !self.ladders.is_empty() {
+            self.recipients.iter_mut().for_each(|recipient| recipient.is_due = true);
+            for sink in self.sinks.clone().into_iter().filter(|(_, is_told)| !is_told) {
+                self.reach_sink(sink.0, output);
+            }
+        }
+        for policy in facts.policies {
+            self.climb(policy, facts, output);
+        }
+    }
+
+    /// Fires the steps of a policy that have become due. After an edit of the policy, earlier steps reach only those who are new in them.
+    fn climb(&mut self, policy: &Policy, facts: &Facts<'_>, output: &mut Output) {
+        let at = self.ladders.iter().position(|ladder| ladder.policy == policy.number).unwrap_or_else(|| {
+            self.ladders.push(Ladder {
+                policy: policy.number,
+                revision: policy.revision,
+                since: facts.now,
+                fired_ms: None,
+            });
+            self.ladders.len() - 1
+        });
+        let Ladder { revision, since, fired_ms, .. } = self.ladders[at];
+        let elapsed_ms = facts.now.since(since);
+        for step in &policy.steps {
+            let is_due = step.next_ms(fired_ms).is_some_and(|at_ms| at_ms <= elapsed_ms);
+            if !is_due && (revision == policy.revision || step.after_ms > elapsed_ms) {
+                continue;
+            }
+            self.ladders[at].fired_ms = fired_ms.max(Some(elapsed_ms));
+            let reach = |target| {
+                Some((target, (facts.resolve)(target)))
+                    .filter(|(_, found)| found.sink.is_some() || !found.addresses.is_empty())
+            };
+            let Some((target, Addressees { addresses, sink })) = reach(&step.to).or_else(|| reach(&policy.fallback))
+            else {
+                continue;
+            };
+            if let Some(sink) = sink.filter(|sink| is_due || self.sinks.iter().all(|(known, _)| known != sink)) {
+                self.reach_sink(sink, output);
+            }
+            let role = if let Target::Role(role) = target { Some(role.clone()) } else { None };
+            for address in addresses {
+                let new = Recipient {
+                    address,
+                    role: role.clone(),
+                    is_first: step.after_ms == 0,
+                    is_told: false,
+                    is_due: true,
+                };
+                let has_room = self.recipients.len() < RECIPIENTS_MAX;
+                match self.recipients.iter_mut().find(|known| known.address == new.address) {
+                    Some(known) if is_due => {
+                        *known = Recipient { is_first: known.is_first || new.is_first, is_told: known.is_told, ..new }
+                    }
+                    Some(_) => {}
+                    None if has_room => self.recipients.push(new),
+                    None => output.has_overflowed = true,
+                }
+            }
+        }
+        self.ladders[at].revision = policy.revision;
+    }
+
+    /// A sink hears `opened` first, and `repeated` for each further step. A sink that gets all alarms anyway hears only the latter.
+    fn reach_sink(&mut self, sink: u64, output: &mut Output) {
+        let was_told = self.sinks.contains(&(sink, true));
+        self.sinks.retain(|(known, _)| *known != sink);
+        self.sinks.push((sink, true));
+        let change =
+            if was_told || self.alarm.sinks.contains(&sink) { AlarmChange::Repeated } else { AlarmChange::Opened };
+        output.messages.push((sink, change, self.alarm.clone()));
+    }
+
+    fn tell_sinks(&self, change: AlarmChange, output: &mut Output) {
+        let told = self.sinks.iter().filter(|(sink, is_told)| *is_told && !self.alarm.sinks.contains(sink));
+        output.messages.extend(told.map(|(sink, _)| (*sink, change, self.alarm.clone())));
+    }
+
+    fn end(&mut self, cleared: Option<Stamp>, facts: &Facts<'_>, output: &mut Output) {
+        if self.ended_at.is_some() {
+            return;
+        }
+        self.ended_at = Some(facts.now);
+        self.stopped_at.get_or_insert(facts.now);
+        self.alarm.cleared = Some(cleared.unwrap_or(Stamp { at: facts.wall, by: None }));
+        for recipient in &mut self.recipients {
+            recipient.is_due = recipient.is_told || recipient.is_due && recipient.is_first;
+        }
+        self.tell_sinks(AlarmChange::Cleared, output);
+        self.sinks.iter_mut().for_each(|(_, is_told)| *is_told = false);
+    }
+
+    /// Notes that an e-mail about `sent` has reached a person. The alarm may have changed meanwhile.
+    pub(crate) fn note_sent(&mut self, address: &str, sent: &Alarm) {
+        let is_current = self.is_of(sent) && self.alarm.is_open() == sent.is_open();
+        for recipient in self.recipients.iter_mut().filter(|recipient| recipient.address == address) {
+            recipient.is_told = sent.is_open();
+            recipient.is_due &= !is_current;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

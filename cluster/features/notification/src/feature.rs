@@ -1,0 +1,88 @@
+//! The handle to notification, its actors, and the editing of policies.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use twin_automation::{DefinitionKind, Definitions, StoredDefinition, invalid};
+use twin_automation_engine::{Automation, PutOutcome};
+use twin_cluster::FeatureError;
+use twin_cluster::feature::{Driver, Feature, FeatureContext, async_trait};
+use twin_consensus::LeaderHandle;
+use twin_core::ids::{DefinitionName, SiteId};
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_people::People;
+use twin_storage::ClusterFeature;
+
+use crate::policy::Policy;
+use crate::{follower, mailer};
+
+/// Policies, escalations and mutes in one cell. Cheap to clone.
+#[derive(Clone)]
+pub struct Notification {
+    pub(crate) cell: FeatureContext,
+    pub(crate) automation: Automation,
+    pub(crate) outbox: Arc<Outbox>,
+}
+
+/// The e-mails that are due in each site: the address, and the key of the escalation. The follower rebuilds it from the rows.
+pub(crate) type Outbox = Mutex<BTreeMap<SiteId, Vec<(String, Bytes)>>>;
+
+impl Notification {
+    /// Creates or replaces a policy, on the first cell's leader. Its roles and sinks must exist.
+    pub async fn put_policy(&self, name: &DefinitionName, body: Value) -> Result<PutOutcome, FeatureError> {
+        let policy = Policy::parse(&body)?;
+        let definitions = Definitions::compile(&self.automation.definitions().await?)?;
+        if let Some((pointer, why)) = policy.fault(&definitions, &*People::of(&self.cell).directory()?) {
+            return Err(invalid(pointer, format!("{why}: create it first")).into());
+        }
+        self.automation.put(DefinitionKind::Policy, name, body).await
+    }
+
+    /// Says where a policy reaches nobody.
+    pub async fn warnings(&self, policy: &StoredDefinition) -> Result<Vec<String>, Refusal> {
+        let (definitions, sites) = self.automation.definitions_in_use()?;
+        let directory = People::of(&self.cell).directory_with_people().await?;
+        Ok(Policy::of_stored(policy, &sites)?.warnings(&definitions, &directory))
+    }
+}
+
+#[async_trait]
+impl Feature for Notification {
+    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::NOTIFICATION;
+    const REQUEST_NAME: &'static str = "Notification";
+
+    type State = Outbox;
+    type Request = ();
+    type Response = ();
+
+    fn new(cell: FeatureContext, outbox: Arc<Outbox>) -> Self {
+        Self { automation: cell.feature(), cell, outbox }
+    }
+
+    async fn lead(self, _: LeaderHandle) {
+        self.outbox.lock().clear();
+        self.cell.supervise(self.clone(), &Notify::new()).await;
+    }
+
+    async fn answer(self, (): ()) -> Result<(), Refusal> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Driver for Notification {
+    type Job = &'static str;
+    const KIND: &'static str = "notification";
+
+    async fn pending(&self) -> Result<Vec<Self::Job>, Refusal> {
+        Ok(vec!["follower", "mailer"])
+    }
+
+    async fn drive(&self, job: &Self::Job) {
+        if *job == "follower" { follower::run(self).await } else { mailer::run(self).await }
+    }
+}

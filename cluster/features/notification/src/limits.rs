@@ -1,0 +1,78 @@
+//! Every bound of notification, with its reason.
+
+use std::time::Duration;
+
+const MINUTE_MS: u64 = 60_000;
+const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+
+/// Most steps of a policy.
+pub const STEPS_MAX: usize = 8;
+
+/// Longest `after` and `every` of a step.
+pub const DELAY_MS_MAX: u64 = 7 * DAY_MS;
+
+/// Shortest `every`. Nobody acts faster because of more messages.
+pub const EVERY_MS_MIN: u64 = 5 * MINUTE_MS;
+
+/// Repetitions of a step with `every` and without `count`.
+pub const COUNT_DEFAULT: u64 = 3;
+
+/// Most repetitions of a step.
+pub const COUNT_MAX: u64 = 100;
+
+/// Time after its end within which an alarm that opens again continues its escalation.
+pub const REOPEN_MS: u64 = 15 * MINUTE_MS;
+
+/// Most recipients of an alarm, which are in one row. Use a mailing list for more.
+pub const RECIPIENTS_MAX: usize = 100;
+
+/// Escalations of cleared alarms that a site keeps, as while the mail server is down. Beyond it, the oldest are dropped.
+pub const ENDED_MAX: usize = 1000;
+
+/// Escalations in one entry. With the most recipients, sinks and notes, they fit its size.
+pub const WRITE_ROWS_MAX: usize = 16;
+
+/// Sites whose escalations are written at the same time, so that their entries share a flush.
+pub const SITES_AT_ONCE: usize = 16;
+
+/// Interval at which changed alarms and due steps are looked at.
+pub const TICK: Duration = Duration::from_secs(1);
+
+/// Interval at which all sites are looked at, for twins that have been retagged.
+pub const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Time for which a person's first message waits for further alarms of the same cause.
+pub const GATHER: Duration = Duration::from_secs(2);
+
+/// Least time between two messages to a person from one cell.
+pub const DIGEST_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Most alarms of one message. Further ones follow in the next.
+pub const MAIL_ALARMS_MAX: usize = 10_000;
+
+/// Alarms that a message describes. It counts the others.
+pub const MAIL_LISTED_MAX: usize = 50;
+
+/// Longest title or name in a message, in characters.
+pub const TITLE_CHARS_MAX: usize = 60;
+
+/// Connections to the mail server. Microsoft 365 allows a mailbox three.
+pub const CONNECTIONS: usize = 3;
+
+/// Pause after a failed connection to the mail server.
+pub const SERVER_RETRY: Duration = Duration::from_secs(10);
+
+/// Time for which the mail server may refuse an address before its messages are dropped. It allows for a repair on the next working day.
+pub const GIVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
+
+/// Longest mute. A forgotten one must not hide a warm fridge for long.
+pub const MUTE_MS_MAX: u64 = 7 * DAY_MS;
+
+/// Most mutes of a site that began within [`MUTE_MS_MAX`]. Each look at the site's alarms reads them.
+pub const RECENT_MUTES_MAX: usize = 1000;
+
+/// Longest reason of a mute, in characters.
+pub const REASON_CHARS_MAX: usize = 200;
+
+/// Sites that a warning names.
+pub const SITES_NAMED_MAX: usize = 5;

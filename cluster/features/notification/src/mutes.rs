@@ -1,0 +1,168 @@
+//! Mutes of twins and sites. They hold back notification, never an alarm, and stay for the site's report.
+
+use bytes::Bytes;
+use twin_automation::{Body, invalid};
+use twin_automation_engine::limits::{PAGE, RECORD_KEEP_MS};
+use twin_automation_engine::{AlarmRows, each_row};
+use twin_cluster::feature::FeatureContext;
+use twin_cluster::rows::{decode, encode, unreadable};
+use twin_cluster::{FeatureError, run_blocking};
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::WallTime;
+use twin_core::path::Path;
+use twin_core::record;
+use twin_core::refusal::Refusal;
+use twin_core::time_text::parse_time;
+use twin_core::value::Value;
+use twin_storage::ClusterFeature;
+use twin_storage::families::RowType;
+
+use crate::feature::Notification;
+use crate::limits::{MUTE_MS_MAX, REASON_CHARS_MAX, RECENT_MUTES_MAX};
+
+record! {
+    /// A period in which nobody is notified of the alarms of a twin, or of a whole site.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct Mute {
+        /// The twin; `None`: the site and all its twins.
+        pub twin: Option<TwinId>,
+        /// The beginning.
+        pub from: WallTime,
+        /// The end.
+        pub until: WallTime,
+        /// The name of the person or token.
+        pub by: String,
+        /// Why.
+        pub reason: String,
+    }
+}
+
+impl Mute {
+    /// Is the mute in force? A clock that is far behind does not prolong it.
+    pub fn is_active(&self, now: WallTime) -> bool {
+        (self.from.minus_ms(60_000)..self.until).contains(&now)
+    }
+
+    /// Site, beginning, twin.
+    fn key(&self, site: &SiteId) -> Bytes {
+        [&time_key(site, self.from)[..], self.twin.as_ref().map_or("", TwinId::as_str).as_bytes()].concat().into()
+    }
+}
+
+fn time_key(site: &SiteId, at: WallTime) -> Vec<u8> {
+    [&RowType::MUTE.site_prefix(None, site)[..], &at.get().max(0).to_be_bytes()].concat()
+}
+
+/// A valid request for a mute that begins now.
+#[derive(Clone, Debug)]
+pub struct NewMute(Mute);
+
+impl NewMute {
+    /// Parses the body `{"for" or "until", "reason"}`.
+    pub fn parse(body: &Value, by: String, now: WallTime) -> Result<Self, Refusal> {
+        let body = Body::new(body, Path::root(), "a mute", &["for", "until", "reason"])?;
+        let latest = WallTime::new(now.get().saturating_add_unsigned(MUTE_MS_MAX));
+        let until = body.read(
+            "until",
+            "a time within seven days, with its zone, such as 2026-12-24T18:00:00+01:00",
+            |value| {
+                let text = value
+                    .as_str()
+                    .filter(|text| text.get(11..).is_some_and(|time| time.contains(['Z', 'z', '+', '-'])))?;
+                parse_time(text).filter(|until| now < *until && *until <= latest)
+            },
+        )?;
+        let until = match (body.duration_ms("for", 1000..=MUTE_MS_MAX)?, until) {
+            (Some(for_ms), None) => WallTime::new(now.get().saturating_add_unsigned(for_ms)),
+            (None, Some(until)) => until,
+            _ => return Err(invalid("/for", "a mute needs either `for` or `until`")),
+        };
+        let reason = body.read("reason", &format!("one line of 1 to {REASON_CHARS_MAX} characters"), |value| {
+            let reason = value.as_str()?.trim();
+            ((1..=REASON_CHARS_MAX).contains(&reason.chars().count()) && !reason.contains(char::is_control))
+                .then_some(reason)
+        })?;
+        Ok(Self(Mute {
+            twin: None,
+            from: now,
+            until,
+            by,
+            reason: reason.ok_or_else(|| body.missing("reason"))?.to_owned(),
+        }))
+    }
+}
+
+fn parse(row: &[u8]) -> Result<Mute, Refusal> {
+    decode("mute", row).map_err(|error| unreadable("mutes", error))
+}
+
+/// The mutes that may still be active. Blocks.
+pub(crate) fn recent_mutes(cell: &FeatureContext, site: &SiteId) -> Result<Vec<Mute>, Refusal> {
+    let after = time_key(site, cell.clock().wall().minus_ms(MUTE_MS_MAX + 1));
+    let prefix = RowType::MUTE.site_prefix(None, site);
+    let page =
+        cell.reader().scan_within(RowType::MUTE.family, &prefix, Some(&after), (2 * RECENT_MUTES_MAX, usize::MAX));
+    page.map_err(|error| unreadable("mutes", error))?.rows.iter().map(|(_, row)| parse(row)).collect()
+}
+
+impl Notification {
+    /// The mutes of a site that were in force at some time from `from` on, oldest first. On the leader of the site's cell.
+    pub async fn mutes(&self, site: &SiteId, from: WallTime) -> Result<Vec<Mute>, Refusal> {
+        self.cell.confirm_committed().await?;
+        let cell = self.cell.clone();
+        let prefix = RowType::MUTE.site_prefix(None, site);
+        self.cell.check_site(site)?;
+        let read = move || {
+            let mut mutes = Vec::new();
+            each_row(cell.reader(), (RowType::MUTE.family, &prefix), |_, row| {
+                parse(row).map(|mute| mutes.extend(Some(mute).filter(|mute| mute.until > from)))
+            })?;
+            Ok::<_, Refusal>(mutes)
+        };
+        let mutes = run_blocking(read).await?;
+        self.cell.check_site(site).map(|()| mutes)
+    }
+
+    /// Mutes a twin or a site, in place of its present mute.
+    pub async fn mute(
+        &self,
+        site: &SiteId,
+        twin: Option<TwinId>,
+        NewMute(mute): NewMute,
+    ) -> Result<Mute, FeatureError> {
+        self.cell.check_site_is_open(site)?;
+        self.cell.require(ClusterFeature::NOTIFICATION).await?;
+        self.automation.activate().await?;
+        let mute = Mute { twin, ..mute };
+        self.replace_mute(site, mute.twin.as_ref(), Some(&mute)).await?;
+        Ok(mute)
+    }
+
+    /// Ends the mute of a twin or a site. Returns whether there was one.
+    pub async fn unmute(&self, site: &SiteId, twin: Option<&TwinId>) -> Result<bool, Refusal> {
+        self.replace_mute(site, twin, None).await
+    }
+
+    async fn replace_mute(&self, site: &SiteId, twin: Option<&TwinId>, new: Option<&Mute>) -> Result<bool, Refusal> {
+        let now = self.cell.clock().wall();
+        let all = self.mutes(site, WallTime::default()).await?;
+        if new.is_some() && all.iter().filter(|mute| mute.from > now.minus_ms(MUTE_MS_MAX)).count() >= RECENT_MUTES_MAX
+        {
+            return Err(Refusal::Invalid {
+                message: format!("a site can have at most {RECENT_MUTES_MAX} mutes in seven days"),
+            });
+        }
+        let active: Vec<&Mute> = all.iter().filter(|mute| mute.twin.as_ref() == twin && mute.is_active(now)).collect();
+        let expired = all.iter().filter(|mute| new.is_some() && mute.until < now.minus_ms(RECORD_KEEP_MS)).take(PAGE);
+        let write = |rows: &mut AlarmRows<'_, '_>| {
+            self.cell.check_site_is_open(site)?;
+            expired.for_each(|mute| rows.set(mute.key(site), None));
+            let ended = active.iter().map(|mute| Mute { until: now, ..(*mute).clone() });
+            ended.chain(new.cloned()).for_each(|mute| rows.set(mute.key(site), Some(encode(&mute))));
+            rows.note_change(site);
+            Ok(!active.is_empty())
+        };
+        self.automation.write_alarm_rows(write).await?
+    }
+}

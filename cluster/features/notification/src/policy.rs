@@ -1,0 +1,186 @@
+//! Parses a policy, and checks it against the roles and sinks.
+
+use twin_automation::{
+    Alarm, Body, Definitions, Selector, SinkFormat, SiteLookup, StoredDefinition, TwinFields, beyond,
+};
+use twin_core::alarm::Severity;
+use twin_core::ids::DefinitionName;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::value::{Number, Value};
+use twin_people::Directory;
+use twin_sinks::mail_address;
+
+use crate::limits::{COUNT_DEFAULT, COUNT_MAX, DELAY_MS_MAX, EVERY_MS_MIN, SITES_NAMED_MAX, STEPS_MAX};
+
+/// Selects alarms, and says who is told when.
+#[derive(Debug)]
+pub(crate) struct Policy {
+    pub(crate) number: u64,
+    pub(crate) revision: u64,
+    selector: Selector,
+    names: Option<Vec<String>>,
+    severities: Option<Vec<Severity>>,
+    pub(crate) steps: Vec<Step>,
+    /// Gets the steps that reach nobody.
+    pub(crate) fallback: Target,
+}
+
+#[derive(Debug)]
+pub(crate) struct Step {
+    pub(crate) to: Target,
+    pub(crate) after_ms: u64,
+    every_ms: u64,
+    repeats: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Target {
+    Role(DefinitionName),
+    Address(String),
+    Sink(DefinitionName),
+}
+
+impl Step {
+    /// The step's first firing after so long; `None` for the beginning of the escalation.
+    pub(crate) fn next_ms(&self, after_ms: Option<u64>) -> Option<u64> {
+        let mut firings = (0..=self.repeats).map(|repeat| self.after_ms + repeat * self.every_ms);
+        firings.find(|at_ms| Some(*at_ms) > after_ms)
+    }
+
+    fn parse(value: &Value, at: Path) -> Result<Self, Refusal> {
+        let body = Body::new(value, at, "a step", &["to", "after", "every", "count"])?;
+        let every_ms = body.duration_ms("every", EVERY_MS_MIN..=DELAY_MS_MAX)?;
+        let count =
+            body.read("count", &format!("an integer from 1 to {COUNT_MAX}, and needs `every`"), |count| match count {
+                Value::Number(Number::Integer(count)) => {
+                    every_ms.and(u64::try_from(*count).ok()).filter(|count| (1..=COUNT_MAX).contains(count))
+                }
+                _ => None,
+            })?;
+        Ok(Self {
+            to: Target::parse(&body, "to")?,
+            after_ms: body.duration_ms("after", 0..=DELAY_MS_MAX)?.unwrap_or(0),
+            every_ms: every_ms.unwrap_or(0),
+            repeats: every_ms.map_or(0, |_| count.unwrap_or(COUNT_DEFAULT)),
+        })
+    }
+}
+
+impl Target {
+    fn parse(body: &Body<'_>, member: &str) -> Result<Self, Refusal> {
+        let expected = r#"one of {"role": NAME}, {"address": ADDRESS} and {"sink": NAME}"#;
+        let target = body.read(member, expected, |value| {
+            let (kind, text) = value.as_object().filter(|members| members.len() == 1)?.first_key_value()?;
+            match &**kind {
+                "role" => text.as_str()?.parse().ok().map(Self::Role),
+                "address" => mail_address(text.as_str()?).map(Self::Address),
+                "sink" => text.as_str()?.parse().ok().map(Self::Sink),
+                _ => None,
+            }
+        })?;
+        target.ok_or_else(|| body.invalid(member, format!("{member} is required: {expected}")))
+    }
+
+    /// Why nothing can be sent to the target.
+    fn fault(&self, definitions: &Definitions, directory: &Directory) -> Option<String> {
+        match self {
+            Self::Sink(name) if sink_number(definitions, name).is_none() => {
+                Some(format!("there is no sink {name} of format webhook, chat or mqtt"))
+            }
+            Self::Role(name) if !directory.has_role(name) => Some(format!("there is no role {name}")),
+            Self::Role(_) | Self::Address(_) if definitions.mail_sink().is_none() => {
+                Some("there is no sink of format email, so nobody can get an e-mail".to_owned())
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The number of a sink that takes single messages about alarms.
+pub(crate) fn sink_number(definitions: &Definitions, name: &DefinitionName) -> Option<u64> {
+    let sink = definitions.sinks.iter().find(|sink| sink.name == *name)?;
+    matches!(sink.format, SinkFormat::Webhook | SinkFormat::Chat | SinkFormat::Mqtt).then_some(sink.number)
+}
+
+impl Policy {
+    pub(crate) fn parse(body: &Value) -> Result<Self, Refusal> {
+        let body = Body::new(body, Path::root(), "a policy", &["where", "alarms", "severity", "steps", "fallback"])?;
+        let steps =
+            body.read("steps", "an array", |steps| if let Value::Array(steps) = steps { Some(steps) } else { None })?;
+        let steps = steps.ok_or_else(|| body.missing("steps"))?;
+        if steps.is_empty() || steps.len() > STEPS_MAX {
+            return Err(beyond("/steps", STEPS_MAX, format!("a policy has 1 to {STEPS_MAX} steps")));
+        }
+        let step = |(value, at): (&Value, usize)| Step::parse(value, body.path("steps").child(&at.to_string()));
+        let list = |member| match body.texts(member)? {
+            Some(texts) if texts.is_empty() => {
+                Err(body.invalid(member, format!("{member} is empty, and would select nothing; omit it to select all")))
+            }
+            texts => Ok(texts),
+        };
+        let severity = |name: &&str| {
+            let known =
+                Severity::ALL.into_iter().find(|severity| *severity > Severity::Info && severity.name() == *name);
+            known.ok_or_else(|| body.invalid("severity", "severity must list some of warning, major and critical"))
+        };
+        Ok(Self {
+            number: 0,
+            revision: 0,
+            selector: Selector::parse(&body)?,
+            names: list("alarms")?.map(|names| names.into_iter().map(str::to_owned).collect()),
+            severities: list("severity")?.map(|names| names.iter().map(severity).collect()).transpose()?,
+            steps: steps.iter().zip(0..).map(step).collect::<Result<_, _>>()?,
+            fallback: Target::parse(&body, "fallback")?,
+        })
+    }
+
+    pub(crate) fn of_stored(stored: &StoredDefinition, sites: &SiteLookup) -> Result<Self, Refusal> {
+        let mut policy = Self { number: stored.number, revision: stored.revision, ..Self::parse(&stored.body)? };
+        policy.selector.bind(sites);
+        Ok(policy)
+    }
+
+    /// Does the policy cover an alarm of a twin or a site?
+    pub(crate) fn selects(&self, alarm: &Alarm, owner: TwinFields<'_>) -> bool {
+        self.severities.as_ref().is_none_or(|severities| severities.contains(&alarm.severity))
+            && self.names.as_ref().is_none_or(|names| names.contains(&alarm.name))
+            && self.selector.selects(owner)
+    }
+
+    /// The first target to which nothing can be sent, as its pointer and the reason.
+    pub(crate) fn fault(&self, definitions: &Definitions, directory: &Directory) -> Option<(String, String)> {
+        let steps = self.steps.iter().enumerate().map(|(at, step)| (format!("/steps/{at}/to"), &step.to));
+        let mut targets = steps.chain([("/fallback".to_owned(), &self.fallback)]);
+        targets.find_map(|(pointer, target)| Some((pointer, target.fault(definitions, directory)?)))
+    }
+
+    /// Names the sites in which a step reaches nobody. The default site is left out: every cluster has it, and few use it.
+    pub(crate) fn warnings(&self, definitions: &Definitions, directory: &Directory) -> Vec<String> {
+        let steps = self.steps.iter().zip(1..).map(|(step, at)| (format!("step {at}"), &step.to));
+        let unstaffed = |(what, target): (String, &Target)| {
+            let Target::Role(role) = target else { return None };
+            let staffed = directory.staffed_sites(role);
+            let sites = directory.sites().iter().map(|(site, _)| site).filter(|site| !staffed.contains(site));
+            let is_covered = |site: &&str| *site != "default" && self.selector.selects(TwinFields::Site(site));
+            let sites: Vec<&str> = sites.map(twin_core::ids::SiteId::as_str).filter(is_covered).collect();
+            let named = sites[..sites.len().min(SITES_NAMED_MAX)].join(", ");
+            let more = if sites.len() > SITES_NAMED_MAX {
+                format!(" and {} more sites", sites.len() - SITES_NAMED_MAX)
+            } else {
+                String::new()
+            };
+            (!sites.is_empty()).then(|| {
+                format!("{what} reaches nobody in {named}{more}: role {role} has nobody with an address there")
+            })
+        };
+        let fault = self.fault(definitions, directory).map(|(_, why)| why);
+        let covers_site =
+            directory.sites().iter().any(|(site, _)| self.selector.selects(TwinFields::Site(site.as_str())));
+        let fault = fault.or_else(|| (!covers_site).then(|| "`where` matches no site, so nobody is told".to_owned()));
+        fault
+            .into_iter()
+            .chain(steps.chain([("the fallback".to_owned(), &self.fallback)]).filter_map(unstaffed))
+            .collect()
+    }
+}

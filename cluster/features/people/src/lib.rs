@@ -1,0 +1,23 @@
+//! People: who signs in, and what they may do.
+//!
+//! [`People`] is the handle. A `role` gives its members a scope in a group of sites, and `directory` computes rights from the roles. A person
+//! proves who they are to a `provider`, or by a `link` in an e-mail. Either way they get a one-time code, which `sessions` exchanges for a session.
+//!
+//! **Invariant:** a session names a person, and holds no rights. Those follow from the current roles and tags at each request.
+
+mod directory;
+mod feature;
+mod id_token;
+pub mod limits;
+mod link;
+mod person;
+mod provider;
+mod role;
+mod sessions;
+mod settings;
+
+pub use directory::{Directory, Rights};
+pub use feature::People;
+pub use provider::{SignInError, SignInStart};
+pub use sessions::{PersonView, SESSION_PREFIX, Session, SessionError};
+pub use settings::SignIn;

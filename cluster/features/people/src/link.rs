@@ -1,0 +1,101 @@
+//! Sign-in by a link in an e-mail.
+//!
+//! **Invariant:** the response does not depend on the address, in content or in time. All work on it happens afterwards.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use twin_automation::Definitions;
+use twin_automation_engine::Automation;
+use twin_core::refusal::Refusal;
+use twin_sinks::{Mail, MailClient, mail_address};
+
+use crate::feature::People;
+use crate::limits::{LINK_LIFE, LINK_REQUESTS_MAX, LINK_RETRY, LINK_SOURCES_MAX};
+use crate::person::Identity;
+
+/// The requests of each source in the current minute.
+#[derive(Default)]
+pub(crate) struct LinkRequests {
+    minute: u64,
+    counts: HashMap<Option<IpAddr>, u32>,
+}
+
+impl LinkRequests {
+    fn admit(&mut self, source: Option<IpAddr>, now: Duration) -> bool {
+        if std::mem::replace(&mut self.minute, now.as_secs() / 60) != self.minute {
+            self.counts.clear();
+        }
+        if self.counts.len() >= LINK_SOURCES_MAX && !self.counts.contains_key(&source) {
+            return false;
+        }
+        let count = self.counts.entry(source).or_default();
+        *count = count.saturating_add(1);
+        *count <= LINK_REQUESTS_MAX
+    }
+}
+
+impl People {
+    /// Sends a link to an address, if it is a member of a role. On the first cell's leader.
+    ///
+    /// # Errors
+    /// The text is no address, links are off, or the source has asked too often.
+    pub fn request_link(&self, address: &str, source: Option<IpAddr>) -> Result<(), Refusal> {
+        let invalid = |message: &str| Refusal::Invalid { message: message.to_owned() };
+        let address = mail_address(address.trim()).ok_or_else(|| invalid("enter an e-mail address"))?;
+        let settings = self.directory()?.sign_in.clone().filter(|settings| settings.has_links);
+        let settings = settings.ok_or_else(|| invalid("sign-in by e-mail is turned off"))?;
+        if !self.state.link_requests.lock().admit(source, self.cell.clock().monotonic()) {
+            return Err(Refusal::Busy {
+                what: "too many sign-in links were requested".to_owned(),
+                retry_after_ms: 60_000,
+            });
+        }
+        let this = self.clone();
+        self.cell.spawn(async move {
+            if let Err(error) = this.send_link(&address, &settings.console_url).await {
+                tracing::warn!(%error, "failed to send a sign-in link");
+            }
+        });
+        Ok(())
+    }
+
+    async fn send_link(
+        &self,
+        address: &str,
+        console_url: &str,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let identity = Identity::of_address(address);
+        if self.directory()?.rights_of(&identity).is_none() {
+            return Ok(());
+        }
+        let definitions = Definitions::compile(&self.cell.feature::<Automation>().stored_definitions()?)?;
+        let sink = definitions.mail_sink().ok_or("there is no sink of format email")?;
+        let client = MailClient::new(sink, &self.sink_hosts().sink_hosts, self.cell.shared_clock())?;
+        let _permit =
+            self.state.links.clone().try_acquire_owned().map_err(|_| "too many links wait for the mail server")?;
+        let Some(code) = self.issue_code(identity, LINK_LIFE, false).await? else { return Ok(()) };
+        let text = format!(
+            "Open this link to sign in to Twinmesh:\n\n{console_url}/#link={code}\n\n\
+             It works once, within {} minutes. If you did not ask for it, ignore this message.\n",
+            LINK_LIFE.as_secs() / 60
+        );
+        let mail = Mail { to: address.to_owned(), subject: "Sign in to Twinmesh".to_owned(), text };
+        let give_up_at = self.cell.clock().monotonic() + LINK_LIFE.saturating_sub(2 * LINK_RETRY);
+        while let Err(error) = client.send(&mail).await {
+            *self.state.link_failure.lock() = Some((error.to_string(), self.cell.clock().monotonic()));
+            if self.cell.clock().monotonic() >= give_up_at || !self.cell.pause(LINK_RETRY).await {
+                return Err(error.into());
+            }
+        }
+        *self.state.link_failure.lock() = None;
+        Ok(())
+    }
+
+    /// The mail server's error, while a link waits for it on this node.
+    pub fn link_failure(&self) -> Option<String> {
+        let failure = self.state.link_failure.lock().clone();
+        failure.filter(|(_, at)| self.cell.clock().monotonic() < *at + 3 * LINK_RETRY).map(|(error, _)| error)
+    }
+}

@@ -1,0 +1,96 @@
+//! A person's row: who they are, and their sessions and codes.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use ring::digest::{SHA256, digest};
+use subtle::ConstantTimeEq as _;
+use twin_core::numbers::WallTime;
+use twin_core::record;
+
+use crate::limits::NAME_BYTES_MAX;
+
+/// The values of each claim. A nested claim has a dotted name, such as `realm_access.roles`.
+pub(crate) type Claims = BTreeMap<String, Vec<String>>;
+
+record! {
+    /// A person as their last sign-in has shown them.
+    #[derive(Clone, Debug, Default, PartialEq)]
+    pub(crate) struct Identity {
+        /// Empty for a sign-in by e-mail.
+        pub(crate) issuer: String,
+        pub(crate) subject: String,
+        /// Set only if it is verified or trusted.
+        pub(crate) address: Option<String>,
+        /// The name that the provider shows. The person may have chosen it.
+        pub(crate) display_name: String,
+        pub(crate) claims: Claims,
+    }
+}
+
+record! {
+    #[derive(Clone, Debug, Default, PartialEq)]
+    pub(crate) struct Person {
+        pub(crate) identity: Identity,
+        /// The last sign-in, or the first request for a link.
+        pub(crate) signed_in_at: WallTime,
+        pub(crate) sessions: Vec<Secret>,
+        pub(crate) codes: Vec<Secret>,
+    }
+}
+
+record! {
+    /// A session or a one-time code. Only its holder has the text.
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct Secret {
+        hash: [u8; 32],
+        pub(crate) until: WallTime,
+    }
+}
+
+impl Secret {
+    pub(crate) fn new(text: &str, until: WallTime) -> Self {
+        Self { hash: sha256(text), until }
+    }
+
+    /// The index of the secret that has this text.
+    pub(crate) fn find(all: &[Self], text: &str) -> Option<usize> {
+        let hash = sha256(text);
+        all.iter().position(|secret| secret.hash.ct_eq(&hash).into())
+    }
+}
+
+impl Identity {
+    pub(crate) fn of_address(address: &str) -> Self {
+        Self { subject: address.to_owned(), address: Some(address.to_owned()), ..Self::default() }
+    }
+
+    /// The key of the person's row.
+    pub(crate) fn id(&self) -> String {
+        sha256(&format!("{}\0{}", self.issuer, self.subject))[..16].iter().fold(String::new(), |mut id, byte| {
+            // Writing to a string cannot fail.
+            let _ = write!(id, "{byte:02x}");
+            id
+        })
+    }
+
+    /// The name in histories and alarms: the address, or else the chosen name with the person's id, which nobody else can have.
+    ///
+    /// **Invariant:** it has an `@` or a parenthesis, and so is no token's name.
+    pub(crate) fn name(&self) -> String {
+        match &self.address {
+            Some(address) if address.len() <= NAME_BYTES_MAX => address.clone(),
+            address => {
+                let shown = twin_sinks::one_line(address.as_ref().unwrap_or(&self.display_name), NAME_BYTES_MAX);
+                let fitting = shown.char_indices().take_while(|(at, _)| *at < NAME_BYTES_MAX - 40);
+                format!("{} ({})", fitting.map(|(_, character)| character).collect::<String>(), self.id())
+            }
+        }
+    }
+}
+
+fn sha256(text: &str) -> [u8; 32] {
+    let mut hash = [0; 32];
+    hash.copy_from_slice(digest(&SHA256, text.as_bytes()).as_ref());
+    hash
+}

@@ -1,0 +1,276 @@
+//! One-time codes and sessions. Each is `<prefix><person's id>.<secret>`, and its hash is in the person's row.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use twin_automation_engine::each_row;
+use twin_cluster::rows::{decode, encode, unreadable};
+use twin_cluster::run_blocking;
+use twin_consensus::WriteGuard;
+use twin_core::ids::DefinitionName;
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
+use twin_storage::families::person::FAMILY;
+
+use crate::directory::Rights;
+use crate::feature::People;
+use crate::limits::{CODES_MAX, PAGE, PEOPLE_MAX, PERSON_LIFE, SESSION_LIFE, SESSIONS_MAX};
+use crate::person::{Identity, Person, Secret};
+
+/// The beginning of a session's text, which no admin token has.
+pub const SESSION_PREFIX: &str = "twp.";
+
+/// A person who is signed in.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Session {
+    /// The name for histories, alarms and the audit log.
+    pub name: Arc<str>,
+    /// The person's rights now.
+    pub rights: Rights,
+    /// When the session ends.
+    pub until: WallTime,
+}
+
+/// Why a session or a code was refused.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SessionError {
+    /// It is unknown, was used, or has ended.
+    #[error("the session or sign-in link has ended: sign in again")]
+    Unknown,
+    /// The person has no role any more.
+    #[error("{name} has no role in Twinmesh: ask {}", contact.as_deref().unwrap_or("an operator"))]
+    NoRole {
+        /// The person's name.
+        name: Arc<str>,
+        /// Whom to ask.
+        contact: Option<String>,
+    },
+    /// The registry cannot be read or written.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+}
+
+/// A person, as operators see them.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct PersonView {
+    /// The id, which follows from issuer and subject.
+    pub id: String,
+    /// The name in histories and alarms.
+    pub name: String,
+    /// The verified address.
+    pub address: Option<String>,
+    /// The provider; `None`: the person signs in by e-mail.
+    pub issuer: Option<String>,
+    /// The last sign-in.
+    pub signed_in_at: WallTime,
+    /// The number of open sessions.
+    pub sessions: usize,
+    /// The roles that the person has now.
+    pub roles: Vec<DefinitionName>,
+}
+
+/// A person's row, decoded and with its rights.
+pub(crate) struct KnownPerson {
+    name: Arc<str>,
+    rights: Option<Rights>,
+    /// Empty if the way of signing in was removed.
+    sessions: Vec<Secret>,
+}
+
+fn parse(row: &[u8]) -> Result<Person, Refusal> {
+    decode("person", row).map_err(|error| unreadable("people", error))
+}
+
+fn id_in(text: &str) -> Option<&str> {
+    let (id, _) = text.strip_prefix(SESSION_PREFIX).unwrap_or(text).split_once('.')?;
+    Some(id).filter(|id| id.len() == 32)
+}
+
+impl People {
+    /// Authenticates a session by this node's copy of the registry. Blocks.
+    pub fn admit(&self, text: &str) -> Result<Session, SessionError> {
+        let id = id_in(text).ok_or(SessionError::Unknown)?;
+        let row = self.row(id)?.ok_or(SessionError::Unknown)?;
+        let directory = self.directory()?;
+        let cached = directory.known.lock().get(id).filter(|(own, _)| *own == row).map(|(_, known)| known.clone());
+        let known = if let Some(known) = cached {
+            known
+        } else {
+            let Person { identity, mut sessions, .. } = parse(&row)?;
+            sessions.retain(|_| directory.accepts(&identity));
+            let known = Arc::new(KnownPerson {
+                name: identity.name().into(),
+                rights: directory.rights_of(&identity),
+                sessions,
+            });
+            directory.known.lock().insert(id.to_owned(), (row, known.clone()));
+            known
+        };
+        let until = Secret::find(&known.sessions, text).map(|at| known.sessions[at].until);
+        let until = until.filter(|until| self.cell.clock().wall() < *until).ok_or(SessionError::Unknown)?;
+        let name = known.name.clone();
+        let Some(rights) = known.rights.clone() else {
+            return Err(SessionError::NoRole {
+                name,
+                contact: directory.sign_in.as_ref().and_then(|settings| settings.contact.clone()),
+            });
+        };
+        Ok(Session { name, rights, until })
+    }
+
+    /// Stores a person with a new one-time code. `None`: they have as many as they may, and `replaces` is false.
+    pub(crate) async fn issue_code(
+        &self,
+        identity: Identity,
+        life: Duration,
+        replaces: bool,
+    ) -> Result<Option<String>, Refusal> {
+        let id = identity.id();
+        let code = format!("{id}.{}", self.random_text()?);
+        let now = self.cell.clock().wall();
+        self.change(&id, |stored| {
+            let person = stored.get_or_insert_with(|| Person { signed_in_at: now, ..Person::default() });
+            person.identity = identity;
+            person.codes.retain(|code| now < code.until);
+            if person.codes.len() >= CODES_MAX {
+                replaces.then(|| person.codes.remove(0))?;
+            }
+            person.codes.push(Secret::new(&code, now.plus(life)));
+            Some(code)
+        })
+        .await
+    }
+
+    /// Uses up a code, and returns the text of a new session. On the first cell's leader.
+    pub async fn exchange(&self, code: &str) -> Result<(String, Session), SessionError> {
+        let id = id_in(code).ok_or(SessionError::Unknown)?;
+        // A stranger's guess takes no lock.
+        self.cell.confirm_committed().await?;
+        Secret::find(&parse(&self.row(id)?.ok_or(SessionError::Unknown)?)?.codes, code).ok_or(SessionError::Unknown)?;
+        let text = format!("{SESSION_PREFIX}{id}.{}", self.random_text()?);
+        let now = self.cell.clock().wall();
+        let start = |stored: &mut Option<Person>| {
+            let person = stored.as_mut()?;
+            let at = Secret::find(&person.codes, code).filter(|at| now < person.codes[*at].until)?;
+            person.codes.remove(at);
+            person.sessions.retain(|session| now < session.until);
+            person.sessions.drain(..person.sessions.len().saturating_sub(SESSIONS_MAX - 1));
+            person.sessions.push(Secret::new(&text, now.plus(SESSION_LIFE)));
+            person.signed_in_at = now;
+            Some(())
+        };
+        self.change(id, start).await?.ok_or(SessionError::Unknown)?;
+        let session = self.admit(&text)?;
+        Ok((text, session))
+    }
+
+    /// Ends a session.
+    pub async fn sign_out(&self, text: &str) -> Result<(), Refusal> {
+        let end = |stored: &mut Option<Person>| {
+            let sessions = &mut stored.as_mut()?.sessions;
+            Some(sessions.remove(Secret::find(sessions, text)?))
+        };
+        self.change(id_in(text).unwrap_or_default(), end).await.map(drop)
+    }
+
+    /// Ends a person's sessions and forgets their claims. Returns their name; `None`: there is no such person.
+    pub async fn forget(&self, id: &str) -> Result<Option<String>, Refusal> {
+        self.change(id, |stored| stored.take().map(|person| person.identity.name())).await
+    }
+
+    /// Lists a page of people by id, and says whether more follow.
+    pub async fn list(&self, after: Option<String>) -> Result<(Vec<PersonView>, bool), Refusal> {
+        self.cell.confirm_committed().await?;
+        let this = self.clone();
+        run_blocking(move || {
+            let directory = this.directory()?;
+            let now = this.cell.clock().wall();
+            let page = this.cell.reader().scan(FAMILY, &[], after.as_deref().map(str::as_bytes), PAGE);
+            let page = page.map_err(|error| unreadable("people", error))?;
+            let view = |Person { identity, signed_in_at, sessions, .. }| PersonView {
+                id: identity.id(),
+                name: identity.name(),
+                signed_in_at,
+                sessions: sessions.iter().filter(|session| now < session.until).count(),
+                roles: directory
+                    .roles
+                    .iter()
+                    .filter(|role| role.reach_of(&identity).next().is_some())
+                    .map(|role| role.name.clone())
+                    .collect(),
+                issuer: Some(identity.issuer).filter(|issuer| !issuer.is_empty()),
+                address: identity.address,
+            };
+            Ok((page.rows.iter().map(|(_, row)| parse(row).map(view)).collect::<Result<_, _>>()?, page.more))
+        })
+        .await
+    }
+
+    pub(crate) async fn forget_absent_people(&self) -> Result<(), Refusal> {
+        let is_absent = {
+            let now = self.cell.clock().wall();
+            move |person: &Person| person.signed_in_at.plus(PERSON_LIFE) < now
+        };
+        let this = self.clone();
+        let find = move || {
+            let mut absent = Vec::new();
+            this.each_person(|id, person| absent.extend(is_absent(&person).then(|| id.to_owned()))).map(|()| absent)
+        };
+        for id in run_blocking(find).await? {
+            self.change(&id, |stored| drop(stored.take_if(|person| is_absent(person)))).await?;
+        }
+        Ok(())
+    }
+
+    /// Visits all people. Blocks.
+    pub(crate) fn each_person(&self, mut visit: impl FnMut(&str, Person)) -> Result<(), Refusal> {
+        each_row(self.cell.reader(), (FAMILY, &[]), |key, row| {
+            parse(row).map(|person| visit(&String::from_utf8_lossy(key), person))
+        })
+    }
+
+    fn row(&self, id: &str) -> Result<Option<bytes::Bytes>, Refusal> {
+        self.cell.reader().get(FAMILY, id.as_bytes()).map_err(|error| unreadable("people", error))
+    }
+
+    /// Changes, creates or deletes a person's row.
+    async fn change<T>(&self, id: &str, change: impl FnOnce(&mut Option<Person>) -> T) -> Result<T, Refusal> {
+        let writing = WriteGuard::new(self.cell.lead()?, self.state.writing.lock().await)?;
+        writing.confirm().await?;
+        let stored = self.row(id)?.map(|row| parse(&row)).transpose()?;
+        let mut person = stored.clone();
+        let result = change(&mut person);
+        if person == stored {
+            return Ok(result);
+        }
+        // Taken out while the change is under way, whose outcome may be unknown.
+        let counted = self.state.count.lock().take().filter(|(epoch, _)| *epoch == writing.lead().epoch);
+        let before = match counted {
+            Some((_, count)) => count,
+            None => self.count_people().await?,
+        };
+        let after = (before + usize::from(person.is_some())).saturating_sub(usize::from(stored.is_some()));
+        if after > before.max(PEOPLE_MAX) {
+            return Err(Refusal::Invalid {
+                message: format!("at most {PEOPLE_MAX} people can sign in: delete people who have left"),
+            });
+        }
+        let row = RowChange { family: FAMILY, key: id.as_bytes().to_vec().into(), value: person.as_ref().map(encode) };
+        writing.commit(vec![row]).await?;
+        *self.state.count.lock() = Some((writing.lead().epoch, after));
+        Ok(result)
+    }
+
+    async fn count_people(&self) -> Result<usize, Refusal> {
+        let this = self.clone();
+        run_blocking(move || {
+            let mut count = 0;
+            this.each_person(|_, _| count += 1).map(|()| count)
+        })
+        .await
+    }
+}

@@ -1,0 +1,175 @@
+//! Escalation by e-mail, on a clock that the tests advance.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use twin_node::NodeOptions;
+use twin_wires::mailbox::{Mail, Mailbox};
+
+use super::{person, set_up};
+use crate::automation::series::FastClock;
+use crate::automation::{allowing, report, warm_rule};
+use crate::cells::{answered, put};
+use crate::gateway::Store;
+use crate::looks::until;
+use crate::world::World;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+struct Chain {
+    store: Store,
+    mailbox: Mailbox,
+    clock: Arc<FastClock>,
+}
+
+impl Chain {
+    /// A store whose manager is told at once, its area manager after 15 minutes, and the head office after 45.
+    async fn start() -> Self {
+        let mailbox = Mailbox::start().unwrap();
+        let clock = Arc::<FastClock>::default();
+        let store = Store::open_in(
+            World::start_with(|options| NodeOptions { clock: clock.clone(), ..allowing(mailbox.addr, options) }).await,
+        );
+        let admin = &store.client;
+        set_up(admin, &mailbox);
+        admin.put("sites/store", json!({"title": "Köln Harbour", "timeZone": "Europe/Berlin"})).expect(200);
+        admin
+            .put("twins/fridge", json!({"site": "store", "tags": {"title": "Dairy\r\nBcc: x@evil.example"}}))
+            .expect(201);
+        admin.put("rules/warm", warm_rule()).expect(201);
+        admin.put("roles/manager", json!({"scope": "steer", "sites": "site = 'store'", "members": ["unknown@chain.example", "manager@chain.example"]})).expect(201);
+        admin
+            .put("roles/area", json!({"scope": "steer", "sites": "all", "members": ["area@chain.example"]}))
+            .expect(201);
+        let steps = json!([
+            {"to": {"role": "manager"}},
+            {"after": "PT15M", "to": {"role": "area"}},
+            {"after": "PT45M", "to": {"address": "office@chain.example"}},
+        ]);
+        admin
+            .put(
+                "policies/critical",
+                json!({"severity": ["critical"], "steps": steps, "fallback": {"address": "fallback@chain.example"}}),
+            )
+            .expect(201);
+        Self { store, mailbox, clock }
+    }
+
+    /// Waits for so many e-mails, and takes them in the order of their recipients.
+    fn mails(&self, count: usize) -> Vec<Mail> {
+        until(|| self.mailbox.received(), |mails| mails.len() >= count);
+        let mut mails = self.mailbox.take();
+        mails.sort_by(|a, b| a.to.cmp(&b.to));
+        mails
+    }
+
+    /// Like [`Self::mails`]: each one's recipient, and the first word of its subject.
+    fn told(&self, count: usize) -> Vec<String> {
+        self.mails(count)
+            .iter()
+            .map(|mail| format!("{} {}", mail.to.split('@').next().unwrap(), mail.subject.split(':').next().unwrap()))
+            .collect()
+    }
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn an_alarm_escalates_until_it_is_acknowledged_and_all_who_were_told_hear_of_its_end() {
+    let chain = Chain::start().await;
+    let manager = person(&chain.store.client, &chain.mailbox, "manager@chain.example");
+    report(&chain.store.gateway, "fridge", 11.0).await;
+    let [mail] = &chain.mails(1)[..] else { panic!("not one e-mail") };
+    assert_eq!(
+        [&mail.to, &mail.subject],
+        ["manager@chain.example", "Critical: warm on Dairy  Bcc: x@evil.example in Köln Harbour"]
+    );
+    assert!(!mail.head.iter().any(|line| line.starts_with("Bcc")), "{mail:?}");
+    assert!(mail.text.contains("Opened 15 Jan 09:0"), "{mail:?}");
+    assert_eq!(mail.link(), Some("https://console.chain.example/#/alarms?site=store"));
+
+    chain.clock.0.advance(15 * MINUTE);
+    assert_eq!(chain.told(1), ["area Critical"]);
+    let alarm =
+        answered(|| manager.post("twins/fridge/alarms/warm/acknowledge", json!({"note": "stock moved"})), &[200]);
+    assert_eq!([&alarm["acknowledged"]["by"], &alarm["notes"][0]["text"]], ["manager@chain.example", "stock moved"]);
+    chain.clock.0.advance(60 * MINUTE);
+    // A second alarm shows that the follower has looked at the site since.
+    report(&chain.store.gateway, "freezer", 11.0).await;
+    assert_eq!(chain.told(1), ["manager Critical"]);
+    chain.clock.0.advance(2 * MINUTE);
+    report(&chain.store.gateway, "fridge", 3.0).await;
+    let mails = chain.mails(2);
+    assert_eq!(mails.iter().map(|mail| &mail.to).collect::<Vec<_>>(), ["area@chain.example", "manager@chain.example"]);
+    assert!(
+        mails
+            .iter()
+            .all(|mail| mail.subject.starts_with("Cleared: warm on Dairy") && mail.text.contains("stock moved")),
+        "{mails:?}"
+    );
+    chain.store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn mail_waits_for_the_end_of_a_mute_and_for_its_server_and_survives_a_restart() {
+    let mut chain = Chain::start().await;
+    let admin = &chain.store.client;
+    admin.put("twins/fridge/mute", json!({"for": "P8D", "reason": "cleaning"})).expect(422);
+    admin.put("twins/fridge/mute", json!({"for": "PT1H", "reason": "cleaning"})).expect(200);
+    for twin in ["fridge", "freezer"] {
+        report(&chain.store.gateway, twin, 11.0).await;
+    }
+    assert_eq!(chain.mails(1)[0].subject, "Critical: warm on freezer in Köln Harbour");
+    admin.send("POST", "twins/freezer/alarms/warm/acknowledge", &[], None).expect(200);
+
+    chain.mailbox.set_down(true);
+    chain.clock.0.advance(61 * MINUTE);
+    let error = || answered(|| admin.get("sinks/mail"), &[200])["cells"]["first"]["queue"]["error"].to_string();
+    until(error, |error| error != "null" && !error.contains("unknown@"));
+    admin
+        .send_bare(
+            "POST",
+            "/sign-in/link",
+            &[("Content-Type", "application/json")],
+            Some(br#"{"address": "area@chain.example"}"#),
+        )
+        .expect(204);
+    until(
+        || admin.get("sign-in").text().into_owned(),
+        |settings| settings.contains("a sign-in link is waiting for the mail server"),
+    );
+    assert_eq!(admin.get("sites/store/mutes").expect(200).json()["items"], json!([]));
+    chain.mailbox.set_down(false);
+    chain.store.world = chain
+        .store
+        .world
+        .restart_with(|options| NodeOptions { clock: chain.clock.clone(), ..allowing(chain.mailbox.addr, options) })
+        .await;
+    assert_eq!(chain.told(1), ["manager Critical"]);
+
+    // The end of a warm fridge's twin is no all-clear.
+    chain.clock.0.advance(2 * MINUTE);
+    answered(|| chain.store.world.client().post("twins/fridge/replace", json!({"by": "spare"})), &[200]);
+    assert_eq!(chain.told(1), ["manager Device gone"]);
+    chain.store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn the_alarms_of_many_stores_are_one_message_and_a_step_that_reaches_nobody_is_named_and_falls_back() {
+    let chain = Chain::start().await;
+    let admin = &chain.store.client;
+    let policy = admin.get("policies/critical").json();
+    admin.delete("policies/critical").expect(204);
+    put(admin, "rules/hot", &json!({"when": "tags.hot = true", "alarm": {"severity": "critical"}}));
+    for number in 0..20 {
+        put(admin, &format!("sites/s{number}"), &json!({}));
+        put(admin, &format!("twins/t{number}"), &json!({"site": format!("s{number}"), "tags": {"hot": true}}));
+    }
+    let warnings = put(admin, "policies/critical", &policy)["warnings"].to_string();
+    assert!(warnings.contains("step 1 reaches nobody in s0, s1, s10, s11, s12 and 15 more sites"), "{warnings}");
+    let [mail] = &chain.mails(1)[..] else { panic!("not one e-mail") };
+    assert!(mail.to == "fallback@chain.example" && mail.text.starts_with("Alarms in 20 stores: 20 open"), "{mail:?}");
+    let typo = json!({"where": "site.tags.regoin = 'north'", "steps": [{"to": {"role": "area"}}], "fallback": {"role": "area"}});
+    assert_eq!(put(admin, "policies/typo", &typo)["warnings"], json!(["`where` matches no site, so nobody is told"]));
+    admin.put("policies/x", json!({"steps": [{"to": {"role": "nobody"}}], "fallback": {"role": "area"}})).expect(422);
+    chain.store.world.node.shutdown().await;
+}

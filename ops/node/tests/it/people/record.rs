@@ -1,0 +1,89 @@
+//! A site's report. The clock begins on 15 January 2027 at 08:00 UTC.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::automation::series::FastClock;
+use crate::automation::{report, warm_rule};
+use crate::cells::answered;
+use crate::gateway::Store;
+use crate::looks::until;
+use crate::world::World;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_report_has_local_days_gaps_alarms_and_notes_and_follows_a_replaced_device() {
+    let clock = Arc::<FastClock>::default();
+    let store = Store::open_in(World::start_by(clock.clone()).await);
+    let admin = &store.client;
+    admin.put("sites/store", json!({"timeZone": "Asia/Tokyo"})).expect(200);
+    admin.put("rules/warm", warm_rule()).expect(201);
+    admin
+        .put("series/t", json!({"path": "properties.reported.temperature", "step": "PT1H", "keep": "P365D"}))
+        .expect(201);
+    admin.put("twins/old", json!({"site": "store", "tags": {"title": "=1+1"}})).expect(201);
+    // From 17:00 to 01:00 in Tokyo, with more alarms than a twin keeps.
+    for hour in 0..9 {
+        for temperature in [11.0 + f64::from(hour), 3.0] {
+            report(&store.gateway, "old", temperature).await;
+        }
+        clock.0.advance(HOUR);
+    }
+    report(&store.gateway, "old", 9.0).await;
+    answered(|| admin.post("twins/old/alarms/warm/acknowledge", json!({"note": "door closed"})), &[200]);
+    answered(|| admin.put("twins/old/mute", json!({"for": "PT1H", "reason": "repair"})), &[200]);
+    answered(|| admin.post("twins/old/replace", json!({"by": "new"})), &[200]);
+
+    store.gateway.shutdown().await;
+    until(|| answered(|| admin.get("sites/store"), &[200]), |site| site["gateways"][0]["connected"] == false);
+    clock.0.advance(HOUR / 12);
+    until(
+        || answered(|| admin.get("alarms?site=store"), &[200]).to_string(),
+        |alarms| alarms.contains("gateway-offline"),
+    );
+    clock.0.advance(10 * HOUR);
+
+    let report = answered(|| admin.get("sites/store/reports/t?from=2027-01-15&to=2027-01-16"), &[200]);
+    let [device] = &report["devices"].as_array().unwrap()[..] else { panic!("{report}") };
+    assert_eq!(device["days"], json!([[3.0, 17.0], [3.0, 19.0]]), "{report}");
+    assert_eq!(
+        [&device["deviceId"], &device["swaps"][0]["deviceId"], &report["mutes"][0]["reason"]],
+        ["new", "old", "repair"]
+    );
+    let gaps: Vec<[&Value; 2]> =
+        device["gaps"].as_array().unwrap().iter().map(|gap| [&gap["from"], &gap["cause"]]).collect();
+    assert_eq!(gaps, [["2027-01-15T00:00:00+09:00", "unknown"], ["2027-01-16T03:00:00+09:00", "outage"]]);
+    let alarms = device["alarms"].as_array().unwrap();
+    assert_eq!((alarms.len(), &alarms[9]["notes"][0]["text"]), (10, &json!("door closed")), "{report}");
+    let series = answered(|| admin.get("twins/new/series/t?from=2027-01-01"), &[200]);
+    assert_eq!(
+        (series["points"].as_array().unwrap().len(), &series["swaps"][0]["deviceId"]),
+        (10, &json!("old")),
+        "{series}"
+    );
+
+    let csv = admin.get("sites/store/reports/t?from=2027-01-15&to=2027-01-16&format=csv").expect(200);
+    assert!(
+        csv.text().contains("\r\nday,new,'=1+1,2027-01-15,,3,17,,,\r\n")
+            && csv.text().contains(",warm,admin,door closed\r\n"),
+        "{}",
+        csv.text()
+    );
+    admin.get("sites/store/reports/t?from=2001-01-01").expect(400);
+    admin.get("sites/store/reports/none").expect(404);
+
+    answered(|| admin.delete("twins/new"), &[204]);
+    let report = answered(|| admin.get("sites/store/reports/t"), &[200]);
+    assert!(
+        report["devices"][0]["leftAt"].is_string() && report["devices"][0]["alarms"] == device["alarms"],
+        "{report}"
+    );
+    answered(|| admin.delete("sites/store?cascade=true"), &[204, 404]);
+    admin.put("sites/store", json!({})).expect(201);
+    let report = admin.get("sites/store/reports/t").expect(200).json();
+    assert_eq!([&report["devices"], &report["alarms"], &report["mutes"]], [&json!([]); 3]);
+    store.world.node.shutdown().await;
+}

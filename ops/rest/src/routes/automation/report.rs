@@ -1,0 +1,231 @@
+//! `/api/v1/sites/{id}/reports`: the record of a series, for an inspector.
+
+use actix_web::http::StatusCode;
+use actix_web::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, HeaderValue};
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_api::automation as api;
+use twin_automation::Alarm;
+use twin_automation_engine::{DeviceReport, ReportRequest, SiteZone};
+use twin_core::duration_text;
+use utoipa::ToSchema;
+
+use super::mutes::mute_body;
+use super::report_csv::csv;
+use super::series::SwapBody;
+use crate::RestState;
+use crate::limits::REPORT_GAP_MS_DEFAULT;
+use crate::request::document::{json, render};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{site_id, twin_item_name};
+use crate::response_memory::{answer_slot, counted_response};
+use crate::route::routes;
+
+routes! {
+    GET "/sites/{id}/reports" => list {
+        scope: Read, cell: Site, site_tokens: SiteInPath, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "listReports", summary = "Names the series that have a report: those with `keep` or `decimals`",
+            responses((status = 200, description = "The names", body = ReportNames), (status = 404, description = "Site not found")),
+        )
+    }
+
+    GET "/sites/{id}/reports/{name}" => get {
+        scope: Read, cell: Site, site_tokens: SiteInPath, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "getReport",
+            summary = "Reports a series of a site: daily minimum and maximum, gaps, alarms with their notes, and mutes",
+            params(
+                ("from" = Option<String>, Query, description = "The first local day, such as 2026-10-01; by default the report has 90 days"),
+                ("to" = Option<String>, Query, description = "The last local day; by default today"),
+                ("gap" = Option<String>, Query, description = "A time without readings is a gap only if it is longer than this, in ISO 8601 (default: `PT30M`)"),
+                ("format" = Option<String>, Query, description = "`json` (the default) or `csv`", pattern = "^(json|csv)?$"),
+            ),
+            responses(
+                (status = 200, description = "The report", content((ReportBody<'_> = "application/json"), (String = "text/csv"))),
+                (status = 404, description = "Site not found, or there is no such series with `keep` or `decimals`"),
+            ),
+        )
+    }
+}
+
+/// The series that have a report.
+#[derive(Serialize, ToSchema)]
+struct ReportNames {
+    /// The names, in order.
+    items: Vec<String>,
+}
+
+/// A site's report. Its times are local, with their offset.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Report)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ReportBody<'a> {
+    site: &'a str,
+    /// The site's title; empty if it has none.
+    title: &'a str,
+    series: &'a str,
+    time_zone: &'a str,
+    /// The end of the period, which is now at the latest.
+    until: String,
+    /// The longest time without readings that is not shown as a gap, in ISO 8601.
+    gap: String,
+    /// The local days.
+    pub(super) days: &'a [String],
+    /// The devices, ordered by id.
+    pub(super) devices: Vec<DeviceBody<'a>>,
+    /// The alarms of the site itself, oldest first.
+    pub(super) alarms: Vec<AlarmBody<'a>>,
+    /// The number of the site's own alarms and notes that the full record has dropped.
+    pub(super) dropped: u64,
+    /// The mutes in the period, oldest first.
+    pub(super) mutes: Vec<api::Mute>,
+}
+
+/// A device, together with those that it has replaced.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ReportDevice)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct DeviceBody<'a> {
+    pub(super) device_id: &'a str,
+    pub(super) title: Option<&'a str>,
+    /// When the twin was deleted, or moved to another site.
+    pub(super) left_at: Option<String>,
+    /// The replaced devices, latest first.
+    pub(super) swaps: Vec<SwapBody<'a>>,
+    /// The minimum and maximum for each of the report's days; null for a day without readings.
+    #[schema(value_type = Vec<Option<Vec<f64>>>)]
+    pub(super) days: Vec<Option<(f64, f64)>>,
+    /// The gaps, oldest first.
+    pub(super) gaps: Vec<GapBody>,
+    /// The alarms that were open in the period, oldest first.
+    pub(super) alarms: Vec<AlarmBody<'a>>,
+    /// The number of alarms and notes that the full record has dropped.
+    pub(super) dropped: u64,
+}
+
+/// A time without readings.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ReportGap)]
+pub(super) struct GapBody {
+    pub(super) from: String,
+    pub(super) until: String,
+    /// `outage`, `fault`, `expiry` or `unknown`.
+    pub(super) cause: &'static str,
+}
+
+/// An alarm in a report.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ReportAlarm)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct AlarmBody<'a> {
+    pub(super) name: &'a str,
+    pub(super) severity: &'static str,
+    pub(super) opened_at: String,
+    pub(super) acknowledged: Option<api::AlarmStamp>,
+    pub(super) cleared: Option<api::AlarmStamp>,
+    /// The notes and acknowledgements, oldest first.
+    pub(super) notes: Vec<api::AlarmNote>,
+}
+
+fn alarm_bodies<'a>(alarms: &'a [Alarm], zone: &SiteZone) -> Vec<AlarmBody<'a>> {
+    let stamp = |stamp: &twin_automation::Stamp| api::AlarmStamp {
+        at: zone.rfc3339(stamp.at),
+        by: stamp.by.as_deref().map(str::to_owned),
+    };
+    let note = |note: &twin_automation::Note| api::AlarmNote {
+        at: zone.rfc3339(note.at),
+        by: note.by.clone(),
+        text: note.text.clone(),
+    };
+    let body = |alarm: &'a Alarm| AlarmBody {
+        name: &alarm.name,
+        severity: alarm.severity.name(),
+        opened_at: zone.rfc3339(alarm.opened_at),
+        acknowledged: alarm.acknowledged.as_ref().map(stamp),
+        cleared: alarm.cleared.as_ref().map(stamp),
+        notes: alarm.notes.iter().map(note).collect(),
+    };
+    alarms.iter().map(body).collect()
+}
+
+fn device_body<'a>(device: &'a DeviceReport, zone: &SiteZone, days: usize) -> DeviceBody<'a> {
+    let gaps = device.gaps.iter().map(|gap| GapBody {
+        from: zone.rfc3339(gap.time.start),
+        until: zone.rfc3339(gap.time.end),
+        cause: gap.cause.name(),
+    });
+    DeviceBody {
+        device_id: device.id.as_str(),
+        title: device.title.as_deref(),
+        left_at: device.left_at.map(|at| zone.rfc3339(at)),
+        swaps: device
+            .swaps
+            .iter()
+            .map(|(former, at)| SwapBody { device_id: former.as_str(), at: zone.rfc3339(*at) })
+            .collect(),
+        days: (0..days).map(|day| device.days.get(day).copied().flatten()).collect(),
+        gaps: gaps.collect(),
+        alarms: alarm_bodies(&device.alarms, zone),
+        dropped: device.dropped,
+    }
+}
+
+async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    rest.cluster.site(&site_id(&request)?).await?;
+    let items = rest.cluster.automation().report_series()?.iter().map(ToString::to_string).collect();
+    json(StatusCode::OK, &ReportNames { items })
+}
+
+async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["from", "to", "gap", "format"])?;
+    let invalid = |detail| HttpProblem::bad_request("bad-parameter", detail);
+    let is_csv = match query.get("format") {
+        None | Some("json") => false,
+        Some("csv") => true,
+        Some(_) => return Err(invalid("format must be json or csv")),
+    };
+    let gap_ms = query
+        .get("gap")
+        .map_or(Some(REPORT_GAP_MS_DEFAULT), duration_text::parse)
+        .filter(|gap_ms| *gap_ms <= 86_400_000);
+    let gap_ms = gap_ms.ok_or_else(|| invalid("gap must be an ISO 8601 duration of at most a day, such as PT30M"))?;
+    let series = twin_item_name(&request)?;
+    let site = rest.cluster.site(&site_id(&request)?).await?;
+    let day = |name| query.get(name).map(str::to_owned);
+    let wanted =
+        ReportRequest { site: site.id.clone(), series: series.clone(), from: day("from"), to: day("to"), gap_ms };
+    let _slot = answer_slot(&rest, Some(rest.cluster.id()), false).await?;
+    let automation = rest.cluster.automation();
+    let report = automation.report(wanted).await?.ok_or_else(|| {
+        let detail =
+            format!("series {series} does not exist, or has neither `keep` nor `decimals`, which a report needs");
+        HttpProblem::new(StatusCode::NOT_FOUND, "series-not-found", detail)
+    })?;
+    let mutes = automation.notification(&site.id)?.mutes(&site.id, report.time.start).await?;
+    let mutes = mutes.into_iter().filter(|mute| mute.from <= report.time.end);
+    let zone = &report.zone;
+    let body = ReportBody {
+        site: site.id.as_str(),
+        title: &site.title,
+        series: series.as_str(),
+        time_zone: zone.name(),
+        until: zone.rfc3339(report.time.end),
+        gap: duration_text::write(gap_ms),
+        days: &report.days,
+        devices: report.devices.iter().map(|device| device_body(device, zone, report.days.len())).collect(),
+        alarms: alarm_bodies(&report.alarms, zone),
+        dropped: report.dropped,
+        mutes: mutes.map(|mute| mute_body(mute, |at| zone.rfc3339(at))).collect(),
+    };
+    if !is_csv {
+        return counted_response(&rest, render(&body)?);
+    }
+    let mut response = counted_response(&rest, csv(&body).into_bytes())?;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/csv; charset=utf-8"));
+    response.headers_mut().insert(CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
+    Ok(response)
+}

@@ -1,0 +1,119 @@
+//! Writes a report as one table of CSV, by RFC 4180.
+//!
+//! **Invariant:** no text of a device, site or person becomes a formula, whether a spreadsheet splits at commas or at semicolons.
+
+use std::fmt::Write as _;
+
+use super::report::{AlarmBody, ReportBody};
+
+/// With a byte order mark, without which Excel does not read UTF-8.
+const HEAD: &str = "\u{feff}type,device,title,from,until,min,max,name,by,note\r\n";
+
+/// One row, after its type and device.
+#[derive(Default)]
+struct Row<'a> {
+    from: &'a str,
+    until: &'a str,
+    range: Option<(f64, f64)>,
+    name: &'a str,
+    by: &'a str,
+    note: &'a str,
+}
+
+struct Table<'a> {
+    text: String,
+    /// The id and the title of the rows' device; empty for the site itself.
+    device: [&'a str; 2],
+}
+
+impl Table<'_> {
+    fn add(&mut self, kind: &str, row: &Row<'_>) {
+        let [id, title, name, by, note] = [self.device[0], self.device[1], row.name, row.by, row.note].map(field);
+        let range = row.range.map_or_else(|| ",".to_owned(), |(min, max)| format!("{min},{max}"));
+        // Writing to a string cannot fail.
+        let _ = write!(self.text, "{kind},{id},{title},{},{},{range},{name},{by},{note}\r\n", row.from, row.until);
+    }
+
+    fn add_alarms(&mut self, alarms: &[AlarmBody<'_>], dropped: u64) {
+        for AlarmBody { name, opened_at, acknowledged, cleared, notes, .. } in alarms {
+            let until = cleared.as_ref().map_or("", |stamp| &stamp.at);
+            let by = acknowledged.iter().chain(cleared).find_map(|stamp| stamp.by.as_deref()).unwrap_or_default();
+            self.add("alarm", &Row { from: opened_at, until, name, by, ..Row::default() });
+            for note in notes {
+                self.add("action", &Row { from: &note.at, name, by: &note.by, note: &note.text, ..Row::default() });
+            }
+        }
+        if dropped > 0 {
+            self.add(
+                "dropped",
+                &Row { note: &format!("{dropped} older alarms and notes did not fit the record"), ..Row::default() },
+            );
+        }
+    }
+}
+
+pub(super) fn csv(report: &ReportBody<'_>) -> String {
+    let mut table = Table { text: HEAD.to_owned(), device: [""; 2] };
+    for device in &report.devices {
+        table.device = [device.device_id, device.title.unwrap_or_default()];
+        for (day, range) in report.days.iter().zip(&device.days) {
+            table.add("day", &Row { from: day, range: *range, ..Row::default() });
+        }
+        table.add_alarms(&device.alarms, device.dropped);
+        for gap in &device.gaps {
+            table.add("gap", &Row { from: &gap.from, until: &gap.until, name: gap.cause, ..Row::default() });
+        }
+        for swap in &device.swaps {
+            table.add("replaced", &Row { from: &swap.at, name: swap.device_id, ..Row::default() });
+        }
+        if let Some(at) = &device.left_at {
+            table.add("left", &Row { from: at, ..Row::default() });
+        }
+    }
+    table.device = [""; 2];
+    table.add_alarms(&report.alarms, report.dropped);
+    for mute in &report.mutes {
+        table.device = [mute.device_id.as_deref().unwrap_or_default(), ""];
+        table.add(
+            "mute",
+            &Row { from: &mute.from, until: &mute.until, by: &mute.by, note: &mute.reason, ..Row::default() },
+        );
+    }
+    table.text
+}
+
+/// Quotes a text where needed, and puts an apostrophe before what could begin a formula.
+fn field(text: &str) -> String {
+    let mut guarded = String::new();
+    let mut begins_cell = true;
+    for character in text.chars() {
+        if begins_cell && "=+-@＝＋－＠".contains(character) {
+            guarded.push('\'');
+        }
+        guarded.push(character);
+        begins_cell = ";\t\r\n".contains(character) || begins_cell && (character == '"' || character.is_whitespace());
+    }
+    if guarded.contains([',', ';', '"', '\t', '\r', '\n']) {
+        format!("\"{}\"", guarded.replace('"', "\"\""))
+    } else {
+        guarded
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::field;
+
+    #[test]
+    fn no_text_becomes_a_formula() {
+        for (text, written) in [
+            ("Milk 2-4 °C", "Milk 2-4 °C"),
+            ("=1+1", "'=1+1"),
+            (" @SUM(A1)", " '@SUM(A1)"),
+            ("a;=1", "\"a;'=1\""),
+            ("a\n\"-1\",b", "\"a\n\"\"'-1\"\",b\""),
+        ] {
+            assert_eq!(field(text), written);
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! People, and their sign-in. Roles and the settings of sign-in are [definitions](super::automation::definitions).
+
+mod list;
+pub(crate) mod sign_in;
+
+use crate::route::Route;
+
+/// The routes of this module.
+pub(crate) fn routes() -> Vec<Route> {
+    [list::routes(), sign_in::routes()].concat()
+}

@@ -1,0 +1,48 @@
+//! The caller's own token or session.
+
+use twin_cluster::tokens::{AuthenticatedAdmin, NewToken, TokenError, TokenView};
+use twin_core::history::Author;
+use twin_core::refusal::Refusal;
+use twin_people::People;
+
+use super::ClusterAccess;
+use crate::request::problem::HttpProblem;
+use crate::routing::caller::{Caller, Credential};
+
+impl ClusterAccess {
+    /// Refused for a limited caller.
+    pub(crate) fn people(&self) -> Result<People, HttpProblem> {
+        Ok(People::of(&self.cell()?.feature_context()))
+    }
+
+    pub(crate) fn author(&self, caller: &Caller) -> Author {
+        self.cell.registry().author(caller.name())
+    }
+
+    /// The name for people to read. That of a console token would mean nothing after its session, so its parent's stands for it.
+    pub(crate) fn name_of(&self, caller: &Caller) -> String {
+        self.author(caller).parent.as_deref().unwrap_or(caller.name()).to_owned()
+    }
+
+    pub(crate) async fn own_token(&self, admin: &AuthenticatedAdmin) -> Result<Option<TokenView>, Refusal> {
+        self.cell.registry().token(&admin.name).await
+    }
+
+    /// Revokes the caller's token, or ends their session.
+    pub(crate) async fn sign_out(&self, caller: &Caller) -> Result<(), TokenError> {
+        match &caller.credential {
+            Credential::Token(admin) => self.cell.registry().revoke_token(&admin.name).await,
+            Credential::Session(_, text) => Ok(People::of(&self.cell.feature_context()).sign_out(text).await?),
+        }
+    }
+
+    /// The caller's admin token; `None`: they use a console token or a person's session.
+    pub(crate) fn admin_token<'a>(&self, caller: &'a Caller) -> Result<Option<&'a AuthenticatedAdmin>, Refusal> {
+        let Credential::Token(admin) = &caller.credential else { return Ok(None) };
+        Ok((!self.cell.registry().is_of_console(admin)?).then_some(admin))
+    }
+
+    pub(crate) async fn add_console_token(&self, admin: &AuthenticatedAdmin) -> Result<NewToken, TokenError> {
+        self.cell.registry().add_console_token(admin).await
+    }
+}

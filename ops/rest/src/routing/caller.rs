@@ -1,0 +1,94 @@
+//! The caller of a request: an admin token, or a person's session.
+
+use twin_cluster::CellHandle;
+use twin_cluster::tokens::{AuthenticatedAdmin, TokenRejection, TokenScope};
+use twin_core::refusal::Refusal;
+use twin_core::site::SiteReach;
+use twin_people::{People, Rights, SESSION_PREFIX, Session, SessionError};
+
+/// An authenticated caller, with the rights that they had at that moment.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(crate) credential: Credential,
+    pub(crate) rights: Rights,
+}
+
+/// A caller's proof of identity.
+#[derive(Clone)]
+pub(crate) enum Credential {
+    /// An admin token, a console token, or an Azure policy.
+    Token(AuthenticatedAdmin),
+    /// A person's session, and its text.
+    Session(Session, Box<str>),
+}
+
+/// The reason why a bearer token authenticates nobody.
+pub(super) enum Rejection {
+    Token(TokenRejection),
+    Session(SessionError),
+}
+
+impl Rejection {
+    /// Could a newer copy of the registry know the caller?
+    pub(super) const fn is_unknown(&self) -> bool {
+        matches!(self, Self::Token(TokenRejection::Unknown) | Self::Session(SessionError::Unknown))
+    }
+}
+
+impl Caller {
+    /// Authenticates a bearer token by this node's copy of the registry.
+    pub(super) fn identify(cell: &CellHandle, text: &str) -> Result<Self, Rejection> {
+        if text.starts_with(SESSION_PREFIX) {
+            let session = People::of(&cell.feature_context()).admit(text).map_err(Rejection::Session)?;
+            return Ok(Self { rights: session.rights.clone(), credential: Credential::Session(session, text.into()) });
+        }
+        Self::admitted(cell, cell.registry().admit(text))
+    }
+
+    /// Like [`Self::identify`], on the active node, which proves its lead first.
+    pub(super) async fn identify_proven(cell: &CellHandle, text: &str) -> Result<Self, Rejection> {
+        if text.starts_with(SESSION_PREFIX) {
+            cell.feature_context().confirm_registry().await.map_err(|refusal| Rejection::Session(refusal.into()))?;
+            return Self::identify(cell, text);
+        }
+        Self::admitted(cell, cell.registry().admit_proven(text).await)
+    }
+
+    fn admitted(cell: &CellHandle, admin: Result<AuthenticatedAdmin, TokenRejection>) -> Result<Self, Rejection> {
+        Self::of_token(cell, admin.map_err(Rejection::Token)?)
+            .map_err(|refusal| Rejection::Token(TokenRejection::Unavailable(refusal)))
+    }
+
+    /// The holder of a token.
+    pub(crate) fn of_token(cell: &CellHandle, admin: AuthenticatedAdmin) -> Result<Self, Refusal> {
+        let reach = match (&admin.site, &admin.group) {
+            (Some(site), _) => SiteReach::Site(site.clone()),
+            (None, Some(condition)) => People::of(&cell.feature_context()).directory()?.group(condition)?,
+            (None, None) => SiteReach::All,
+        };
+        Ok(Self { rights: Rights::new(admin.scope, reach), credential: Credential::Token(admin) })
+    }
+
+    /// The name of the token or person.
+    pub(crate) fn name(&self) -> &str {
+        match &self.credential {
+            Credential::Token(admin) => admin.name.as_str(),
+            Credential::Session(session, _) => &session.name,
+        }
+    }
+
+    /// The highest scope in any site.
+    pub(crate) const fn scope(&self) -> TokenScope {
+        self.rights.scope
+    }
+
+    /// Is the credential still valid, and does it give the same rights?
+    pub(super) fn is_current(&self, cell: &CellHandle) -> bool {
+        let now = match &self.credential {
+            Credential::Token(admin) if !cell.registry().still_admits(admin) => return false,
+            Credential::Token(admin) => Self::of_token(cell, admin.clone()).ok(),
+            Credential::Session(_, text) => Self::identify(cell, text).ok(),
+        };
+        now.is_some_and(|now| now.rights == self.rights)
+    }
+}

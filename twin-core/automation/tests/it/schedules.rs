@@ -1,0 +1,70 @@
+//! Rules with `during`. Second 0 is a Friday at 08:00 UTC.
+
+use crate::fridge::Fridge;
+
+const HOUR: u64 = 3600;
+/// Sunday at 01:00 UTC, when Europe changes to and from summer time.
+const CHANGE: u64 = 41 * HOUR;
+
+fn fridge(during: &str) -> Fridge {
+    Fridge::with_rule(&format!(
+        r#"{{"when": "properties.reported.temperature > 8", "alarm": {{}}, "during": {during}}}"#
+    ))
+}
+
+/// The second at which a fridge that is warm and steady from `warm_at` on gets its alarm.
+fn alarm_at(during: &str, (before, after): (i32, i32), warm_at: u64) -> u64 {
+    let mut fridge = fridge(during);
+    fridge.set_zone(CHANGE.cast_signed(), before, after);
+    fridge.report(4);
+    fridge.wait(warm_at);
+    fridge.report(12);
+    fridge.wait(8 * 24 * HOUR);
+    let [sent] = &fridge.sent()[..] else { panic!("not one item") };
+    sent.strip_suffix(": warm opened").unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_period_begins_at_its_local_time_on_both_days_of_the_change() {
+    let opening_hours = r#"{"from": "06:00", "to": "22:00"}"#;
+    assert_eq!(alarm_at(opening_hours, (1, 2), CHANGE - 2 * HOUR), CHANGE + 3 * HOUR);
+    assert_eq!(alarm_at(opening_hours, (2, 1), CHANGE - 2 * HOUR), CHANGE + 4 * HOUR);
+}
+
+#[test]
+fn a_period_that_begins_in_the_skipped_hour_begins_with_the_change() {
+    assert_eq!(alarm_at(r#"{"from": "02:30", "to": "22:00"}"#, (1, 2), CHANGE - 2 * HOUR), CHANGE);
+}
+
+#[test]
+fn the_repeated_hour_is_outside_both_times() {
+    let outside_defrost = r#"{"from": "03:00", "to": "02:00"}"#;
+    assert_eq!(alarm_at(outside_defrost, (2, 1), CHANGE - HOUR + 60), CHANGE + HOUR);
+}
+
+#[test]
+fn weekdays_are_local() {
+    assert_eq!(alarm_at(r#"{"days": ["mon"]}"#, (1, 2), 0), CHANGE + 21 * HOUR);
+}
+
+#[test]
+fn leaving_the_period_clears_nothing_and_a_defrost_outside_it_opens_nothing() {
+    let mut fridge = fridge(r#"{"from": "08:00", "to": "09:00"}"#);
+    fridge.set_zone(0, 0, 0);
+    fridge.report(12);
+    fridge.wait(2 * HOUR);
+    assert_eq!(fridge.open_alarms(), ["warm"]);
+    for temperature in [4, 12, 4] {
+        fridge.report(temperature);
+        fridge.wait(HOUR);
+    }
+    fridge.wait(48 * HOUR);
+    assert_eq!(fridge.sent(), ["0: warm opened", "7200: warm cleared"]);
+}
+
+#[test]
+fn a_site_without_a_zone_fails_towards_alarming() {
+    let mut fridge = fridge(r#"{"days": ["mon"]}"#);
+    fridge.report(12);
+    assert_eq!(fridge.open_alarms(), ["warm"]);
+}

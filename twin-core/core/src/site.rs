@@ -1,0 +1,90 @@
+//! A site's tags and time zone, and sets of sites.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::ids::SiteId;
+use crate::value::Members;
+
+crate::record! {
+    /// A site's tags and time zone. They are in the registry, so every node has those of all sites.
+    #[derive(Clone, Debug, Default, PartialEq)]
+    pub struct SiteProfile {
+        /// Strings, numbers and booleans by name.
+        pub tags: Members,
+        /// The name in the IANA database; `None`: the site has no zone of its own, and uses UTC.
+        pub time_zone: Option<String>,
+        /// The revision of the definitions that the latest edit made.
+        pub revision: u64,
+        /// The idempotency keys of the latest edits.
+        pub keys: Vec<String>,
+    }
+}
+
+/// The sites that a condition selects. An empty group reaches nothing. Cheap to clone.
+pub type SiteGroup = Arc<BTreeSet<SiteId>>;
+
+/// The sites that a caller may access.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SiteReach {
+    /// All sites, and the routes that concern the whole cluster.
+    All,
+    /// One site.
+    Site(SiteId),
+    /// No site, or several.
+    Group(SiteGroup),
+}
+
+impl SiteReach {
+    /// Reaches nothing.
+    pub fn none() -> Self {
+        Self::Group(SiteGroup::default())
+    }
+
+    /// Is this site reached?
+    pub fn contains(&self, site: &SiteId) -> bool {
+        match self {
+            Self::All => true,
+            Self::Site(own) => own == site,
+            Self::Group(group) => group.contains(site),
+        }
+    }
+
+    /// Is no site reached?
+    pub fn is_empty(&self) -> bool {
+        self.group().is_some_and(|group| group.is_empty())
+    }
+
+    /// The group, if this is one.
+    pub const fn group(&self) -> Option<&SiteGroup> {
+        if let Self::Group(group) = self { Some(group) } else { None }
+    }
+
+    /// The sites in order; `None` for [`Self::All`].
+    pub fn sites(&self) -> Option<Vec<SiteId>> {
+        match self {
+            Self::All => None,
+            Self::Site(site) => Some(vec![site.clone()]),
+            Self::Group(group) => Some(group.iter().cloned().collect()),
+        }
+    }
+
+    /// The sites that any of the parts reaches.
+    pub fn union(parts: &[&Self]) -> Self {
+        if let [only] = parts {
+            return (*only).clone();
+        }
+        let sites: Option<Vec<_>> = parts.iter().map(|part| part.sites()).collect();
+        sites.map_or(Self::All, |sites| sites.into_iter().flatten().collect())
+    }
+}
+
+impl FromIterator<SiteId> for SiteReach {
+    fn from_iter<I: IntoIterator<Item = SiteId>>(sites: I) -> Self {
+        let sites: BTreeSet<SiteId> = sites.into_iter().collect();
+        match sites.first() {
+            Some(only) if sites.len() == 1 => Self::Site(only.clone()),
+            _ => Self::Group(Arc::new(sites)),
+        }
+    }
+}
