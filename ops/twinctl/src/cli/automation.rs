@@ -4,7 +4,7 @@ use clap::{ArgGroup, Args, Subcommand};
 
 use super::time::seconds;
 
-/// The commands that rules, filters, series and sinks share.
+/// The commands that rules, filters, series, sinks, roles and policies share.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DefinitionCommand {
     /// List the definitions.
@@ -134,6 +134,9 @@ pub(crate) struct AlarmArgs {
     /// The alarm's source (device, rule or system); required if several sources have an open alarm of this name.
     #[arg(long, value_parser = ["device", "rule", "behaviour", "system"])]
     pub(crate) source: Option<String>,
+    /// A note for the record, such as "stock moved".
+    #[arg(long)]
+    pub(crate) note: Option<String>,
 }
 
 /// `twinctl reminder ...`

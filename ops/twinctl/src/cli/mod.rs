@@ -10,6 +10,7 @@ mod change;
 mod content;
 mod device;
 mod gateway;
+mod people;
 mod site;
 mod time;
 mod token;
@@ -29,8 +30,10 @@ pub(crate) use change::{ChangeCommand, ChangeStartArgs, DecimalMark};
 pub(crate) use content::{ContentCommand, ContentPutArgs};
 pub(crate) use device::{DeviceArgs, DeviceCommand, DeviceSwapCommand, DeviceVerb};
 pub(crate) use gateway::{AcceptArgs, GatewayCertificate, GatewayCommand};
+pub(crate) use people::{MuteCommand, MuteOwner, PersonCommand, SignInCommand};
 pub(crate) use site::{
-    ContentRate, EditPolicyArgs, EnrolmentMode, GatewayConflictPolicy, SiteCommand, SiteMoveArgs, UplinkMode,
+    ContentRate, EditPolicyArgs, EnrolmentMode, GatewayConflictPolicy, ReportArgs, SiteCommand, SiteMoveArgs,
+    UplinkMode,
 };
 pub(crate) use token::{TokenCommand, TokenScope};
 pub(crate) use top::{CellCommand, Cli, Command, ConnectionArgs, ExportArgs, NodeCommand};

@@ -25,6 +25,13 @@ pub(crate) enum SiteCommand {
         /// Display name, such as "Kassel Harbour"; "" removes it.
         #[arg(long)]
         title: Option<String>,
+        /// A tag such as region=north, which conditions read as site.tags.region. Repeat it for each tag: together they replace all
+        /// tags, and "" removes them. The value is a string.
+        #[arg(long = "tag", value_name = "NAME=VALUE")]
+        tags: Vec<String>,
+        /// The IANA time zone, such as Europe/Berlin, for schedules, e-mails and reports; "" removes it.
+        #[arg(long, value_name = "ZONE")]
+        time_zone: Option<String>,
         /// The enrolment policy: which devices may join the site. Unchanged if omitted; `registered` for a new site.
         #[arg(long)]
         enrolment: Option<EnrolmentMode>,
@@ -54,6 +61,8 @@ pub(crate) enum SiteCommand {
         #[command(flatten)]
         edits: EditPolicyArgs,
     },
+    /// Print the record of a series as CSV: daily minimum and maximum, gaps, alarms, notes and mutes.
+    Report(ReportArgs),
     /// Show the downloads of content files by a site's gateways.
     Content {
         /// The site's id.
@@ -85,7 +94,7 @@ pub(crate) enum SiteCommand {
         #[arg(long, value_name = "FILE")]
         remove: Option<String>,
     },
-    /// Delete a site.
+    /// Delete a site, and its record of readings and alarms. Save that first with `site report`.
     Delete {
         /// The site's id.
         id: String,
@@ -166,4 +175,22 @@ pub(crate) enum UplinkMode {
     Each,
     /// A single gateway connects to the cluster, and the other gateways on the LAN connect through it.
     One,
+}
+
+/// `twinctl site report`
+#[derive(Debug, Args)]
+pub(crate) struct ReportArgs {
+    /// The site's id.
+    pub(crate) id: String,
+    /// The name of a series with `keep`.
+    pub(crate) series: String,
+    /// The first local day, such as 2026-10-01. By default the report has 90 days.
+    #[arg(long, value_name = "DATE")]
+    pub(crate) from: Option<String>,
+    /// The last local day; by default today.
+    #[arg(long, value_name = "DATE")]
+    pub(crate) to: Option<String>,
+    /// Show a time without readings as a gap only if it is longer than this; by default 30m.
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    pub(crate) gap: Option<u64>,
 }

@@ -14,12 +14,15 @@ pub(crate) enum TokenCommand {
     Add {
         /// The token's name, shown in listings and the audit log.
         name: String,
-        /// The token's permissions. With --site, defaults to `steer` (read and update twins).
-        #[arg(long, required_unless_present = "site")]
+        /// The token's permissions. With --site or --sites, defaults to `steer` (read and update twins).
+        #[arg(long, required_unless_present_any = ["site", "sites"])]
         scope: Option<TokenScope>,
         /// Restrict the token to this site's twins. Deleting the site revokes the token.
         #[arg(long)]
         site: Option<String>,
+        /// Restrict the token to the sites for which a condition holds, such as "site.tags.region = 'north'".
+        #[arg(long, value_name = "CONDITION", conflicts_with = "site")]
+        sites: Option<String>,
         /// The token's lifetime, such as 30m, 12h or 90d. By default it never expires.
         #[arg(long, value_name = "TIME", value_parser = life, allow_hyphen_values = true)]
         expires_in: Option<u64>,

@@ -14,6 +14,7 @@ use super::change::ChangeCommand;
 use super::content::ContentCommand;
 use super::device::DeviceCommand;
 use super::gateway::GatewayCommand;
+use super::people::{MuteCommand, PersonCommand, SignInCommand};
 use super::site::SiteCommand;
 use super::token::TokenCommand;
 use super::twin::TwinCommand;
@@ -87,6 +88,12 @@ pub(crate) enum Command {
     /// Manage sinks, which deliver alarms, events and readings to other systems.
     #[command(subcommand)]
     Sink(SinkCommand),
+    /// Manage notification policies, which say who is told of alarms, and who next.
+    #[command(subcommand)]
+    Policy(DefinitionCommand),
+    /// Hold back the notifications of a twin or a site.
+    #[command(subcommand)]
+    Mute(MuteCommand),
     /// Register MQTT devices, and replace or move devices.
     ///
     /// To list, show or delete devices, use `twinctl twin`.
@@ -106,6 +113,15 @@ pub(crate) enum Command {
     /// Manage admin tokens.
     #[command(subcommand)]
     Token(TokenCommand),
+    /// Manage roles, which give people a scope in some sites.
+    #[command(subcommand)]
+    Role(DefinitionCommand),
+    /// Set up sign-in with an identity provider, or by e-mail.
+    #[command(subcommand)]
+    SignIn(SignInCommand),
+    /// List people, and end their sessions.
+    #[command(subcommand)]
+    Person(PersonCommand),
     /// Print a sign-in link for the web console.
     ///
     /// The link works once, expires after a minute, and grants the scope of the current token.

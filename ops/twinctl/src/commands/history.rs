@@ -54,6 +54,7 @@ fn author(by: &Author) -> String {
         ("rule", by.rule.as_deref()),
         ("behaviour", by.behaviour.as_deref()),
         ("change", by.change.as_deref()),
+        ("person", by.person.as_deref()),
         ("token", by.token.as_deref()),
         ("gateway", by.gateway.as_deref()),
         ("parent", by.parent.as_deref()),

@@ -36,6 +36,8 @@ mod site_explain;
 mod site_health;
 mod site_list;
 mod site_move;
+mod site_profile;
+mod site_report;
 mod swap;
 mod token;
 mod twin;
@@ -79,6 +81,11 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Filter(command) => automation::filter(&client, output, command),
         Command::Series(command) => automation::series(&client, output, command),
         Command::Sink(command) => automation::sink(&client, output, command),
+        Command::Policy(command) => automation::policy(&client, output, command),
+        Command::Mute(command) => automation::mute(&client, output, command),
+        Command::Role(command) => automation::role(&client, output, command),
+        Command::SignIn(command) => automation::sign_in(&client, output, command),
+        Command::Person(command) => automation::person(&client, output, command),
         Command::Device(command) => device(&client, output, command),
         Command::Azure(command) => azure::run(&client, output, command),
         Command::Aws(command) => aws::run(&client, output, command),

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 
-use serde_json::json;
 use twin_api::sites::{Gateway, GatewayStatus, Site};
 use twin_client::{ApiPath, Method, Request};
 
@@ -90,7 +89,11 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
             let uplink = uplink_in_words(&site);
             let title = site.title.as_deref().map_or_else(String::new, |title| format!(" ({})", printable(title)));
             let cell = site.place.as_ref().map_or_else(|| site.cell.to_string(), describe_place);
-            output::line(&format!("site {id}{title}  enrolment {state}{uplink}  cell {cell}  epoch {}\n", site.epoch))?;
+            output::line(&format!(
+                "site {id}{title}  enrolment {state}{uplink}  cell {cell}  epoch {}{}\n",
+                site.epoch,
+                super::site_profile::in_words(&site)
+            ))?;
             output::text(&gateway_table(&site))?;
             let health = super::site_health::read(client, Some(&site.id));
             health.iter().flatten().try_for_each(|health| output::text(&format!("\n{}", health.in_lines())))
@@ -103,6 +106,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
         SiteCommand::Put {
             id,
             title,
+            tags,
+            time_zone,
             enrolment,
             on_conflict,
             system_alarms,
@@ -114,7 +119,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
             edits,
         } => {
             let ask = Request::new(Method::PUT, ApiPath::new("sites").segment(&id)?);
-            let mut body = json!({});
+            let mut body = super::site_profile::body(&tags, time_zone)?;
             if let Some(title) = title {
                 body["title"] = title.into();
             }
@@ -160,8 +165,12 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
             let site: Site = answer.read()?;
             let (enrolment, uplink) = (printable(&site.enrolment), uplink_as_set(&site));
             let title = site.title.as_deref().map_or_else(String::new, |title| format!(" ({})", printable(title)));
-            output::line(&format!("site {id}{title}: enrolment {enrolment}{uplink}{alarms}{edits}{rate}{created}"))
+            output::line(&format!(
+                "site {id}{title}: enrolment {enrolment}{uplink}{alarms}{edits}{rate}{}{created}",
+                super::site_profile::in_words(&site)
+            ))
         }
+        SiteCommand::Report(args) => super::site_report::run(client, output, &args),
         SiteCommand::Content { id } => super::site_content::show(client, output, &id),
         SiteCommand::Edits { id, overruled } => super::site_edits::list(client, output, &id, overruled),
         SiteCommand::Explain { id } => super::site_explain::run(client, output, &id),

@@ -20,12 +20,19 @@ pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCom
     match command {
         DeviceSwapCommand::Replace { old, new, same_model, force } => {
             let body = json!({ "by": new, "sameModel": same_model, "force": force });
+            let lost = series_without_keep(client, &old);
             let answer = post(&old, "replace", body.to_string())?;
             if output.json {
                 return output.document(&answer.body);
             }
             let DeviceReplaced { omitted } = answer.read()?;
             output::line(&format!("{old}: replaced by {new}"))?;
+            for name in lost {
+                output::line(&format!(
+                    "the points of series {} were discarded, because it has no `keep`",
+                    printable(&name)
+                ))?;
+            }
             omitted.iter().try_for_each(|pointer| {
                 output::line(&format!(
                     "desired{} was not copied: one of the twins has no tags.model, so the devices may be different models",
@@ -61,4 +68,16 @@ pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCom
             })
         }
     }
+}
+
+/// The series whose points end with the twin. Empty if they cannot be read, as in the retry of a finished replacement.
+fn series_without_keep(client: &Client, twin: &str) -> Vec<String> {
+    let read = || client.get(ApiPath::new("twins").segment(twin)?.segment("series")?)?.read::<Value>();
+    let series = read().unwrap_or_default();
+    let lost = series["items"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|series| series["keep"].is_null() && !series["points"][0].is_null());
+    lost.filter_map(|series| series["name"].as_str().map(str::to_owned)).collect()
 }

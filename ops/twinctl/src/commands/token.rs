@@ -15,7 +15,7 @@ use crate::table::{TextTable, printable};
 /// Carries out `twinctl token ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand) -> Result<(), CommandError> {
     match command {
-        TokenCommand::Add { name, scope, site, expires_in, out } => {
+        TokenCommand::Add { name, scope, site, sites, expires_in, out } => {
             let file = CredentialsFile::create(&out)?;
             let scope = scope.unwrap_or(TokenScope::Steer).as_str();
             let mut body = json!({ "name": name, "scope": scope, "expiresInSeconds": expires_in });
@@ -23,6 +23,10 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
             // Only where it is given: nodes of earlier releases refuse the member.
             if let Some(site) = site.as_deref() {
                 (body["site"], shown["site"]) = (site.into(), site.into());
+            }
+            if let Some(sites) = sites.as_deref() {
+                body["sites"] = sites.into();
+                shown["sites"] = sites.into();
             }
             let answer = client.ask(Request::new(Method::POST, ApiPath::new("tokens")).json(body.to_string()))?;
             // The answer holds a secret: it goes to the file, and into no message.
@@ -37,12 +41,15 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
                     out.display()
                 ))
             })?;
+            if made.about.read_sites.is_some_and(|sites| sites.is_empty()) {
+                eprintln!("warning: --sites matches no site, so the token reaches nothing yet");
+            }
             if output.json {
                 output::line(&shown.to_string())
             } else {
                 output::line(&format!(
                     "token {name}: scope {}, written to {}",
-                    of_site(scope, site.as_deref()),
+                    of_site(scope, site.as_deref(), sites.as_deref()),
                     out.display()
                 ))
             }
@@ -55,7 +62,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
             let mut table = TextTable::new(&["TOKEN", "SCOPE", "MADE", "ENDS"]);
             for token in answer.read::<Tokens>()?.tokens {
                 let ends = token.expires_at.unwrap_or_else(|| "never".to_owned());
-                let scope = of_site(&token.scope, token.site.as_deref());
+                let scope = of_site(&token.scope, token.site.as_deref(), token.sites.as_deref());
                 table.row([
                     token.name,
                     match (token.azure_site, token.console_of) {
@@ -77,7 +84,11 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand)
     }
 }
 
-/// A scope, with the site that it is limited to.
-fn of_site(scope: &str, site: Option<&str>) -> String {
-    site.map_or_else(|| scope.to_owned(), |site| format!("{scope} at site {}", printable(site)))
+/// A scope, with the sites that it is limited to.
+fn of_site(scope: &str, site: Option<&str>, sites: Option<&str>) -> String {
+    match (site, sites) {
+        (Some(site), _) => format!("{scope} at site {}", printable(site)),
+        (None, Some(condition)) => format!("{scope} where {}", printable(condition)),
+        (None, None) => scope.to_owned(),
+    }
 }

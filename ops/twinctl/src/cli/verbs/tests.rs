@@ -1,7 +1,7 @@
 use super::*;
 
 /// The verbs that a noun lacks on purpose.
-const OMITTED: [(&str, &[&str]); 8] = [
+const OMITTED: [(&str, &[&str]); 11] = [
     // Only twins and rules open alarms, and a cleared alarm is kept.
     ("alarm", &["get", "put", "delete"]),
     // Protocols rather than nouns.
@@ -13,6 +13,12 @@ const OMITTED: [(&str, &[&str]); 8] = [
     ("change", &["put", "delete"]),
     // These are commands of `twin`.
     ("device", &["list", "get", "delete"]),
+    // A twin or a site has one at most, which `list` shows.
+    ("mute", &["get"]),
+    // A person comes to exist by signing in.
+    ("person", &["get", "put"]),
+    // The cluster has one.
+    ("sign-in", &["list"]),
     // A node joins by itself.
     ("node", &["put"]),
     // A token's secret is shown only once.

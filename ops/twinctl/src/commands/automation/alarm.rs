@@ -16,7 +16,7 @@ pub(in crate::commands) fn run(
     output: ResultPrinter,
     command: AlarmCommand,
 ) -> Result<(), CommandError> {
-    let (AlarmArgs { name, twin, site, source }, action, done) = match command {
+    let (AlarmArgs { name, twin, site, source, note }, action, done) = match command {
         AlarmCommand::List { cleared, site, twin, severity, unacknowledged, partial } => {
             let filter = AlarmFilter { cleared, site, twin, severity, acknowledged: unacknowledged.then_some(false) };
             let heading = ["SITE", "TWIN", "ALARM", "SEVERITY", "OPENED", "STATE", "DETAILS"];
@@ -27,7 +27,11 @@ pub(in crate::commands) fn run(
     };
     let (collection, owner) = twin.map_or_else(|| ("sites", site.unwrap_or_default()), |twin| ("twins", twin));
     let path = ApiPath::new(collection).segment(&owner)?.segment("alarms")?.segment(&name)?.segment(action)?;
-    let response = client.ask(Request::new(Method::POST, path.query_if("source", source.as_deref())))?;
+    let request = Request::new(Method::POST, path.query_if("source", source.as_deref()));
+    let response = client.ask(match note {
+        Some(note) => request.json(serde_json::json!({ "note": note }).to_string()),
+        None => request,
+    })?;
     report(output, &response.body, &format!("alarm {name} of {owner}: {done}"))
 }
 
@@ -37,6 +41,7 @@ fn add_row(table: &mut TextTable, alarm: Alarm) {
         (None, Some(acknowledged)) => format!("acknowledged by {}", acknowledged.by.unwrap_or_default()),
         (None, None) => "open".to_owned(),
     };
+    let state = alarm.notes.last().into_iter().fold(state, |state, note| format!("{state}: {}", note.text));
     let details = if alarm.details.is_null() { String::new() } else { alarm.details.to_string() };
     let twin = alarm.device_id.unwrap_or_else(|| "-".to_owned());
     table.row([alarm.site, twin, alarm.name, alarm.severity, alarm.opened_at, state, details]);

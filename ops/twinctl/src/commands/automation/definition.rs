@@ -1,4 +1,4 @@
-//! `twinctl rule`, `filter`, `series` and `sink`.
+//! `twinctl rule`, `filter`, `series`, `sink`, `role` and `policy`.
 
 use serde_json::Value;
 use twin_client::limits::QUESTION_TIMEOUT;
@@ -88,6 +88,15 @@ fn rule_warning(client: &Client, name: &str, body: &str) -> Option<&'static str>
     }
 }
 
+/// Asks by the dry run of a rule with the same `where`.
+fn selects_no_twin(client: &Client, name: &str, policy: &Definition) -> bool {
+    let Some(selector) = policy.body.get("where") else { return false };
+    let rule = serde_json::json!({"where": selector, "silentFor": "PT1H", "alarm": {}});
+    test_rule(client, name, &rule.to_string())
+        .and_then(|response| response.read::<RuleTest>())
+        .is_ok_and(|test| test.matches == 0)
+}
+
 /// Carries out `twinctl filter ...`.
 pub(in crate::commands) fn filter(
     client: &Client,
@@ -95,6 +104,31 @@ pub(in crate::commands) fn filter(
     command: DefinitionCommand,
 ) -> Result<(), CommandError> {
     FILTER.run(client, output, command)
+}
+
+/// Carries out `twinctl role ...`.
+pub(in crate::commands) fn role(
+    client: &Client,
+    output: ResultPrinter,
+    command: DefinitionCommand,
+) -> Result<(), CommandError> {
+    Collection { kind: DefinitionKind::Role, noun: "role", on_delete: "; its members lose its rights at once" }
+        .run(client, output, command)
+}
+
+/// Carries out `twinctl policy ...`.
+pub(in crate::commands) fn policy(
+    client: &Client,
+    output: ResultPrinter,
+    command: DefinitionCommand,
+) -> Result<(), CommandError> {
+    Collection { kind: DefinitionKind::Policy, noun: "policy", on_delete: "" }.run(client, output, command)
+}
+
+pub(super) fn print_warnings(definition: &Definition) {
+    for warning in &definition.warnings {
+        eprintln!("warning: {}", printable(warning));
+    }
 }
 
 /// Carries out `twinctl series ...`.
@@ -194,10 +228,14 @@ impl Collection {
             DefinitionCommand::Put { name, body } => {
                 let response = client.ask(Request::new(Method::PUT, self.path(&name)?).json(body::read(&body)?))?;
                 let definition: Definition = response.read()?;
+                print_warnings(&definition);
                 let mut message =
                     format!("{noun} {name}: {}", if response.status == 201 { "created" } else { "replaced" });
                 if self.kind == DefinitionKind::Rule && !output.json {
                     message.extend(rule_warning(client, &name, &response.body));
+                }
+                if self.kind == DefinitionKind::Policy && !output.json && selects_no_twin(client, &name, &definition) {
+                    message.push_str("; its `where` matches no twins yet");
                 }
                 if self.kind == DefinitionKind::Sink && omits_alarms(&definition) {
                     message

@@ -1,9 +1,10 @@
-//! `twinctl rule`, `filter`, `series`, `sink`, `behaviour`, `alarm` and `reminder`.
+//! `twinctl rule`, `filter`, `series`, `sink`, `behaviour`, `alarm`, `reminder`, and the commands for people and their notification.
 
 mod alarm;
 mod behaviour;
 mod definition;
 mod pem_files;
+mod people;
 mod reminder;
 mod takeovers;
 
@@ -20,7 +21,8 @@ use crate::table::{TextTable, printable};
 
 pub(super) use alarm::run as alarm;
 pub(super) use behaviour::run as behaviour;
-pub(super) use definition::{filter, rule, series, sink, sink_drops};
+pub(super) use definition::{filter, policy, role, rule, series, sink, sink_drops};
+pub(super) use people::{mute, person, sign_in};
 pub(super) use reminder::run as reminder;
 
 /// A page of a list, with each item as it was sent.

@@ -10,6 +10,7 @@ mod gateways;
 mod keys;
 mod link;
 mod load;
+mod people;
 mod sinks;
 mod sites;
 mod survey;
@@ -84,6 +85,7 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
         keys::look(&mut findings, &speaker)?;
         cells::look(&mut findings, &speaker, &known)?;
         sinks::look(&mut findings, &speaker, &known)?;
+        people::look(&mut findings, &speaker)?;
         survey::look_at_others(&mut findings, &speaker, given.bases(), known, &mut elections)?;
         sites::look(&mut findings, &speaker)?;
     } else {

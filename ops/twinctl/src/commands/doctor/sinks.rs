@@ -12,8 +12,8 @@ use crate::commands::automation::sink_drops;
 use crate::failure::CommandError;
 
 #[derive(Deserialize)]
-struct SinkList {
-    items: Vec<Definition>,
+pub(super) struct DefinitionList {
+    pub(super) items: Vec<Definition>,
 }
 
 /// Checks each sink, and that all nodes allow the same hosts. Says nothing without sinks, or if the token may not read them.
@@ -22,7 +22,7 @@ pub(super) fn look(
     client: &Client,
     nodes: &[NodeRestAddress],
 ) -> Result<(), CommandError> {
-    let Some(SinkList { items: sinks }) = read(client, DefinitionKind::Sink.path()) else { return Ok(()) };
+    let Some(DefinitionList { items: sinks }) = read(client, DefinitionKind::Sink.path()) else { return Ok(()) };
     for sink in &sinks {
         let name = &sink.name;
         let failure = sink.cells.values().find_map(|cell| {
@@ -63,6 +63,6 @@ pub(super) fn look(
     Ok(())
 }
 
-fn read<T: DeserializeOwned>(client: &Client, path: ApiPath) -> Option<T> {
+pub(super) fn read<T: DeserializeOwned>(client: &Client, path: ApiPath) -> Option<T> {
     serde_json::from_str(&client.look(path).ok().filter(|response| response.status.is_success())?.body).ok()
 }

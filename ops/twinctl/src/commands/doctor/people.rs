@@ -1,0 +1,45 @@
+//! Sign-in that does not work, roles that give nothing, and alarms of which nobody would be told.
+
+use twin_client::{ApiPath, Definition, DefinitionKind};
+
+use super::finding::{DoctorFindings, FindingSeverity};
+use super::sinks::{DefinitionList, read};
+use crate::client::Client;
+use crate::failure::CommandError;
+
+/// Prints the cluster's warnings about these definitions. Says nothing if the token may not read them.
+pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
+    if let Some(settings) = read::<Definition>(client, ApiPath::new("sign-in")) {
+        if settings.warnings.is_empty() {
+            findings.fine(
+                "sign-in",
+                if settings.endpoint.is_some() { "the identity provider responds" } else { "set up" },
+            )?;
+        }
+        for warning in &settings.warnings {
+            findings.add(
+                FindingSeverity::Wrong,
+                "sign-in",
+                warning,
+                "see `twinctl sign-in get`; open sessions and admin tokens still work",
+            )?;
+        }
+    }
+    for (kind, noun) in
+        [(DefinitionKind::Role, "role"), (DefinitionKind::Policy, "policy"), (DefinitionKind::Rule, "rule")]
+    {
+        for Definition { name, warnings, .. } in
+            read::<DefinitionList>(client, kind.path()).into_iter().flat_map(|list| list.items)
+        {
+            for warning in warnings {
+                findings.add(
+                    FindingSeverity::Warning,
+                    noun,
+                    &format!("{name}: {warning}"),
+                    &format!("see `twinctl {noun} get {name}`"),
+                )?;
+            }
+        }
+    }
+    Ok(())
+}
