@@ -1,6 +1,6 @@
 // Open and recently cleared alarms, with acknowledgement.
 import { Refusal, ask, get, may, path } from './node.js';
-import { enable, h, link, many, mark, missingNotice, notice, say, section, stacking, table, to, when } from './parts.js';
+import { dialog, enable, h, link, many, mark, missingNotice, notice, say, section, stacking, table, to, when } from './parts.js';
 import { bySeverity, loadMostUrgent } from './open-alarms.js';
 import { keys, properties } from './progress.js';
 import { loadTitles, storeLink } from './trouble.js';
@@ -85,19 +85,34 @@ export function alarmTable(list, reload, titles) {
     h('span', { class: 'state' }, mark(alarm.cleared ? 'safe' : 'alarm'), h('span', alarm.name, h('small', alarm.severity))),
     ...titles ? [owner(alarm)] : [],
     `${alarm.approximate ? 'about ' : ''}${when(alarm.openedAt)}`,
-    alarmDetails(alarm.details),
+    [alarmDetails(alarm.details), alarm.notes?.map(({ at, by, text }) => h('p', h('q', text), ' ', h('small', by, `, ${when(at)}`)))],
     alarm.cleared ? `Cleared ${when(alarm.cleared.at)}${alarm.cleared.by ? ` by ${alarm.cleared.by}` : ''}` : [
-      alarm.acknowledged ? h('div', `Acknowledged by ${alarm.acknowledged.by}`) : !may('steer') && 'Open',
-      may('steer') && h('div', { class: 'buttons' }, !alarm.acknowledged && action(alarm, 'Acknowledge', reload), action(alarm, 'Clear', reload))],
+      alarm.acknowledged ? h('div', `Acknowledged by ${alarm.acknowledged.by}`) : !may('steer', alarm.site) && 'Open',
+      may('steer', alarm.site) && h('div', { class: 'buttons' }, !alarm.acknowledged && action(alarm, 'Acknowledge', reload), noteButton(alarm, reload), action(alarm, 'Clear', reload))],
   ])));
 }
 
-/** A button that acts on this occurrence only. @param {Alarm} alarm @param {'Acknowledge' | 'Clear'} verb @param {() => void} reload */
-function action({ deviceId, site, name, source, number }, verb, reload) {
+/** The address that acts on this occurrence only. @param {Alarm} alarm @param {string} verb */
+const actionPath = ({ deviceId, site, name, source, number }, verb) =>
+  path`/${deviceId ? 'twins' : 'sites'}/${deviceId ?? site}/alarms/${name}/${verb}?source=${source}&number=${String(number)}`;
+
+/** @param {Alarm} alarm @param {() => void} reload */
+function noteButton(alarm, reload) {
+  const onclick = () => {
+    const note = h('input', { required: true, maxlength: 500, placeholder: 'Stock moved, technician called' });
+    dialog(alarm.acknowledged ? 'Add a note' : 'Acknowledge with a note', [['Note', note]], 'Save',
+      () => ask('POST', actionPath(alarm, 'acknowledge'), { note: note.value }).then(reload));
+  };
+  return h('button', { onclick, 'aria-label': `Add a note to ${alarm.name} on ${alarm.deviceId ?? alarm.site}` }, 'Note');
+}
+
+/** @param {Alarm} alarm @param {'Acknowledge' | 'Clear'} verb @param {() => void} reload */
+function action(alarm, verb, reload) {
+  const { deviceId, site, name } = alarm;
   const act = async (/** @type {any} */ { currentTarget: button }) => {
     button.disabled = true;
     try {
-      await ask('POST', path`/${deviceId ? 'twins' : 'sites'}/${deviceId ?? site}/alarms/${name}/${verb.toLowerCase()}?source=${source}&number=${String(number)}`);
+      await ask('POST', actionPath(alarm, verb.toLowerCase()));
       say('Alarm ', name, ` on ${deviceId ?? site} ${verb === 'Clear' ? 'cleared' : 'acknowledged'}.`);
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;

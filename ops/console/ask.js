@@ -1,7 +1,7 @@
 // Query results: the devices that match a search or a condition, or the rows of a full query.
 import { deviceList } from './device-list.js';
 import { loadPage } from './device-pages.js';
-import { Refusal, ask, may, ownStore } from './node.js';
+import { Refusal, ask, isLimited, may, ownStore } from './node.js';
 import { asked, count, h, link, many, missingNotice, notice, scrolling, section, table, to } from './parts.js';
 import { loadTitles, storeLink } from './trouble.js';
 
@@ -104,7 +104,7 @@ function matches(visit, sites, form) {
     change && h('p', { class: 'lead' }, 'These devices match now. Change ', link(to('change', change), change), ' counts the devices that matched when it started, so its number may differ.'),
     form,
     page ? [
-      may('steer') && !ownStore() && h('p', link(`#/changes?where=${encodeURIComponent(question)}`, `Change ${devices === 1 ? 'this device' : `these ${count(devices)} devices`}`)),
+      may('steer') && !isLimited() && h('p', link(`#/changes?where=${encodeURIComponent(question)}`, `Change ${devices === 1 ? 'this device' : `these ${count(devices)} devices`}`)),
       section('Devices', deviceList(visit, { condition: question }, page, !ownStore(), 'No matching devices.')),
     ] : !search && missingValues(),
     stores.length > 1 && section('By store', table('Devices by store', [['Store'], ['Devices', 'n']], stores.map(({ site, devices }) =>

@@ -9,9 +9,12 @@ function cell(value) {
   return /[,;\t|"\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
-/** Saves rows as a file. Excel needs the byte order mark to read UTF-8. @param {string} name @param {unknown[][]} rows */
-export function downloadCsv(name, rows) {
-  const href = URL.createObjectURL(new Blob(['\ufeff', ...rows.map(row => `${row.map(cell).join(',')}\n`)], { type: 'text/csv' }));
+/** Saves rows as a file. @param {string} name @param {unknown[][]} rows */
+export const downloadCsv = (name, rows) => saveCsv(name, rows.map(row => `${row.map(cell).join(',')}\n`));
+
+/** Excel needs the byte order mark to read UTF-8. @param {string} name @param {string[]} parts */
+export function saveCsv(name, parts) {
+  const href = URL.createObjectURL(new Blob(['\ufeff', ...parts], { type: 'text/csv' }));
   Object.assign(document.createElement('a'), { href, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(href), KEPT_MS);
 }

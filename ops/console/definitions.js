@@ -1,4 +1,4 @@
-// The screens for rules (with filters and series) and for sinks.
+// The screens for rules (with filters and series) and for sinks, and the same for people's definitions.
 import { Refusal, ask, get, may, path } from './node.js';
 import { confirm, count, enable, h, link, many, say, section, setText, stacking, table, to, when } from './parts.js';
 
@@ -17,12 +17,20 @@ const KINDS = {
   filters: { noun: 'filter', example: { where: "tags.kind = 'label'", desired: { properties: { price: { type: 'number', minimum: 0 } } } } },
   series: { noun: 'series', example: { where: FRIDGES, path: 'properties.reported.temperature', step: 'PT5M', keep: 'P365D', decimals: 1 } },
   sinks: { noun: 'sink', example: { format: 'webhook', url: 'https://ops.example/hook', send: ['alarm'] } },
+  roles: { noun: 'role', example: { scope: 'steer', members: ['{site}@chain.example'] } },
+  policies: { noun: 'policy', example: { severity: ['critical'], steps: [{ to: { role: 'store-manager' } }, { after: 'PT15M', to: { role: 'area-manager' } }], fallback: { address: 'ops@chain.example' } } },
+  'sign-in': { noun: 'sign-in', example: { consoleUrl: new URL('.', location.href).href, issuer: 'https://login.chain.example', clientId: 'twinmesh', clientSecret: '' } },
 };
 
+/** The cluster has one sign-in, whose address has no name. @param {string} collection @param {string} name */
+const addressOf = (collection, name) => collection === 'sign-in' ? '/sign-in' : path`/${collection}/${name}`;
+/** @param {string} collection @returns {Promise<Definition[]>} */
+const loadAll = collection => get(`/${collection}`).then(found => found.items ?? [found], refusal => refusal.code === 'definition-not-found' ? [] : Promise.reject(refusal));
+
 /** @param {string[]} collections @param {string} address @param {(all: Definition[]) => string} heading @returns {import('./types.d.ts').Screen<Definition[][]>} */
-const screen = (collections, address, heading) => ({
+export const screen = (collections, address, heading) => ({
   every: () => 5_000,
-  load: () => Promise.all(collections.map(async collection => (await get(`/${collection}`)).items)),
+  load: () => Promise.all(collections.map(loadAll)),
   draw({ data, query, again }) {
     const at = Math.max(0, collections.indexOf(query.get('kind') ?? '')), edited = data[at].find(one => one.name === query.get('name'));
     return [h('h1', heading(data[0])), h('div', { class: 'split' },
@@ -40,7 +48,7 @@ export const sinks = screen(['sinks'], '#/sinks', all => {
 });
 
 /** The members that a definition was put with. @param {Definition} definition */
-const members = ({ name, revision, cells, endpoint, paused, ...rest }) =>
+const members = ({ name, revision, cells, endpoint, paused, warnings, ...rest }) =>
   Object.fromEntries(Object.entries(rest).sort(([a], [b]) => FIRST_MEMBERS.indexOf(b) - FIRST_MEMBERS.indexOf(a)));
 /** @param {Definition} sink */
 const failure = sink => Object.values(sink.cells).find(cell => cell?.queue?.error)?.queue?.error;
@@ -60,7 +68,7 @@ function stateOf(definition) {
   const trouble = definition.paused ? `Paused: ${definition.paused}` : error ? `Failing: ${error}` : silent && `Cell ${silent[0]} is not responding`;
   const isApplying = cells.some(([, cell]) => cell && (cell.revision < definition.revision || !cell.queue && cell.sitesToSweep > 0));
   const drops = dropped(definition);
-  return [trouble ? h('mark', trouble) : isApplying ? 'Applying' : 'Active', drops && h('div', h('mark', drops)),
+  return [trouble ? h('mark', trouble) : isApplying ? 'Applying' : 'Active', [drops, ...definition.warnings ?? []].map(text => text && h('div', h('mark', text))),
     queued > 0 && h('div', { class: 'soft' }, `${count(queued)} queued`)];
 }
 
@@ -74,12 +82,12 @@ function listing(collection, all, address, reload) {
   };
   const buttons = (/** @type {Definition} */ { name, paused }) => {
     const button = (/** @type {string} */ verb, /** @type {() => void} */ onclick) => h('button', { onclick, 'aria-label': `${verb} ${noun} ${name}` }, verb);
-    const remove = run('Delete', name, () => ask('DELETE', path`/${collection}/${name}`).then(() => `Deleted ${noun} ${name}.`));
+    const remove = run('Delete', name, () => ask('DELETE', addressOf(collection, name)).then(() => `Deleted ${noun} ${name}.`));
     const test = () => ask('POST', path`/sinks/${name}/test`, undefined, TEST_TIMEOUT_MS)
       .then(({ error }) => error ? `The test message was not delivered: ${error}` : 'The receiver accepted the test message.');
     return h('div', { class: 'buttons' }, collection === 'sinks' && button('Test', run('Test', name, test)),
       paused && button('Resume', run('Resume', name, () => ask('POST', path`/sinks/${name}/resume`).then(() => `Resumed sink ${name}.`))),
-      button('Delete', () => confirm(`Delete ${noun} ${name}?`, ['This also deletes its alarms, data points or queued items.'], 'Delete', remove)));
+      button('Delete', () => confirm(`Delete ${noun} ${name}?`, [address === '#/people' ? 'This takes effect at once.' : 'This also deletes its alarms, data points or queued items.'], 'Delete', remove)));
   };
   const row = (/** @type {Definition} */ one) => [
     [may('operate') ? link(`${address}?kind=${collection}&name=${one.name}`, one.name) : one.name, one.endpoint && h('small', one.endpoint)],
@@ -100,7 +108,8 @@ const testResult = ({ matches, holdsNow, unknown, examples, conflicts, notEditab
 /** @param {string} collection @param {Definition | undefined} edited @param {() => void} reload */
 function editor(collection, edited, reload) {
   const { noun, example } = KINDS[collection];
-  const name = h('input', { id: 'name', required: true, readonly: Boolean(edited), value: edited?.name, maxlength: 64, pattern: '[A-Za-z0-9._\\-]+', spellcheck: 'false', autocomplete: 'off', title: 'Letters, digits, dots, dashes and underscores' });
+  const fixedName = collection === 'sign-in' ? 'default' : edited?.name;
+  const name = h('input', { id: 'name', required: true, readonly: Boolean(fixedName), value: fixedName, maxlength: 64, pattern: '[A-Za-z0-9._\\-]+', spellcheck: 'false', autocomplete: 'off', title: 'Letters, digits, dots, dashes and underscores' });
   const text = h('textarea', { id: 'definition', rows: 14, required: true, spellcheck: 'false', 'aria-describedby': 'definition-wrong' }, JSON.stringify(edited ? members(edited) : example, null, 2));
   const wrong = h('p', { id: 'definition-wrong', class: 'wrong', role: 'alert' }), result = h('p', { id: 'result', role: 'status' });
   const test = h('button', 'Test'), save = h('button', { class: 'main' }, 'Save');
@@ -111,18 +120,18 @@ function editor(collection, edited, reload) {
     wrong.textContent = result.textContent = '';
     test.disabled = save.disabled = true;
     // Sent as it was typed, so that the node names what is wrong in it.
-    const body = new Blob([text.value], { type: 'application/json' }), address = path`/${collection}/${name.value}`;
+    const body = new Blob([text.value], { type: 'application/json' }), address = addressOf(collection, name.value);
     try {
       if (event.submitter === test) return result.append(h('span', testResult(await ask('POST', `${address}/test`, body, TEST_TIMEOUT_MS))));
-      if (name.value !== own && (await get(`/${collection}`)).items.some((/** @type {Definition} */ one) => one.name === name.value)) {
+      if (name.value !== own && (await loadAll(collection)).some(one => one.name === name.value)) {
         wrong.textContent = `A ${noun} named ${name.value} already exists. Select it in the list to edit it.`;
         return;
       }
       own = name.value;
-      const { secret, readings, send, format } = await ask('PUT', address, body);
+      const { secret, readings, send, format, warnings = [] } = await ask('PUT', address, body);
       const omitsAlarms = readings?.length > 0 && !send && format !== 'influx';
       result.append(h('span', `Saved ${noun} ${name.value}.`, omitsAlarms && ' It sends no alarms, because it has readings: add "send": ["alarm"] for both.',
-        secret && [' Its signing secret is shown only once: ', h('code', secret)]));
+        secret && [' Its signing secret is shown only once: ', h('code', secret)], warnings.map((/** @type {string} */ text) => [' ', h('mark', text)])));
       reload();
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
@@ -133,5 +142,5 @@ function editor(collection, edited, reload) {
   };
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'name' }, 'Name'), name,
     h('label', { for: 'definition' }, 'Definition (JSON)'), text, wrong, result, h('div', { class: 'buttons' }, collection === 'rules' && test, save),
-    edited?.endpoint && h('p', { class: 'soft' }, 'Omit url to keep the current URL.'));
+    edited?.endpoint && h('p', { class: 'soft' }, collection === 'sinks' ? 'Omit url to keep the current URL.' : 'Omit clientSecret to keep the current secret.'));
 }

@@ -67,7 +67,7 @@ function cell(twin, column, reload) {
   if (column === 'site') return storeLink(twin.site);
   if (column === 'connectionState') return twin.connectionState === 'Connected' ? 'online' : ['offline', offlineReason(twin) && h('small', offlineReason(twin))];
   if (column === 'lastActivityTime') return twin.lastActivityTime ? when(twin.lastActivityTime) : 'never';
-  if (section === 'desired' && may('steer') && isEditable(value)) return valueField(twin.deviceId, keys, value, reload);
+  if (section === 'desired' && may('steer', twin.site) && isEditable(value)) return valueField(twin.deviceId, keys, value, reload);
   if (value === undefined) return section === 'reported' && unknownValue(twin, `/${keys.join('/')}`) || h('span', { class: 'soft' }, '–');
   return [typeof value === 'string' ? value : JSON.stringify(value), section === 'reported' && ageOfValues(twin)];
 }

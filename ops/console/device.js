@@ -2,7 +2,8 @@
 import { alarmDetails, alarmTable } from './alarms.js';
 import { ageOfValues, connectionText, offlineNotice, unknownValue } from './availability.js';
 import { isLive } from './live.js';
-import { Refusal, ask, get, may, ownStore, path } from './node.js';
+import { Refusal, ask, get, isLimited, may, path } from './node.js';
+import { loadMutes, muting } from './mutes.js';
 import { criticalHeadline } from './open-alarms.js';
 import { enable, facts, h, link, notice, say, section, setText, stacking, state, table, to, when } from './parts.js';
 import { fault } from './rules.js';
@@ -41,7 +42,7 @@ export const device = {
         kept('alarm')?.openAlarms ?? items(path`/alarms?twin=${id}`), items(path`/twins/${id}/series`).then(latest => inPeriod(id, latest)), kept()?.reminders ?? items(path`/twins/${id}/reminders`),
         get(path`/twins/${id}/behaviour`), loadTitles(),
       ]);
-      return { twin, alarms, history, openAlarms, series, reminders, behaviour };
+      return { twin, alarms, history, openAlarms, series, reminders, behaviour, mutes: kept()?.mutes ?? await loadMutes(twin.site) };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 404) return null;
       throw refusal;
@@ -66,11 +67,12 @@ export const device = {
         twin.lastActivityTime ? `, last active ${when(twin.lastActivityTime)}.` : ', no activity yet.'),
       offlineNotice(twin),
       data.openAlarms.length > 0 && section('Open alarms', alarmTable(data.openAlarms, visit.again)),
+      muting(twin.site, id, data.mutes, visit.again),
       ...charts(data.series, visit.again),
       section('Properties', pointers.length ? stacking(table('Properties', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
         const one = progress.get(pointer), value = desired.get(pointer);
         const differs = reported.has(pointer) && JSON.stringify(value) !== JSON.stringify(reported.get(pointer));
-        return [h('code', pointer.slice(1)), may('steer') && isEditable(value) ? valueField(id, keys(pointer), value, visit.again) : shown(value),
+        return [h('code', pointer.slice(1)), may('steer', twin.site) && isEditable(value) ? valueField(id, keys(pointer), value, visit.again) : shown(value),
           unknownValue(twin, pointer) ?? [one && (one.state !== 'applied' || differs) ? h('mark', shown(reported.get(pointer))) : shown(reported.get(pointer)), reported.has(pointer) && ageOfValues(twin)],
           one ? state(one.state, one.reason && `: ${one.reason}`) : h('span', { class: 'soft' }, 'reported only')];
       }))) : h('p', { class: 'soft' }, 'No properties yet.')),
@@ -82,9 +84,9 @@ export const device = {
         ])),
         data.reminders.length > 0 && section('Reminders', facts(data.reminders.map(({ name, dueAt, every }) => [name, `due ${when(dueAt)}`, every && `, every ${every.replace(/[PT]/g, '').toLowerCase()}`]))),
         section('Tags', Object.keys(tags).length ? facts([...properties(tags)].map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
-      may('steer') && h('div', { class: 'even' }, section('Edit desired properties as JSON', editor(visit)), section('Invoke a method', caller(visit))),
+      may('steer', twin.site) && h('div', { class: 'even' }, section('Edit desired properties as JSON', editor(visit)), section('Invoke a method', caller(visit))),
       data.history && historySection(data.history),
-      may('steer') && swapSections(visit),
+      may('steer', twin.site) && swapSections(visit),
     ];
   },
 };
@@ -179,13 +181,13 @@ const changed = (name, diff) => diff && [lines(name, diff.patch, diff.before),
   diff.shortened && h('div', { class: 'soft' }, `Further changes to ${name} were too large to record${diff.omitted?.length ? `: ${diff.omitted.join(', ')}` : ''}.`)];
 
 /** @param {HistoryEntry['by']} by @returns {Child} */
-function author({ token, parent, policy, change, rule, behaviour, gateway, client, certificate }) {
+function author({ person, token, parent, policy, change, rule, behaviour, gateway, client, certificate }) {
   if (gateway) return `${rule ? `rule ${rule}` : behaviour ? `behaviour ${behaviour}` : token ?? 'local program'} via ${gateway}`;
   if (rule) return `rule ${rule}`;
   if (behaviour) return `behaviour ${behaviour}`;
   if (certificate) return `client ${client} with certificate ${certificate.slice(0, 12)}`;
-  const who = policy ? `policy ${policy}` : parent ? `${parent} (console)` : token ?? 'unknown';
-  return change ? [who, ', via change ', ownStore() ? change : link(to('change', change), change)] : who;
+  const who = policy ? `policy ${policy}` : parent ? `${parent} (console)` : person ?? token ?? 'unknown';
+  return change ? [who, ', via change ', isLimited() ? change : link(to('change', change), change)] : who;
 }
 
 /** The section of a device's screen, the latest change first. @param {HistoryEntry[]} history */

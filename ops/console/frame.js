@@ -1,10 +1,10 @@
 // The frame: addresses, the top bar, and what is shown while a node does not answer.
-import { Refusal, forget, may, ownStore, signedIn } from './node.js';
+import { Refusal, forget, isLimited, may, ownStore, signedIn } from './node.js';
 import { h, link, nodes, notice, say, to, updateChildren, when } from './parts.js';
 import { follow, unfollow } from './live.js';
 import { search } from './search.js';
 import { resume, signOut } from './session.js';
-import { openLink, signInForm } from './sign-in.js';
+import { linkPage, openLink, signInForm } from './sign-in.js';
 import { stores } from './stores.js';
 import { store } from './store.js';
 import { device } from './device.js';
@@ -14,15 +14,17 @@ import { change } from './change.js';
 import { changes } from './changes.js';
 import { alarms } from './alarms.js';
 import { rules, sinks } from './definitions.js';
+import { people } from './people.js';
+import { report } from './report.js';
 import { forgetTitles } from './trouble.js';
 import { forgetSaves } from './value-field.js';
 
 /** @typedef {import('./types.d.ts').Screen<any>} Screen */
 
 /** @type {Record<string, Screen>} */
-const screens = { stores, store, changes, change, device, alarms, rules, sinks, cluster, ask: answer };
-/** The screens for the token of a store. */
-const STORE_SCREENS = ['store', 'device', 'alarms', 'ask'];
+const screens = { stores, store, changes, change, device, alarms, rules, sinks, people, report, cluster, ask: answer };
+/** The screens for a token or person with only some stores. */
+const STORE_SCREENS = ['', 'stores', 'store', 'device', 'alarms', 'ask', 'report'];
 const RETRY_MS = 1_000;
 /** A node takes over from another within some two seconds, which nobody needs to be told. */
 const SILENT_MS = 5_000;
@@ -65,7 +67,7 @@ function askForToken(why) {
   forgetSaves();
   page.replaceChildren();
   show(signInForm(open, why));
-  page.querySelector('input')?.focus();
+  document.getElementById('token')?.focus();
 }
 
 /** Draws the top bar. @param {string} name The screen that is open. */
@@ -74,7 +76,7 @@ function bar(name) {
   nav.hidden = searching.hidden = !signed;
   const entry = (/** @type {string} */ key, /** @type {string} */ text) => h('a', { href: `#/${key}`, 'aria-current': name.startsWith(key.replace(/s$/, '')) ? 'page' : null }, text);
   updateChildren(nav, nodes(!signed ? [] : [entry('stores', ownStore() ? 'My store' : 'Stores'), entry('alarms', 'Alarms'),
-    !ownStore() && [entry('changes', 'Changes'), entry('rules', 'Rules')], may('operate') && [entry('sinks', 'Sinks'), entry('cluster', 'Cluster')],
+    !isLimited() && [entry('changes', 'Changes'), entry('rules', 'Rules')], may('operate') && [entry('sinks', 'Sinks'), entry('people', 'People'), entry('cluster', 'Cluster')],
     h('button', { title: `Signed in as ${signed.consoleOf ?? signed.name}, scope ${signed.scope}${signed.site ? `, store ${signed.site}` : ''}`, onclick: leave }, 'Sign out')]));
 }
 
@@ -99,11 +101,12 @@ async function open() {
   const [name = '', id = ''] = path.split('/').map(part => { try { return decodeURIComponent(part); } catch { return part; } });
   const opened = { id, query: new URLSearchParams(query), data: undefined, again: () => refresh() };
   visit = opened;
-  const isOutside = own && (!STORE_SCREENS.includes(name) || name === 'store' && id !== own);
+  const isOutside = isLimited() && !STORE_SCREENS.includes(name) || own && ['store', 'report'].includes(name) && id !== own;
   screen = isOutside || !Object.hasOwn(screens, name || 'stores') ? undefined : screens[name || 'stores'];
   bar(name || 'stores');
   if (!signedIn()) return askForToken();
-  if (isOutside) return show([h('h1', `You only have access to store ${own}`), h('p', link(to('store', own), 'Go to your store'))]);
+  if (isOutside && !own) return show([h('h1', 'You only have access to your stores'), h('p', link('#/stores', 'Go to your stores'))]);
+  if (isOutside && own) return show([h('h1', `You only have access to store ${own}`), h('p', link(to('store', own), 'Go to your store'))]);
   if (!screen) return show([h('h1', 'Page not found'), h('p', link('#/stores', 'Go to Stores'))]);
   page.replaceChildren(h('h1', { class: 'soft' }, 'Loading…'));
   await refresh();
@@ -116,6 +119,12 @@ async function open() {
 /** Opens what the address says: a screen, or a link that signs in. */
 async function start() {
   say('');
+  const invitation = linkPage();
+  if (invitation) {
+    stop();
+    screen = undefined;
+    return show(invitation);
+  }
   const why = await openLink();
   const unreachable = signedIn() ? '' : await resume();
   if (!signedIn() && (why || unreachable)) return askForToken(why || unreachable);
@@ -158,7 +167,7 @@ async function refresh(because = null) {
       unfollow();
       forget();
       bar('');
-      return askForToken('Your session has expired or was revoked. Sign in again.');
+      return askForToken(refusal.code === 'no-role' ? refusal.message : 'Your session has expired or was revoked. Sign in again.');
     }
     failingSince ||= Date.now();
     if (refusal.isPassing) next = RETRY_MS;

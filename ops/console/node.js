@@ -28,7 +28,7 @@ export class Refusal extends Error {
 
   /** The node does not accept the token. The status cannot tell: a proxy sends 401 too, and behind basic authentication a node sends 403. */
   get isSignedOut() {
-    return this.code === 'unauthorized' || this.code === 'token-expired';
+    return ['unauthorized', 'token-expired', 'no-role'].includes(this.code);
   }
 }
 
@@ -60,7 +60,7 @@ async function send(method, address, headers, body, timeoutMs = ANSWER_TIMEOUT_M
   } catch {
     throw new Refusal(0, 'unreachable', 'The node is not responding.');
   }
-  if (answer.ok) return text ? JSON.parse(text) : null;
+  if (answer.ok) return answer.headers.get('Content-Type')?.startsWith('text/csv') ? text : text ? JSON.parse(text) : null;
   /** @type {{ code?: string, detail?: string, pointer?: string } | null} */
   let problem = null;
   try {
@@ -99,10 +99,13 @@ export const path = (texts, ...values) => String.raw({ raw: texts }, ...values.m
 /** The token that is signed in; null: none. */
 export const signedIn = () => token;
 
-/** Does the token have at least this scope? @param {import('./types.d.ts').Scope} scope */
-export const may = scope => token !== null && SCOPES.indexOf(token.scope) >= SCOPES.indexOf(scope);
+/** Does the token have at least this scope, in a store or else in all that it reads? @param {import('./types.d.ts').Scope} scope @param {string} [site] */
+export const may = (scope, site = '') => token !== null && SCOPES.indexOf(token.scope) >= SCOPES.indexOf(scope) && (token.steerSites?.includes(site) ?? true);
 
-/** The only store that the token reaches; undefined: it reaches all. */
+/** Does the token reach only some stores? */
+export const isLimited = () => Boolean(token?.site ?? token?.readSites);
+
+/** The only store that the token reaches; undefined: it reaches several. */
 export const ownStore = () => token?.site;
 
 /** Signs in with a token, or for '' with the session cookie. @param {string} bearer */
@@ -113,6 +116,9 @@ export async function authenticate(bearer) {
 
 /** Exchanges the code of a sign-in link for a console token. @param {string} code @returns {Promise<string>} */
 export const exchange = async code => (await send('POST', 'console/token', authentication(''), { code })).token;
+
+/** A request that needs no token. @param {string} method @param {string} step @param {unknown} [body] */
+export const askSignIn = (method, step, body) => send(method, `sign-in/${step}`, authentication(''), body);
 
 /** Forgets the token. */
 export function forget() {

@@ -169,6 +169,24 @@ export function confirm(title, what, yes, act) {
   box.showModal();
 }
 
+/**
+ * Asks for some values. The dialog stays open with the error if `act` fails.
+ * @param {string} title @param {[string, Element][]} fields Label and control. @param {string} yes @param {() => Promise<unknown>} act
+ */
+export function dialog(title, fields, yes, act) {
+  const wrong = h('p', { class: 'wrong', role: 'alert' }), save = h('button', { class: 'main' }, yes);
+  const onsubmit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    save.disabled = true;
+    Promise.resolve().then(act).then(() => box.close(), error => setText(wrong, error.message)).finally(() => enable(save));
+  };
+  const box = h('dialog', { 'aria-label': title }, h('h2', title), h('form', { class: 'fields', onsubmit }, fields.map(([label, control]) => h('label', label, control)), wrong,
+    h('div', { class: 'buttons' }, save, h('button', { type: 'button', onclick: () => box.close() }, 'Cancel'))));
+  box.addEventListener('close', () => box.remove());
+  document.body.append(box);
+  box.showModal();
+}
+
 /** Parts of a whole as one bar, and in words for who cannot see it. @param {[string, number][]} parts Class and size. */
 export function meter(parts) {
   const all = parts.reduce((sum, [, n]) => sum + n, 0);

@@ -1,5 +1,5 @@
 // One field that finds stores, gateways, devices and changes, or runs a query. It shows what Enter will do.
-import { Refusal, get, ownStore, path } from './node.js';
+import { Refusal, get, isLimited, path } from './node.js';
 import { asked, h, to } from './parts.js';
 
 const SHOWN_MAX = 7;
@@ -102,7 +102,7 @@ export function search(form) {
   });
   field.addEventListener('focus', async () => {
     changes = [];
-    if (ownStore()) return;
+    if (isLimited()) return;
     // Without an answer there are still stores and devices to go to.
     changes = await get('/changes').then(all => all.changes.map((/** @type {{ id: string }} */ one) => one.id), () => []);
     if (document.activeElement === field) look();

@@ -1,9 +1,11 @@
-// The session: a console token in an HttpOnly cookie, which survives a reload. An admin token is never stored.
+// The session: a console token or a person's session in an HttpOnly cookie, which survives a reload. An admin token is never stored.
 import { Refusal, ask, authenticate, exchange, forget, signedIn } from './node.js';
 
 /** Longer than a failover takes. */
 const RESUME_MS = 10_000;
 const RETRY_MS = 1_000;
+
+const isSession = () => signedIn()?.consoleOf || signedIn()?.person;
 
 /**
  * Signs in, and starts a session. If that fails, as on a full disk or without cookies, the token stays in memory.
@@ -12,7 +14,7 @@ const RETRY_MS = 1_000;
 export async function signIn(bearer) {
   await authenticate(bearer);
   try {
-    if (!signedIn()?.consoleOf) await authenticate(bearer = await exchange((await ask('POST', '/console:invite')).code));
+    if (!isSession()) await authenticate(bearer = await exchange((await ask('POST', '/console:invite')).code));
     const name = signedIn()?.name;
     await ask('POST', `/console:signIn?plainHttp=${location.protocol === 'http:'}`);
     await authenticate('');
@@ -40,7 +42,7 @@ export async function resume() {
 
 /** Ends the session. Fails if the node could not revoke it, since the cookie would then still sign in. */
 export async function signOut() {
-  if (signedIn()?.consoleOf) {
+  if (isSession()) {
     await ask('POST', '/console:signOut').catch(refusal => refusal.isSignedOut || refusal.status === 404 || Promise.reject(refusal));
   }
   forget();

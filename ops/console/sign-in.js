@@ -1,7 +1,42 @@
-// Signing in: with an admin token, or with the code of a link.
-import { Refusal, exchange } from './node.js';
+// Signing in: with the identity provider, a link, or an admin token.
+import { Refusal, askSignIn, exchange } from './node.js';
 import { enable, h, notice, say, setText } from './parts.js';
 import { signIn } from './session.js';
+
+/** Why a sign-in with the provider has failed. Only the word comes from the address. @type {Map<string | null, string>} */
+const FAILURES = new Map([
+  ['no-role', 'You have no role in Twinmesh yet.'],
+  ['unavailable', 'The identity provider cannot be reached. Try again later.'],
+  ['refused', 'The sign-in was refused or took too long. Try again. An operator finds the reason in the audit log.'],
+]);
+
+/** The ways for people to sign in, which appear once the node has named them. */
+function peopleWays() {
+  const ways = h('div', { id: 'ways', 'data-own': '' }), back = /^#\/[!-~]{0,1000}$/.test(location.hash) ? location.hash : '#/';
+  askSignIn('GET', 'options').then(({ provider, links, contact }) => {
+    setText(ways,
+      provider && h('p', { class: 'question' }, h('button', { class: 'main', onclick: () => location.assign(`${provider}?back=${encodeURIComponent(back)}`) }, 'Sign in with your company account')),
+      links && linkForm(), contact && h('p', { class: 'lead' }, 'For access, ask ', contact, '.'), (provider || links) && h('h2', 'For operators'));
+    if (!document.querySelector('#token:valid')) ways.querySelector('button.main, input')?.focus();
+  }, () => {});
+  return ways;
+}
+
+function linkForm() {
+  const field = h('input', { id: 'address', type: 'email', autocomplete: 'email', required: true }), result = h('p', { role: 'status' });
+  const onsubmit = async (/** @type {Event} */ event) => {
+    event.preventDefault();
+    setText(result, await askSignIn('POST', 'link', { address: field.value })
+      .then(() => 'If this address has a role, a link is on its way. It works for 15 minutes.', refusal => refusal.message));
+  };
+  return h('form', { class: 'question', onsubmit }, h('label', { for: 'address' }, 'E-mail address'), field, h('button', 'Send me a link'), result);
+}
+
+/** The page of a link from an e-mail, if the address has one. Mail scanners open links, so only the button uses the code. */
+export function linkPage() {
+  const code = location.hash.match(/^#link=([\w.-]+)$/)?.[1];
+  return code && [h('h1', 'Sign in'), h('p', { class: 'question' }, h('button', { class: 'main', onclick: () => location.replace(`#code=${code}`) }, 'Continue to Twinmesh'))];
+}
 
 /**
  * The form that takes a token.
@@ -28,7 +63,9 @@ export function signInForm(then, why) {
   };
   return [
     h('h1', 'Sign in'),
-    h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'token' }, 'Admin token'), field, wrong, button),
+    wrong,
+    peopleWays(),
+    h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'token' }, 'Admin token'), field, button),
     notice('Need a token?', h('span', { id: 'about' }, 'The initial token is in the file admin.token in the first node’s data directory. ',
       'You can also run ', h('code', 'twinctl console'), ', which prints a sign-in link. ',
       'You stay signed in for up to 12 hours. The browser does not store the admin token.')),
@@ -40,11 +77,12 @@ export function signInForm(then, why) {
  * @returns {Promise<string> | undefined} An error or a warning, or ''.
  */
 export function openLink() {
-  const code = location.hash.match(/^#code=(.*)$/)?.[1];
-  if (code === undefined) return undefined;
-  history.replaceState(null, '', '#/stores');
+  const given = new URLSearchParams(/^#(code|failed)=/.test(location.hash) ? location.hash.slice(1) : ''), code = given.get('code'), back = given.get('back');
+  if (!given.size) return undefined;
+  history.replaceState(null, '', back?.startsWith('#/') ? back : '#/stores');
+  if (code === null) return Promise.resolve(FAILURES.get(given.get('failed')) ?? '');
   return exchange(code).then(signIn).catch(refusal => {
     if (!(refusal instanceof Refusal)) throw refusal;
-    return refusal.code === 'code-over' ? 'This sign-in link has expired or was already used. Run twinctl console for a new link.' : refusal.message;
+    return refusal.code === 'code-over' ? `This sign-in link has expired or was already used. ${code.includes('.') ? 'Ask' : 'Run twinctl console'} for a new link.` : refusal.message;
   });
 }

@@ -1,5 +1,5 @@
 // A store as a picture: from its cell over who holds the uplink to the gateways and their devices, with what waits in each.
-import { ownStore } from './node.js';
+import { isLimited } from './node.js';
 import { asked, counted, h, link, many, s, when } from './parts.js';
 import { devicesOf } from './trouble.js';
 
@@ -15,7 +15,7 @@ const way = (isCut, text) => h('div', { class: isCut ? 'way broken' : 'way' }, i
 export function picture({ id, uplink, gateways, place }, counts) {
   const one = uplink.mode === 'one', holder = gateways.find(gateway => gateway.name === uplink.holder);
   const isCut = one ? !holder?.connected : !gateways.some(gateway => gateway.connected), trip = holder?.status?.roundTripMs;
-  const cell = ownStore() ? undefined : place;
+  const cell = isLimited() ? undefined : place;
   const most = Math.max(1, ...gateways.map(gateway => gateway.status?.devices ?? 0));
   return h('div', { class: 'picture' },
     box(cell ? `Cell ${cell.cell}` : 'Cluster', cell?.node && `leader: ${cell.node}`,

@@ -3,10 +3,12 @@ import { boxesSection, loadBoxes } from './boxes.js';
 import { deviceList } from './device-list.js';
 import { loadPage } from './device-pages.js';
 import { isLive } from './live.js';
-import { Refusal, get, may, ownStore, path } from './node.js';
+import { Refusal, get, isLimited, may, path } from './node.js';
+import { loadMutes, muting } from './mutes.js';
 import { criticalHeadline, loadOpenAlarms } from './open-alarms.js';
 import { loadOverruledEdits, overruledEdits } from './overruled-edits.js';
 import { picture } from './store-picture.js';
+import { profileSection } from './store-profile.js';
 import { asked, count, counted, facts, h, link, mark, notice, section, to, when } from './parts.js';
 import { contentTransfers, loadTransfers } from './transfers.js';
 import { devicesOf, name, told, troubles } from './trouble.js';
@@ -52,7 +54,7 @@ const lacks = {
 
 /**
  * @type {import('./types.d.ts').Screen<{ site: import('./types.d.ts').Site, summary: import('./types.d.ts').SiteSummary, now: number, twins: TwinPage,
- *   boxes: import('./boxes.js').Box[], alarms: import('./types.d.ts').OpenAlarms,
+ *   boxes: import('./boxes.js').Box[], alarms: import('./types.d.ts').OpenAlarms, mutes: import('./types.d.ts').Mute[],
  *   edits: import('./overruled-edits.js').Edit[] | null,
  *   transfers: import('./transfers.js').Transfers | null } | null>}
  */
@@ -65,12 +67,12 @@ export const store = {
   async load({ id, query, data }) {
     const filter = filters.get(query.get('only'));
     try {
-      const [site, { at, sites: [summary] }, alarms, edits, transfers] = await Promise.all([get(path`/sites/${id}`), get(path`/sites:summary?site=${id}`), loadOpenAlarms(id),
-        loadOverruledEdits(id), loadTransfers(id)]);
+      const [site, { at, sites: [summary] }, alarms, edits, transfers, mutes] = await Promise.all([get(path`/sites/${id}`), get(path`/sites:summary?site=${id}`), loadOpenAlarms(id),
+        loadOverruledEdits(id), loadTransfers(id), loadMutes(id)]);
       // The node's clock says what is late, not the browser's.
       const now = Date.parse(at), kept = data?.twins, isFresh = filter && kept?.readAt && Date.now() - kept.readAt < (kept.requests ?? 0) * KEPT_MS;
       const boxes = filter ? [] : await loadBoxes(site, id);
-      return { site, summary, now, alarms, boxes, edits, transfers, twins: isFresh ? kept : await loadPage(selection(id, filter, now), query) };
+      return { site, summary, now, alarms, boxes, edits, transfers, mutes, twins: isFresh ? kept : await loadPage(selection(id, filter, now), query) };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 404) return null;
       throw refusal;
@@ -96,6 +98,7 @@ export const store = {
       found.length ? h('div', found.map(one => h('div', { class: 'reason' }, mark(one.kind), h('div', h('p', h('strong', told(one))),
         h('p', one.todo, one.device && [' ', link(to('device', one.device), `Open ${one.device}`)]), one.kind === 'silent' && offlineGateways(site)))))
         : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateways yet.' : counts ? 'No problems: all gateways are online, and no device is offline, faulty, or out of sync for more than 15 minutes.' : 'Checking devices…'),
+      muting(id, null, data.mutes, visit.again),
       devices,
       site.gateways.length > 0 ? section('Gateways', picture(site, counts))
         : may('operate') && notice('Add a gateway', h('code', `twinctl gateway add --site ${id} --name gw-01 --out gw-01.json`), 'Then start the gateway with that credentials file.'),
@@ -109,6 +112,7 @@ export const store = {
           ['Out of sync for more than 15 minutes', counted(counts.late, devicesOf(id, 'late'))],
           ['Rejected a value', counted(counts.rejected, devicesOf(id, 'rejected'))],
           ['Open alarms', link(`#/alarms?site=${id}`, alarms.isComplete ? count(alarms.items.length) : 'Show')],
+          ['Record for inspections', link(to('report', id), 'Report')],
         ])),
         section('Uplink', facts(uplink.mode === 'each' ? [
           ['Mode', 'each gateway connects directly'], ['Connections', count(uplink.connections)],
@@ -118,7 +122,8 @@ export const store = {
           ['Preferred proxy', uplink.proxy ? `${uplink.proxy}${uplink.proxyLacks ? ` (${lacks[uplink.proxyLacks] ?? uplink.proxyLacks})` : ''}` : 'none'],
           ['Connections', count(uplink.connections)],
         ])),
-        place && !ownStore() && section('Placement', facts([
+        profileSection(site, visit.again),
+        place && !isLimited() && section('Placement', facts([
           ['Cell', may('operate') ? link(to('cluster'), place.cell) : place.cell, place.node ? `, led by ${place.node}` : ', without a leader'],
           ['Since', place.since ? when(place.since) : 'the store was created'],
           ...place.reason ? [['Reason', place.reason]] : [],

@@ -1,5 +1,5 @@
 // Forms that replace a device, and move it to another store.
-import { Refusal, ask, ownStore, path } from './node.js';
+import { Refusal, ask, isLimited, may, path } from './node.js';
 import { confirm, enable, h, say, section, setText, to } from './parts.js';
 import { fault } from './rules.js';
 
@@ -71,4 +71,4 @@ function moveForm(id, again) {
 
 /** @param {import('./types.d.ts').Visit<any>} visit */
 export const swapSections = ({ id, again }) =>
-  h('div', { class: 'even' }, section('Replace', replaceForm(id)), !ownStore() && section('Move to another store', moveForm(id, again)));
+  h('div', { class: 'even' }, section('Replace', replaceForm(id)), may('steer') && !isLimited() && section('Move to another store', moveForm(id, again)));

@@ -1,7 +1,7 @@
 // What the screens read of the REST's answers, and how a screen is made. For `tsc`, which CI runs; browsers never see this file.
 
 export type Scope = 'read' | 'steer' | 'operate';
-export type Token = { name: string; scope: Scope; site?: string; consoleOf?: string; expiresAt: string | null };
+export type Token = { name: string; scope: Scope; site?: string; readSites?: string[]; steerSites?: string[]; person?: boolean; consoleOf?: string; expiresAt: string | null };
 
 export type Alarm = { deviceId: string; name: string; severity: string; at: string; payload?: unknown };
 export type TwinCounts = {
@@ -28,7 +28,7 @@ export type Uplink = {
   mode: 'each' | 'one'; proxy: string | null; proxyLacks: string | null; holder: string | null; since: string | null; why: string | null; connections: number;
 };
 export type Place = { cell: string; node: string | null; since: string | null; moving: string | null; reason: string | null };
-export type Site = { id: string; uplink: Uplink; gateways: Gateway[]; place?: Place };
+export type Site = { id: string; uplink: Uplink; gateways: Gateway[]; place?: Place; tags?: Record<string, unknown>; timeZone?: string };
 
 export type Progress = { state: string; version: number; reason?: string };
 export type Section = Record<string, any>;
@@ -46,13 +46,23 @@ export type TwinPage = { twins: Twin[]; next: string | null; readAt?: number; re
 export type HistoryDiff = { version: number; patch: Section; before: Section; shortened?: boolean; omitted?: string[] };
 export type HistoryEntry = {
   version: number; at: string; tags?: HistoryDiff; desired?: HistoryDiff;
-  by: { token?: string; parent?: string; policy?: string; change?: string; rule?: string; behaviour?: string; gateway?: string; client?: string; certificate?: string };
+  by: { person?: string; token?: string; parent?: string; policy?: string; change?: string; rule?: string; behaviour?: string; gateway?: string; client?: string; certificate?: string };
 };
 
 export type Stamp = { at: string; by: string | null };
 export type AlarmOccurrence = {
   site: string; deviceId: string | null; name: string; source: string; number: number; severity: string; openedAt: string; details: unknown;
-  approximate?: boolean; acknowledged: Stamp | null; cleared: Stamp | null;
+  approximate?: boolean; acknowledged: Stamp | null; cleared: Stamp | null; notes?: Note[];
+};
+export type Note = Stamp & { text: string };
+export type Mute = { deviceId: string | null; from: string; until: string; by: string; reason: string };
+type ReportAlarm = Pick<AlarmOccurrence, 'name' | 'severity' | 'openedAt' | 'acknowledged' | 'cleared'> & { notes: Note[] };
+export type ReportDevice = {
+  deviceId: string; title: string | null; leftAt: string | null; swaps: { deviceId: string; at: string }[]; days: ([number, number] | null)[];
+  gaps: { from: string; until: string; cause: string }[]; alarms: ReportAlarm[]; dropped: number;
+};
+export type Report = {
+  title: string; series: string; timeZone: string; until: string; days: string[]; devices: ReportDevice[]; alarms: ReportAlarm[]; dropped: number; mutes: Mute[];
 };
 /** The most severe first. */
 export type OpenAlarms = { items: AlarmOccurrence[]; isComplete: boolean };
@@ -61,11 +71,11 @@ export type TwinBehaviour = { behaviour: string | null; state: unknown; turns: n
 export type Reminder = { name: string; dueAt: string; every: string | null };
 export type Device = {
   twin: Twin; alarms: Alarm[]; history: HistoryEntry[] | null; openAlarms: AlarmOccurrence[]; series: Series[]; reminders: Reminder[];
-  behaviour: TwinBehaviour;
+  behaviour: TwinBehaviour; mutes: Mute[];
 };
 /** A rule, filter, series or sink. The members that it was put with are beside these. */
 export type Definition = {
-  name: string; revision: number; endpoint?: string; paused?: string;
+  name: string; revision: number; endpoint?: string; paused?: string; warnings?: string[];
   cells: Record<string, { revision: number; sitesToSweep: number; queue?: { items: number; error: string | null; drops?: SinkDrops | null } } | null>;
 };
 

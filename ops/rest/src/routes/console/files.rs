@@ -1,4 +1,4 @@
-//! The console, a page for people: files of `ops/console`, which are in the program and served without their type annotations.
+//! The console, a page for people: files of `ops/console`, which are in the program and served without their comments.
 //!
 //! **Invariant:** the page holds an admin token, so it runs this node's own scripts only, loads nothing from elsewhere, and stands in no other
 //! site's frame.
@@ -58,18 +58,22 @@ const FILES: &[ConsoleAsset] = &files! {
     "device.js": SCRIPT;
     "frame.js": SCRIPT;
     "live.js": SCRIPT;
+    "mutes.js": SCRIPT;
     "node.js": SCRIPT;
     "open-alarms.js": SCRIPT;
     "overruled-edits.js": SCRIPT;
     "parts.js": SCRIPT;
+    "people.js": SCRIPT;
     "preview.js": SCRIPT;
     "price-list.js": SCRIPT;
     "progress.js": SCRIPT;
+    "report.js": SCRIPT;
     "rules.js": SCRIPT;
     "search.js": SCRIPT;
     "session.js": SCRIPT;
     "sign-in.js": SCRIPT;
     "store-picture.js": SCRIPT;
+    "store-profile.js": SCRIPT;
     "store.js": SCRIPT;
     "stores.js": SCRIPT;
     "swap.js": SCRIPT;
@@ -81,16 +85,16 @@ const FILES: &[ConsoleAsset] = &files! {
     "wave-gates.js": SCRIPT;
 };
 
-/// The files as they are served. JSDoc comments are a sixth of the scripts' compressed size, and only `tsc` needs them.
+/// The files as they are served. Comments and indentation are a fifth of the scripts' compressed size.
 static SERVED: LazyLock<Vec<String>> = LazyLock::new(|| {
     let served = |&(_, media_type, content): &ConsoleAsset| {
-        if media_type == SCRIPT { without_jsdoc(content) } else { content.to_owned() }
+        if media_type == SCRIPT { without_comments(content) } else { content.to_owned() }
     };
     FILES.iter().map(served).collect()
 });
 
-/// Blanks the JSDoc comments that have their lines to themselves. Line numbers stay.
-fn without_jsdoc(script: &str) -> String {
+/// Removes indentation, and the comments that have their lines to themselves. Line numbers stay.
+fn without_comments(script: &str) -> String {
     let (mut kept, mut rest) = (String::new(), script);
     while let Some(line) = rest.split_inclusive('\n').next() {
         let end = line.trim_start().starts_with("/**").then(|| rest.split_once("*/")).flatten();
@@ -98,7 +102,8 @@ fn without_jsdoc(script: &str) -> String {
             kept.extend(comment.matches('\n'));
             rest = after;
         } else {
-            kept.push_str(line);
+            let code = line.trim_start_matches(' ');
+            kept.push_str(if code.starts_with("//") { "\n" } else { code });
             rest = &rest[line.len()..];
         }
     }
@@ -151,8 +156,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_jsdoc_on_lines_of_its_own_is_removed() {
-        let script = "/** a */\n  /**\n   * b\n   */\nf(/** c */ x);\n/** @type {T} */ (y);\n";
-        assert_eq!(without_jsdoc(script), "\n\n\n\nf(/** c */ x);\n/** @type {T} */ (y);\n");
+    fn only_comments_on_lines_of_their_own_are_removed() {
+        let script = "/** a */\n  /**\n   * b\n   */\nf(/** c */ x);\n/** @type {T} */ (y);\n  // d\n  g('//');\n";
+        assert_eq!(without_comments(script), "\n\n\n\nf(/** c */ x);\n/** @type {T} */ (y);\n\ng('//');\n");
     }
 }
