@@ -47,7 +47,7 @@ pub(crate) struct ThreeNodeCluster {
     rest: Client,
     first_url: String,
     quic: String,
-    sink_host: String,
+    sink_hosts: String,
     seen: Arc<Mutex<ClusterStatus>>,
 }
 
@@ -57,7 +57,7 @@ impl ThreeNodeCluster {
         folder: &Path,
         http: Option<SocketAddr>,
         traces: &TracesArgs,
-        sink_host: String,
+        sink_hosts: String,
     ) -> anyhow::Result<Self> {
         let known = read_addresses(&folder.join(ADDRESSES_FILE));
         let mut members: Vec<DemoMember> = Vec::new();
@@ -74,7 +74,7 @@ impl ThreeNodeCluster {
             };
             let traces = traces.clone();
             let mut start = NodeStart { data_dir: folder.join(&name), name, at, join, traces };
-            let (process, url) = start.run(&["--sink-hosts", &sink_host])?;
+            let (process, url) = start.run(&["--sink-hosts", &sink_hosts])?;
             start.join = None;
             urls.push(url);
             members.push(DemoMember { start, process: Some(process) });
@@ -99,7 +99,7 @@ impl ThreeNodeCluster {
         let seen = Arc::new(Mutex::new(ClusterStatus::default()));
         look(rest.clone(), Arc::downgrade(&seen));
         let first_url = urls.swap_remove(0);
-        Ok(Self { members: Mutex::new(members), rest, first_url, quic, sink_host, seen })
+        Ok(Self { members: Mutex::new(members), rest, first_url, quic, sink_hosts, seen })
     }
 
     /// The REST, through whichever node answers.
@@ -140,7 +140,7 @@ impl ThreeNodeCluster {
             members.iter().filter(|member| member.process.is_none()).map(|member| member.start.clone()).collect()
         };
         for start in missing {
-            let (process, _) = start.run(&["--sink-hosts", &self.sink_host])?;
+            let (process, _) = start.run(&["--sink-hosts", &self.sink_hosts])?;
             let mut members = self.members.lock();
             if let Some(member) = members.iter_mut().find(|member| member.start.name == start.name) {
                 member.process = Some(process);

@@ -19,6 +19,8 @@ pub(crate) struct DemoIntro<'a> {
     pub(crate) http_url: &'a str,
     /// Opens the console, signed in.
     pub(crate) console: &'a str,
+    /// Signs the main store's manager in.
+    pub(crate) manager: Option<&'a str>,
     pub(crate) quic: &'a str,
     pub(crate) data_dir: &'a Path,
     pub(crate) temporary: bool,
@@ -47,9 +49,10 @@ impl DemoIntro<'_> {
     /// Lines above the picture, which shall be seen at once: the commands come with a key.
     pub(crate) fn head(&self, paint: ColourPainter) -> String {
         let title = self.title();
+        let manager = self.manager.map(|link| format!("  as the store's manager: {link}\n")).unwrap_or_default();
         let kill = if self.nodes > 1 { "k kills the active node · " } else { "" };
         format!(
-            "\n  {} · {title}\n{BUILD_NOTE}  {}\n  c commands · o new console link · {kill}Ctrl-C stops\n\n",
+            "\n  {} · {title}\n{BUILD_NOTE}  {}\n{manager}  c commands · o new console link · {kill}Ctrl-C stops\n\n",
             paint.bold("Twinmesh"),
             paint.bold(self.console)
         )
@@ -66,6 +69,13 @@ impl DemoIntro<'_> {
         let token = shell_word(&data_dir.join("admin.token").display().to_string());
         let _ = writeln!(out, "  console   {}", paint.bold(self.console));
         let _ = writeln!(out, "            this sign-in link works once, within a minute; press o for a new link");
+        if let Some(link) = self.manager {
+            let _ = writeln!(out, "  manager   {link}");
+            let _ = writeln!(
+                out,
+                "            signs in as the main store's manager, once, within 15 minutes; use a private window"
+            );
+        }
         let _ = writeln!(out, "  REST      {http_url}{port}    API reference: {http_url}/docs");
         let _ = writeln!(out, "  QUIC      {quic}    address for gateways");
         let _ = writeln!(out, "  data      {}    {kept}; the admin token is in admin.token", data_dir.display());
@@ -118,6 +128,7 @@ mod tests {
     #[test]
     fn the_commands_name_token_file_and_address() {
         let intro = DemoIntro {
+            manager: None,
             http_url: "http://127.0.0.1:8080",
             console: "http://127.0.0.1:8080/#code=x",
             quic: "127.0.0.1:7443",

@@ -22,6 +22,7 @@ mod fridge;
 mod intro;
 mod keys;
 mod loss;
+mod mail;
 mod nodes;
 mod picture;
 mod places;

@@ -39,10 +39,10 @@ impl DemoNodes {
     pub(crate) async fn start(
         args: &DemoArgs,
         workplace: &DemoDataDir,
-        sink_host: &str,
+        sink_hosts: &str,
     ) -> anyhow::Result<(Self, bool)> {
         if args.nodes == 1 || workplace.has_one_node() {
-            let (node, other_port) = start_one(args, workplace, sink_host).await?;
+            let (node, other_port) = start_one(args, workplace, sink_hosts).await?;
             return Ok((Self::One(Box::new(node)), other_port));
         }
         if args.quic.is_some() {
@@ -50,9 +50,9 @@ impl DemoNodes {
         }
         let is_taken = args.http.is_none() && std::net::TcpListener::bind(HTTP_USUAL).is_err();
         let (folder, http) = (workplace.path().to_owned(), args.http.or((!is_taken).then_some(HTTP_USUAL)));
-        let (traces, sink_host) = (args.traces.clone(), sink_host.to_owned());
+        let (traces, sink_hosts) = (args.traces.clone(), sink_hosts.to_owned());
         let trio =
-            tokio::task::spawn_blocking(move || ThreeNodeCluster::start(&folder, http, &traces, sink_host)).await??;
+            tokio::task::spawn_blocking(move || ThreeNodeCluster::start(&folder, http, &traces, sink_hosts)).await??;
         Ok((Self::Three(Arc::new(trio)), is_taken))
     }
 
@@ -126,9 +126,9 @@ impl DemoNodes {
     }
 }
 
-async fn start_one(args: &DemoArgs, workplace: &DemoDataDir, sink_host: &str) -> anyhow::Result<(Node, bool)> {
+async fn start_one(args: &DemoArgs, workplace: &DemoDataDir, sink_hosts: &str) -> anyhow::Result<(Node, bool)> {
     let mut options = NodeOptions::local(workplace.path());
-    options.sink_hosts = vec![sink_host.parse().map_err(anyhow::Error::msg)?];
+    options.sink_hosts = sink_hosts.split(',').map(str::parse).collect::<Result<_, _>>().map_err(anyhow::Error::msg)?;
     options.http = args.http.unwrap_or(HTTP_USUAL);
     if let Some(quic) = args.quic {
         options.quic = quic;

@@ -18,6 +18,7 @@ use twin_core::ids::TwinId;
 use twin_node::telemetry::{self, TelemetryOptions};
 use twin_sim::store::{IdPrefix, Kind, Latencies, Store, StoreOptions, prepare};
 use twin_sim::traces::trace_batch;
+use twin_wires::mailbox::Mailbox;
 
 use super::SITE;
 use super::args::DemoArgs;
@@ -30,6 +31,7 @@ use super::fridge::{self, FridgeState};
 use super::intro::DemoIntro;
 use super::keys::KeyboardInput;
 use super::loss::NodeKiller;
+use super::mail;
 use super::nodes::DemoNodes;
 use super::picture::{self, ColourPainter, FrameFigures};
 use super::prices;
@@ -66,8 +68,10 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
     let telemetry = telemetry::start(&options)?;
     let workplace = DemoDataDir::new(args.data_dir.clone())?;
     let sink_host = webhook::listen().context("cannot start the webhook receiver")?;
+    let mailbox = Mailbox::start().context("cannot start the mail server")?;
+    let sink_hosts = format!("{sink_host},{}", mailbox.addr);
     let (nodes, other_port) = {
-        let mut starting = pin!(DemoNodes::start(&args, &workplace, &sink_host));
+        let mut starting = pin!(DemoNodes::start(&args, &workplace, &sink_hosts));
         tokio::select! {
             started = &mut starting => started?,
             () = stop.wanted() => {
@@ -81,7 +85,7 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
         }
     };
     let outcome = tokio::select! {
-        outcome = show(&args, &workplace, &nodes, sink_host, other_port, telemetry.exports(), &mut stop) => outcome,
+        outcome = show(&args, &workplace, &nodes, (sink_host, mailbox), other_port, telemetry.exports(), &mut stop) => outcome,
         failure = nodes.failed() => Err(failure),
     };
     nodes.shutdown().await;
@@ -93,7 +97,7 @@ async fn show(
     args: &DemoArgs,
     workplace: &DemoDataDir,
     nodes: &DemoNodes,
-    sink_host: String,
+    (sink_host, mailbox): (String, Mailbox),
     other_port: bool,
     traced: bool,
     stop: &mut DemoStopSignals,
@@ -113,6 +117,13 @@ async fn show(
         anyhow::Ok(prepared)
     })
     .await??;
+    let define_people = {
+        let rest = rest.clone();
+        let mailbox = mailbox.clone();
+        let http_url = nodes.http_url().to_owned();
+        move || mail::define(&rest, &mailbox, &http_url).map(|()| mail::manager_link(&rest, &mailbox))
+    };
+    let manager = tokio::task::spawn_blocking(define_people).await?.context("failed to create the store manager")?;
     let (listening, its_clock) = (rest.clone(), Arc::clone(&clock));
     let convergence = tokio::task::spawn_blocking(move || convergence::listen(&listening, its_clock)).await??;
 
@@ -122,6 +133,7 @@ async fn show(
     let console = console.unwrap_or_else(|_| format!("{}/", nodes.http_url()));
     let intro = DemoIntro {
         console: &console,
+        manager: manager.as_deref(),
         http_url: nodes.http_url(),
         quic: &quic,
         data_dir: workplace.path(),
@@ -196,30 +208,31 @@ async fn show(
     stop.begin();
     loop {
         tokio::select! {
-            _ = frame.tick() => {
-                let moment = show.moment(&store);
-                screen.show(moment.up, || picture::picture(&moment, paint), || picture::line(&moment));
-            }
-            _ = looks.tick() => {
-                show.losses.look(show.clock.monotonic().saturating_sub(begun), store.view().acked);
-                screen.announce(show.losses.text());
-            }
-            key = keys.pressed() => match key {
-                'k' => show.losses.ask(show.clock.monotonic().saturating_sub(begun)),
-                'c' => screen.write(&intro.text(paint)),
-                'o' => {
-                    let (rest, url, links) = (nodes.rest()?, nodes.http_url().to_owned(), links.clone());
-                    // Nobody waits for it any more where the demo has ended.
-                    tokio::spawn(async move { links.send(console::link(rest, &url).await).await });
+                    _ = frame.tick() => {
+                        for line in mail::lines(&mailbox) { screen.write(&line); }
+        let moment = show.moment(&store);
+                        screen.show(moment.up, || picture::picture(&moment, paint), || picture::line(&moment));
+                    }
+                    _ = looks.tick() => {
+                        show.losses.look(show.clock.monotonic().saturating_sub(begun), store.view().acked);
+                        screen.announce(show.losses.text());
+                    }
+                    key = keys.pressed() => match key {
+                        'k' => show.losses.ask(show.clock.monotonic().saturating_sub(begun)),
+                        'c' => screen.write(&intro.text(paint)),
+                        'o' => {
+                            let (rest, url, links) = (nodes.rest()?, nodes.http_url().to_owned(), links.clone());
+                            // Nobody waits for it any more where the demo has ended.
+                            tokio::spawn(async move { links.send(console::link(rest, &url).await).await });
+                        }
+                        _ => {}
+                    },
+                    Some(link) = new_links.recv() => screen.write(&match link {
+                        Ok(link) => format!("  console   {link}\n"),
+                        Err(error) => format!("  console   {error:#}\n"),
+                    }),
+                    () = stop.wanted() => break,
                 }
-                _ => {}
-            },
-            Some(link) = new_links.recv() => screen.write(&match link {
-                Ok(link) => format!("  console   {link}\n"),
-                Err(error) => format!("  console   {error:#}\n"),
-            }),
-            () = stop.wanted() => break,
-        }
     }
     drop(keys);
     screen.finish();

@@ -1,0 +1,49 @@
+//! The demo's people. Their e-mails go to a mail server in this process, and are shown instead of sent.
+
+use std::time::Duration;
+
+use serde_json::json;
+use twin_client::{ApiPath, Client, DefinitionKind, Method, Request};
+use twin_wires::mailbox::{Mail, Mailbox};
+
+use super::SITE;
+
+const MANAGER: &str = "manager@chain.example";
+const LINK_POLL: Duration = Duration::from_millis(20);
+const LINK_POLLS: usize = 150;
+
+/// Puts the sink and the sign-in, whose addresses are new in each run, and the store manager's role and policy. Blocks.
+pub(crate) fn define(rest: &Client, mailbox: &Mailbox, http_url: &str) -> Result<(), twin_client::Error> {
+    let sink = json!({"format": "email", "url": format!("smtp://{}", mailbox.addr), "from": "twinmesh@chain.example"});
+    rest.put_definition(DefinitionKind::Sink, "mail", &sink)?;
+    rest.send(&Request::new(Method::PUT, ApiPath::new("sign-in")).json(json!({"consoleUrl": http_url})))?;
+    let role = json!({"scope": "steer", "sites": format!("site = '{SITE}'"), "members": [MANAGER]});
+    let steps = json!([{"to": {"role": "store-manager"}}, {"after": "PT15M", "to": {"address": "area@chain.example"}}]);
+    let policy = json!({"where": format!("site = '{SITE}'"), "severity": ["critical"], "steps": steps, "fallback": {"address": "office@chain.example"}});
+    for (kind, name, body) in
+        [(DefinitionKind::Role, "store-manager", role), (DefinitionKind::Policy, "critical", policy)]
+    {
+        if rest.definition(kind, name)?.is_none() {
+            rest.put_definition(kind, name, &body)?;
+        }
+    }
+    Ok(())
+}
+
+/// Asks for the store manager's link, as she would. `None`: it does not come, as when she has three unused ones. Blocks.
+pub(crate) fn manager_link(rest: &Client, mailbox: &Mailbox) -> Option<String> {
+    rest.request_sign_in_link(MANAGER).ok()?;
+    (0..LINK_POLLS).find_map(|_| {
+        std::thread::sleep(LINK_POLL);
+        mailbox.take().iter().filter_map(Mail::link).find(|link| link.contains("#link=")).map(str::to_owned)
+    })
+}
+
+/// A line for each e-mail that has come since the last call.
+pub(crate) fn lines(mailbox: &Mailbox) -> Vec<String> {
+    let line = |mail: &Mail| {
+        let link = mail.link().filter(|link| link.contains("#link=")).map(|link| format!(" {link}"));
+        format!("  e-mail    to {}: {}{}\n", mail.to, mail.subject, link.unwrap_or_default())
+    };
+    mailbox.take().iter().map(line).collect()
+}
