@@ -94,6 +94,16 @@ offer_pymodbus() {
     if make_venv "$venv" .ci/pymodbus/requirements.txt; then export TWINMESH_MODBUS_PYTHON="$venv/bin/python"; fi
 }
 
+offer_identity_provider() {
+    local folder="$CACHE/twinmesh-oidc-provider"
+    if install_node_packages "$folder" .ci/oidc-provider; then export TWINMESH_OIDC_PROVIDER="$folder"; fi
+}
+
+offer_mail_server() {
+    local venv="$CACHE/twinmesh-aiosmtpd"
+    if make_venv "$venv" .ci/aiosmtpd/requirements.txt; then export TWINMESH_SMTP_PYTHON="$venv/bin/python"; fi
+}
+
 # Checks the alert rules. Extracted from Debian's package, because installing the package would start a server.
 offer_promtool() {
     local folder="$CACHE/twinmesh-promtool"

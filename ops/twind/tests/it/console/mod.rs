@@ -5,6 +5,7 @@ mod automation;
 mod browser;
 mod live;
 mod lost_query;
+mod people;
 mod price_list;
 mod proxy;
 mod store_manager;
