@@ -102,7 +102,7 @@ pub fn start(
     });
 }
 
-fn received(webhook: &Receiver) -> Vec<Value> {
+pub(crate) fn received(webhook: &Receiver) -> Vec<Value> {
     webhook.received().iter().map(|request| serde_json::from_str(&request.body).expect("a message is JSON")).collect()
 }
 
@@ -113,7 +113,9 @@ fn first_deliveries(webhook: &Receiver) -> BTreeMap<String, Deliveries> {
     for message in received(webhook) {
         // A site's own alarms, such as that of a box with a full disk, reach a sink that selects only by device id.
         let is_of_site = message["deviceId"].is_null() && message["data"]["source"] == "system";
-        if !is_of_site && ids.insert(text(&message["id"]).to_owned()) {
+        let is_escalating =
+            message["data"]["name"].as_str().is_some_and(|name| name.starts_with(crate::escalations::PREFIX));
+        if !is_of_site && !is_escalating && ids.insert(text(&message["id"]).to_owned()) {
             let own = by_twin
                 .entry(message["deviceId"].as_str().map_or_else(|| message.to_string(), str::to_owned))
                 .or_default();

@@ -14,6 +14,7 @@ pub mod alarms;
 pub mod changes;
 pub mod counters;
 mod device;
+pub mod escalations;
 pub mod json;
 pub mod ledger;
 pub mod messages;

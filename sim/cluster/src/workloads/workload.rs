@@ -8,7 +8,9 @@ use twin_workloads::alarms::{self, Rules};
 use twin_workloads::mqtt::{self, Fleet};
 use twin_workloads::register::Register;
 use twin_workloads::store::{Store, StoreBox};
-use twin_workloads::{Device, changes, counters, messages, pick, reporter, sensor, swaps, transfers, turns};
+use twin_workloads::{
+    Device, changes, counters, escalations, messages, pick, reporter, sensor, swaps, transfers, turns,
+};
 
 use super::{backups, boxes, contents};
 use crate::faults::Fault;
@@ -78,6 +80,7 @@ fn start_counters(world: &'static World) {
     }
     let all: &'static [&Device] = gateways.iter().flat_map(|(_, _, devices)| *devices).collect::<Vec<_>>().leak();
     alarms::start(testbed, "counter-", all, Rules { count: 6, scale: 4 }, &world.webhook);
+    escalations::start(testbed, "counter-", all, &world.webhook);
     counters::start(testbed, "counter-", all);
     for (store, name, devices) in gateways {
         boxes::start_gateway(world, store, &name, devices);
