@@ -16,6 +16,7 @@ mod frame_bytes;
 mod memory;
 mod observer;
 mod offline_rule;
+mod people;
 mod price_list;
 mod query;
 mod read_rate;
@@ -39,8 +40,10 @@ pub(crate) struct Scenario {
 }
 
 /// These run only when asked for, by name or with `--full`: a quick run has its five minutes full without them.
-const FULL_ONLY: [&str; 19] =
-    ["W3", "G1", "G2", "F1", "D2", "L1", "E1", "K1", "O1", "O2", "Q1", "Q2", "S2", "S3", "U1", "U2", "U3", "V1", "X1"];
+const FULL_ONLY: [&str; 20] = [
+    "P1", "W3", "G1", "G2", "F1", "D2", "L1", "E1", "K1", "O1", "O2", "Q1", "Q2", "S2", "S3", "U1", "U2", "U3", "V1",
+    "X1",
+];
 
 impl Scenario {
     /// Is it part of a quick run?
@@ -158,6 +161,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         run: agent_restart::run,
     },
     Scenario { name: "F1", about: "twin-agent: a store rule after a restart offline, in 1970", run: offline_rule::run },
+    Scenario {
+        name: "P1",
+        about: "people: reads with a session, a report of 90 days, and e-mails when a chain goes offline",
+        run: people::run,
+    },
     Scenario { name: "V1", about: "update rate (W1) of the two builds given with --twinds", run: two_builds::run },
     Scenario { name: "B1", about: "protocol bytes sent per reported number", run: frame_bytes::run },
 ];

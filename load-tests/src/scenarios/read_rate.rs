@@ -107,7 +107,7 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
 }
 
 /// A closed loop, with the CPU time that it took.
-fn watched<C: crate::measure::ClosedLoopClient>(
+pub(super) fn watched<C: crate::measure::ClosedLoopClient>(
     bench: &mut BenchmarkContext,
     pid: u32,
     clients: Vec<C>,
