@@ -87,14 +87,6 @@ fn what_was_acknowledged_survives_kill_9() {
 
 #[test]
 fn an_idle_node_is_lean() {
-    // Code that is not optimized is itself some 10 MB more.
-    let bound = if cfg!(debug_assertions) { 80 } else { 50 } * 1024 * 1024;
-    // The page cache can only add to a sample.
-    let resident = (0..3).map(|_| resident_bytes_of_new_node()).min().unwrap();
-    assert!(resident < bound, "{resident} bytes resident");
-}
-
-fn resident_bytes_of_new_node() -> u64 {
     // The system's temporary directory may be mounted `noexec`.
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     // The kernel maps up to 14 MB more of an executable that is in the page cache, so the node runs from an uncached copy.
@@ -105,8 +97,10 @@ fn resident_bytes_of_new_node() -> u64 {
     let node = Twind::start_program(&copy, &dir.path().join("data"), "127.0.0.1:0", &[], std::process::Stdio::null());
     assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
     let resident = node.resident_bytes();
+    // Code that is not optimized is itself some 10 MB more.
+    let bound = if cfg!(debug_assertions) { 80 } else { 50 } * 1024 * 1024;
+    assert!(resident < bound, "{resident} bytes resident");
     node.kill();
-    resident
 }
 
 #[test]
