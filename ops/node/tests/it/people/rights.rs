@@ -163,8 +163,8 @@ async fn roles_add_up_for_each_site_and_links_and_sessions_end() {
         .expect(201);
     admin.put("roles/store", json!({"scope": "steer", "members": ["{site}@chain.example"]})).expect(201);
 
-    for stranger in ["stranger@chain.example", "idle@chain.example"] {
-        post_without_token(&admin, "/sign-in/link", &json!({ "address": stranger })).expect(204);
+    for without_role in ["visitor@chain.example", "idle@chain.example"] {
+        post_without_token(&admin, "/sign-in/link", &json!({ "address": without_role })).expect(204);
     }
     let code = code_for(&admin, &mailbox, "Kassel@Chain.example");
     let token = post_without_token(&admin, "/console/token", &code).expect(201).json();
