@@ -77,14 +77,18 @@ fn a_twin_is_registered_at_a_site_and_deleted() {
 
 #[test]
 fn devices_are_replaced_and_moved_and_a_move_must_say_what_becomes_of_the_prices() {
-    let server = Server::start([json("200 OK", r#"{"omitted":["/fw"]}"#), json("200 OK", r#"{"moved":true}"#)]);
+    let series = r#"{"items":[{"name":"door","points":[[1,1]]},{"name":"kept","keep":"P90D","points":[[1,4]]},{"name":"empty","points":[]}]}"#;
+    let server =
+        Server::start([series, r#"{"omitted":["/fw"]}"#, r#"{"moved":true}"#].map(|body| json("200 OK", body)));
     let operator = Operator::new();
     let ran = operator.run(&server.url(), &["device", "replace", "a", "b"]);
     assert_eq!(
         ran.stdout,
-        "a: replaced by b\ndesired/fw was not copied: one of the twins has no tags.model, so the devices may be different models\n",
+        "a: replaced by b\nthe points of series door were discarded, because it has no `keep`\n\
+         desired/fw was not copied: one of the twins has no tags.model, so the devices may be different models\n",
         "{ran:?}"
     );
+    assert_eq!(server.asked().line, "GET /api/v1/twins/a/series");
     assert_eq!(server.asked().line, "POST /api/v1/twins/a/replace");
     let ran = operator.run(&server.url(), &["device", "move", "a", "--site", "s"]);
     assert!(ran.code == 2 && ran.stderr.contains("--keep-desired"), "{ran:?}");
