@@ -30,6 +30,8 @@ const FRIDGES: u32 = 30;
 const STEP: Duration = Duration::from_secs(300);
 const STEPS_PER_DAY: u32 = 288;
 const CONNECTIONS: usize = 32;
+/// A shared host's speed varies by more than the difference that is measured.
+const PAIRS_PER_REPEAT: u32 = 4;
 const AREA: &str = "area@chain.example";
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
@@ -73,7 +75,7 @@ fn sessions(bench: &mut BenchmarkContext, stores: u32) -> anyhow::Result<()> {
     })?;
     let session = rest.client().exchange_sign_in_code(&code.unwrap_or_default())?;
     let mut us = [Vec::new(), Vec::new()];
-    for _ in 0..bench.plan.repeats {
+    for _ in 0..PAIRS_PER_REPEAT * bench.plan.repeats {
         for (token, us) in [rest.token(), &session].into_iter().zip(&mut us) {
             bench.doing("reads with a token and with a session");
             let connect =

@@ -89,12 +89,25 @@ pub(crate) struct RestState {
     pub(crate) cell: Option<CellId>,
     /// The request is for all of several cells.
     pub(crate) is_for_all_cells: bool,
+    /// Says which node answers, and provides the way to the others.
+    pub(crate) nodes: Arc<dyn NodeRouting>,
+    pub(crate) shared: Arc<SharedState>,
+}
+
+impl std::ops::Deref for RestState {
+    type Target = SharedState;
+
+    fn deref(&self) -> &SharedState {
+        &self.shared
+    }
+}
+
+/// The part of the state that is the same for all requests. A request that is limited to a cell or to sites does not copy it.
+pub(crate) struct SharedState {
     /// The way to this node's own REST, by which it asks the cells that it leads.
     pub(crate) own: Arc<OnceLock<ForwardedStreams>>,
     /// The names by which clients reach this node.
     pub(crate) names: Vec<String>,
-    /// Says which node answers, and provides the way to the others.
-    pub(crate) nodes: Arc<dyn NodeRouting>,
     /// The storage's unwritten data and free disk space.
     pub(crate) budgets: Arc<StorageBudgets>,
     /// The storage's permanent failure, if any.
@@ -170,13 +183,9 @@ impl RestState {
             started: options.started,
         };
         let metrics = Metrics::new(sources, options.audit.clone(), &options.watch);
-        Self {
-            cluster: ClusterAccess::new(options.cluster),
-            cell: None,
-            is_for_all_cells: false,
+        let shared = SharedState {
             own: Arc::default(),
             names: options.names,
-            nodes: options.nodes,
             budgets: options.budgets,
             failure: options.failure,
             audit: options.audit,
@@ -211,6 +220,13 @@ impl RestState {
             metrics: Arc::new(metrics),
             clock: options.clock,
             closing: options.closing,
+        };
+        Self {
+            cluster: ClusterAccess::new(options.cluster),
+            cell: None,
+            is_for_all_cells: false,
+            nodes: options.nodes,
+            shared: Arc::new(shared),
         }
     }
 
