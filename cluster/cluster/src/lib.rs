@@ -73,3 +73,5 @@ pub mod peers {
 pub const OLD_DIRECTORY: CellId = CellId::new(0);
 /// The cell that a new cluster begins with; it also holds the directory and the home slots.
 pub const FIRST_CELL: CellId = CellId::new(1);
+
+pub use cell::session_backend::{AdmissionTerms, UnknownDevice};

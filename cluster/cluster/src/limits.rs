@@ -330,3 +330,15 @@ pub const OFFLINE_CAUSES_MAX: usize = 8;
 pub const DAMAGED_TWINS_MAX: usize = 1000;
 /// Most keys of deleted rows that a backup of several cells reads again at its end: those of about 150,000 twins, in 100 MB.
 pub const BACKUP_CONTESTED_ROWS_MAX: usize = 1_000_000;
+
+/// Longest check of whether a template admits a device. Other attaches of the same request wait for it, and the gateway retries.
+pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
+/// A site's admitted twins are counted again after this time without an admission, when all earlier ones are committed.
+pub(crate) const ADMISSION_COUNT_KEPT: Duration = Duration::from_secs(10);
+/// Unknown devices that are listed for one site: more than a person accepts one by one.
+pub(crate) const UNKNOWN_DEVICES_MAX: usize = 64;
+/// An unknown device is listed this long after its last attempt. Gateways retry every five seconds.
+pub(crate) const UNKNOWN_DEVICE_KEPT: Duration = Duration::from_secs(60);
+
+/// Accepted boxes in one page of their list, which is read without a blocking thread.
+pub(crate) const ACCEPTED_BOXES_PAGE: usize = 1_000;

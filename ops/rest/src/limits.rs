@@ -348,3 +348,6 @@ pub const PARTIAL_LIST_WAIT: Duration = Duration::from_secs(3);
 
 /// A time without readings is a gap in a report only if it is longer, unless the request says otherwise. Many sensors report every 15 minutes.
 pub const REPORT_GAP_MS_DEFAULT: u64 = 30 * 60_000;
+
+/// Definitions in one test of a configuration: more than a cluster can have.
+pub const CONFIG_DEFINITIONS_MAX: usize = 512;

@@ -57,6 +57,8 @@ impl ClusterFeature {
     pub const PEOPLE: Self = Self::named("people");
     /// Notification policies, mutes, and the sinks that only policies use.
     pub const NOTIFICATION: Self = Self::named("notification");
+    /// Templates, and their names in histories.
+    pub const TEMPLATES: Self = Self::named("templates");
 
     /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
     pub const fn named(name: &'static str) -> Self {

@@ -74,3 +74,29 @@ pub struct TunnelData {
     /// True if the target has sent EOF.
     pub ended: bool,
 }
+
+/// A page of the accepted boxes, ordered by serial number.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[cfg_attr(not(feature = "openapi"), non_exhaustive)]
+pub struct AcceptedBoxes {
+    /// At most 1,000.
+    pub items: Vec<AcceptedBox>,
+    /// The cursor of the next page; null on the last one.
+    pub next: Option<String>,
+}
+
+/// An accepted box. Its gateway may have been removed since.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[cfg_attr(not(feature = "openapi"), non_exhaustive)]
+pub struct AcceptedBox {
+    /// The box's serial number.
+    pub serial: String,
+    /// The gateway's site.
+    pub site: String,
+    /// The gateway's name.
+    pub name: String,
+}

@@ -33,6 +33,9 @@ pub struct Author {
     /// Name of the behaviour that made the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub behaviour: Option<String>,
+    /// Names of the templates that gave a new twin its values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub template: Option<String>,
     /// MQTT client id of the AWS shadow client, as chosen by the client.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<String>,

@@ -81,10 +81,10 @@ impl<'a> Body<'a> {
         })
     }
 
-    /// Reads an ISO 8601 duration, in milliseconds.
+    /// Reads a duration, in milliseconds.
     pub fn duration_ms(&self, name: &str, range: RangeInclusive<u64>) -> Result<Option<u64>, Refusal> {
         let (least, most) = (duration_text::write(*range.start()), duration_text::write(*range.end()));
-        let expected = format!("an ISO 8601 duration from {least} to {most}, such as \"PT5M\" for five minutes");
+        let expected = format!("a duration from {least} to {most}, such as \"5m\" or \"PT5M\" for five minutes");
         self.read(name, &expected, |value| duration_text::parse(value.as_str()?).filter(|ms| range.contains(ms)))
     }
 }

@@ -33,8 +33,8 @@ pub use behaviour::{
 pub use block::{BlockLayout, SeriesBlock};
 pub use body::{Body, beyond, invalid};
 pub use definitions::{
-    Behaviour, DefinitionKind, DefinitionSet, Definitions, FILTER_CODE_PREFIX, Rule, Sink, SinkFormat, SinkTarget,
-    SinkTls, StoredDefinition,
+    Admission, Behaviour, DefinitionKind, DefinitionSet, Definitions, DeviceKind, FILTER_CODE_PREFIX, InitialValues,
+    Rule, Sink, SinkFormat, SinkTarget, SinkTls, StoredDefinition, TwinDescription,
 };
 pub use fields::{LocalFields, Selector, SiteCondition, SiteLookup, TwinFields};
 pub use item::{Item, ItemContent, ItemOrigin};

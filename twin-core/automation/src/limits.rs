@@ -222,3 +222,13 @@ const _: () = {
     // A deletion: committed alone, and clears all alarms.
     assert!(TWIN_ALARMS * ALARM_ROWS * ALARM_BYTES < ENTRY_BYTES);
 };
+
+/// Templates: one for each kind of device, and some for regions.
+pub const TEMPLATES_MAX: usize = 64;
+/// Devices that one template can admit in a site: more than one gateway serves. They are counted by a scan.
+pub const ADMITTED_MAX: i64 = 20_000;
+/// Characters of a template's titles, units and labels, which stand in the console's tiles.
+pub const TITLE_CHARS_MAX: usize = 64;
+
+/// Templates that a history entry names, so that the entry stays small.
+pub const TEMPLATES_NAMED_MAX: usize = 3;

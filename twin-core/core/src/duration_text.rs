@@ -1,9 +1,20 @@
-//! Durations in ISO 8601: `PT30M`, `P1DT12H`.
+//! Durations in ISO 8601, such as `PT30M` or `P1DT12H`, and in the short form `30m`.
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Parses days, hours, minutes and seconds into milliseconds.
+/// Parses either form into milliseconds.
 pub fn parse(text: &str) -> Option<u64> {
+    parse_short(text).or_else(|| parse_iso(text))
+}
+
+/// Parses one number with its unit: `90s`, `30m`, `12h` or `7d`.
+pub fn parse_short(text: &str) -> Option<u64> {
+    let units = [('d', DAY_MS), ('h', 60 * 60 * 1000), ('m', 60 * 1000), ('s', 1000)];
+    let unit = units.into_iter().find(|(unit, _)| text.ends_with(*unit) && text.len() <= 32)?;
+    sum(text, &[unit])
+}
+
+fn parse_iso(text: &str) -> Option<u64> {
     let rest = text.strip_prefix('P').filter(|_| text.len() <= 32)?;
     let (days, time) = match rest.split_once('T') {
         Some((_, "")) => return None,
@@ -57,6 +68,10 @@ mod tests {
             assert_eq!((parse(text), write(ms).as_str()), (Some(ms), text));
         }
         assert_eq!(parse("PT90M").map(write).as_deref(), Some("PT1H30M"));
+        assert_eq!(
+            ["90s", "5m", "365d", "5ms", "1h30m", "m"].map(parse),
+            [Some(90_000), Some(300_000), Some(365 * DAY_MS), None, None, None]
+        );
     }
 
     #[test]

@@ -43,6 +43,8 @@ crate::record! {
         pub behaviour: Option<Box<str>> = None,
         /// The person who was signed in.
         pub person: Option<Box<str>> = None,
+        /// Names of the templates that gave a new twin its values.
+        pub template: Option<Box<str>> = None,
     }
 }
 

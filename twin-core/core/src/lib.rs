@@ -19,6 +19,7 @@ pub mod event;
 pub mod fleet_change;
 pub mod grain;
 pub mod history;
+pub mod id_pattern;
 pub mod ids;
 pub mod json;
 pub mod later_writes;

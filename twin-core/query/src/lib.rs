@@ -50,4 +50,4 @@ pub use reach::ScanScope;
 pub use record::FieldSource;
 pub use retype::retyped_conditions;
 pub use size::{row_bytes, value_bytes};
-pub use version::{compares_versions, text_order_warning};
+pub use version::{compares_versions, order_versions, text_order_warning};

@@ -96,3 +96,8 @@ fn orders_versions_as_text(condition: &QueryCondition, fields: &[TwinField]) -> 
         && [left, right].into_iter().all(can_be_text)
         && [left, right].into_iter().any(suggests_version)
 }
+
+/// Orders two versions as `VERSION()` does. `None`: one of the texts is not a version.
+pub fn order_versions(one: &str, other: &str) -> Option<Ordering> {
+    Some(SoftwareVersion::parse(one)?.compare(SoftwareVersion::parse(other)?))
+}

@@ -42,6 +42,7 @@ pub struct CellState {
     pub(crate) sessions: Arc<GatewaySessions>,
     pub(crate) methods: Arc<MethodCalls>,
     pub(crate) uplinks: UplinkArbiter,
+    pub(crate) new_devices: super::session_backend::NewDevices,
     pub(crate) gates: Arc<SiteGates>,
     pub(crate) removals: RunningDeletions,
     pub(crate) features: FeatureStates,

@@ -36,7 +36,7 @@ pub(crate) use claims::{FreedIdFloors, IdsBeingGranted};
 pub use handle::CellHandle;
 pub(crate) use handle::CellState;
 pub(crate) use history::read_histories;
-pub(crate) use id_checks::{IdCheck, answer_id_check};
+pub(crate) use id_checks::{IdCheck, answer_id_check, check_lists};
 pub use listing::{TwinPage, TwinQuery};
 pub use method_calls::MethodCall;
 pub(crate) use open::{OpenedCell, ReplicaOptions};

@@ -161,6 +161,7 @@ impl RunningCell {
             gates: SiteGates::new(hosts.directory.sealed.clone()),
             removals: RunningDeletions::default(),
             features: FeatureStates::default(),
+            new_devices: super::session_backend::NewDevices::default(),
             waiting_for_claims: ClaimQueue::default(),
             listing_devices: tokio::sync::Mutex::default(),
             transfer_locks: TransferLocks::default(),

@@ -16,6 +16,7 @@ use twin_storage::{GroupReader, RowChange};
 
 use super::definition::Features;
 use crate::cell::gateways::{GatewayRow, GatewaySessions};
+use crate::cell::session_backend::AdmissionTerms;
 use crate::registry::directory::SiteRow;
 use crate::rows::decode;
 
@@ -28,6 +29,11 @@ pub trait CellHook: TurnHook + Any {
 
     /// Tells whether the hook would let a back office's write lead from one state of a twin to the other.
     fn check_write(&self, before: &Twin, after: &Twin) -> Result<(), Refusal>;
+
+    /// The terms on which a device without a twin gets one, although its site's enrolment is `registered`.
+    fn admission(&self, _twin: &TwinId, _site: &SiteId) -> Option<AdmissionTerms> {
+        None
+    }
 
     /// Called before the rows of a site from another cell are installed, when this node's copy of the registry knows of the move.
     fn site_arriving(&self, _site: &SiteId) -> Result<(), Refusal> {

@@ -25,6 +25,9 @@ use crate::keys::{self, FAMILY};
 use crate::limits::CELL_TIMEOUT;
 use crate::runtime::Runtime;
 
+/// A copy of the definitions, to which an edit goes instead of being stored. `None`: the edit is stored.
+pub type Draft<'a> = Option<&'a mut DefinitionSet>;
+
 /// The result of putting a definition.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -52,13 +55,14 @@ impl Automation {
         kind: DefinitionKind,
         name: &DefinitionName,
         body: Value,
+        draft: Draft<'_>,
     ) -> Result<PutOutcome, FeatureError> {
         let runtime = self.leader()?.runtime;
         let take_secrets = |body: &mut Value, old: Option<&StoredDefinition>| {
             let old = old.and_then(|old| old.target.as_ref());
             (kind == DefinitionKind::Sink).then(|| take_target(&runtime, body, old)).transpose()
         };
-        self.put_with(kind, name, body, take_secrets).await
+        self.put_with(kind, name, body, draft, take_secrets).await
     }
 
     /// Like [`Self::put`]. `take_secrets` gets the body and the stored definition, and takes the secrets out of the body. The caller has
@@ -68,6 +72,7 @@ impl Automation {
         kind: DefinitionKind,
         name: &DefinitionName,
         body: Value,
+        draft: Draft<'_>,
         take_secrets: impl Fn(&mut Value, Option<&StoredDefinition>) -> Result<Option<SinkTarget>, Refusal>,
     ) -> Result<PutOutcome, FeatureError> {
         let put = |set: &mut DefinitionSet| {
@@ -82,6 +87,9 @@ impl Automation {
             let Some(definition) = set.get(kind, name).cloned() else { unreachable!("the definition was just put") };
             Ok(PutOutcome { definition, is_created: old.is_none(), new_secret })
         };
+        if let Some(set) = draft {
+            return Ok(put(set)?);
+        }
         // Tried first: an invalid request must not close the way back to an earlier release.
         let mut set = self.definitions().await?;
         let tried = put(&mut set)?;
@@ -98,6 +106,9 @@ impl Automation {
         }
         if tried.definition.reads_site_profile() {
             self.cell.require(ClusterFeature::SITE_PROFILES).await?;
+        }
+        if kind == DefinitionKind::Template {
+            self.cell.require(ClusterFeature::TEMPLATES).await?;
         }
         if matches!(kind, DefinitionKind::Role | DefinitionKind::SignIn) {
             self.cell.require(ClusterFeature::PEOPLE).await?;

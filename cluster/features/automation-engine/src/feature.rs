@@ -98,6 +98,7 @@ impl Feature for Automation {
         ClusterFeature::SITE_PROFILES,
         ClusterFeature::RECORD,
         ClusterFeature::NOTIFICATION,
+        ClusterFeature::TEMPLATES,
     ];
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;

@@ -45,7 +45,7 @@ mod zone;
 pub use alarm_list::{AlarmCursor, AlarmPage, AlarmQuery, ListedAlarm};
 pub use alarm_rows::{AlarmRows, alarm_subject};
 pub use behaviours::{DryRun, LogLine, RunnerPool};
-pub use editing::PutOutcome;
+pub use editing::{Draft, PutOutcome};
 pub use feature::Automation;
 pub use gateway_alarms::GatewayFinding;
 pub use keys::{each as each_row, sites_with, twin_of_alarm};

@@ -6,11 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use foldhash::HashMap;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
+use twin_automation::Admission;
 use twin_automation::HOOK_NAME;
 use twin_automation::SiteLookup;
 use twin_automation::{
     DefinitionSet, Definitions, Environment, GatewayConnection, MailBytes, SiteTime, TwinAutomation,
 };
+use twin_cluster::AdmissionTerms;
 use twin_cluster::FIRST_CELL;
 use twin_cluster::feature::SiteProfiles;
 use twin_cluster::feature::{CellHook, HookContext};
@@ -275,7 +277,12 @@ impl CellHook for Runtime {
     }
 
     fn check_write(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
-        self.definitions().check_filters(before, after, false)
+        self.definitions().check_filters(before, after)
+    }
+
+    fn admission(&self, twin: &TwinId, site: &SiteId) -> Option<AdmissionTerms> {
+        let Admission { pattern, twins_max, rival_sites, .. } = self.definitions().admission(twin, site)?;
+        Some(AdmissionTerms { pattern, twins_max, rival_sites })
     }
 
     fn site_arriving(&self, site: &SiteId) -> Result<(), Refusal> {

@@ -36,6 +36,13 @@ impl ProfileChange {
         Ok((tags.is_some() || time_zone.is_some()).then_some(Self { tags, time_zone, key: None }))
     }
 
+    /// The members `tags` and `timeZone` that were given, as a site shows them afterwards.
+    pub fn into_members(self) -> Members {
+        let zone = self.time_zone.map(|zone| if zone.is_empty() { Value::Null } else { zone.as_str().into() });
+        let members = [("tags", self.tags.map(Value::Object)), ("timeZone", zone)];
+        members.into_iter().filter_map(|(name, value)| Some((name.into(), value?))).collect()
+    }
+
     /// Sets the request's idempotency key.
     pub fn with_key(self, key: Option<String>) -> Self {
         Self { key, ..self }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use twin_automation::{DefinitionKind, Definitions, StoredDefinition, invalid};
+use twin_automation_engine::Draft;
 use twin_automation_engine::{Automation, PutOutcome};
 use twin_cluster::FeatureError;
 use twin_cluster::feature::{Driver, Feature, FeatureContext, async_trait};
@@ -33,13 +34,20 @@ pub(crate) type Outbox = Mutex<BTreeMap<SiteId, Vec<(String, Bytes)>>>;
 
 impl Notification {
     /// Creates or replaces a policy, on the first cell's leader. Its roles and sinks must exist.
-    pub async fn put_policy(&self, name: &DefinitionName, body: Value) -> Result<PutOutcome, FeatureError> {
+    pub async fn put_policy(
+        &self,
+        name: &DefinitionName,
+        body: Value,
+        draft: Draft<'_>,
+    ) -> Result<PutOutcome, FeatureError> {
         let policy = Policy::parse(&body)?;
-        let definitions = Definitions::compile(&self.automation.definitions().await?)?;
-        if let Some((pointer, why)) = policy.fault(&definitions, &*People::of(&self.cell).directory()?) {
+        let stored = self.automation.definitions().await?;
+        let set = draft.as_deref().unwrap_or(&stored);
+        let has_role = |role: &DefinitionName| set.get(DefinitionKind::Role, role).is_some();
+        if let Some((pointer, why)) = policy.fault(&Definitions::compile(set)?, has_role) {
             return Err(invalid(pointer, format!("{why}: create it first")).into());
         }
-        self.automation.put(DefinitionKind::Policy, name, body).await
+        self.automation.put(DefinitionKind::Policy, name, body, draft).await
     }
 
     /// Says where a policy reaches nobody.

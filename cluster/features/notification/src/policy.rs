@@ -83,12 +83,12 @@ impl Target {
     }
 
     /// Why nothing can be sent to the target.
-    fn fault(&self, definitions: &Definitions, directory: &Directory) -> Option<String> {
+    fn fault(&self, definitions: &Definitions, has_role: impl Fn(&DefinitionName) -> bool) -> Option<String> {
         match self {
             Self::Sink(name) if sink_number(definitions, name).is_none() => {
                 Some(format!("there is no sink {name} of format webhook, chat or mqtt"))
             }
-            Self::Role(name) if !directory.has_role(name) => Some(format!("there is no role {name}")),
+            Self::Role(name) if !has_role(name) => Some(format!("there is no role {name}")),
             Self::Role(_) | Self::Address(_) if definitions.mail_sink().is_none() => {
                 Some("there is no sink of format email, so nobody can get an e-mail".to_owned())
             }
@@ -149,10 +149,14 @@ impl Policy {
     }
 
     /// The first target to which nothing can be sent, as its pointer and the reason.
-    pub(crate) fn fault(&self, definitions: &Definitions, directory: &Directory) -> Option<(String, String)> {
+    pub(crate) fn fault(
+        &self,
+        definitions: &Definitions,
+        has_role: impl Fn(&DefinitionName) -> bool,
+    ) -> Option<(String, String)> {
         let steps = self.steps.iter().enumerate().map(|(at, step)| (format!("/steps/{at}/to"), &step.to));
         let mut targets = steps.chain([("/fallback".to_owned(), &self.fallback)]);
-        targets.find_map(|(pointer, target)| Some((pointer, target.fault(definitions, directory)?)))
+        targets.find_map(|(pointer, target)| Some((pointer, target.fault(definitions, &has_role)?)))
     }
 
     /// Names the sites in which a step reaches nobody. The default site is left out: every cluster has it, and few use it.
@@ -174,7 +178,7 @@ impl Policy {
                 format!("{what} reaches nobody in {named}{more}: role {role} has nobody with an address there")
             })
         };
-        let fault = self.fault(definitions, directory).map(|(_, why)| why);
+        let fault = self.fault(definitions, |role| directory.has_role(role)).map(|(_, why)| why);
         let covers_site =
             directory.sites().iter().any(|(site, _)| self.selector.selects(TwinFields::Site(site.as_str())));
         let fault = fault.or_else(|| (!covers_site).then(|| "`where` matches no site, so nobody is told".to_owned()));

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use twin_automation::DefinitionKind;
+use twin_automation_engine::Draft;
 use twin_automation_engine::{Automation, AutomationSettings, PutOutcome};
 use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 use twin_cluster::rows::{RowError, decode, encode};
@@ -115,9 +116,14 @@ impl People {
     }
 
     /// Creates or replaces a role, on the first cell's leader.
-    pub async fn put_role(&self, name: &DefinitionName, body: Value) -> Result<PutOutcome, FeatureError> {
+    pub async fn put_role(
+        &self,
+        name: &DefinitionName,
+        body: Value,
+        draft: Draft<'_>,
+    ) -> Result<PutOutcome, FeatureError> {
         Role::parse(name, &body, &[])?;
-        let outcome = self.automation.put(DefinitionKind::Role, name, body).await;
+        let outcome = self.automation.put(DefinitionKind::Role, name, body, draft).await;
         // The role's warnings must know of a site that was created just now.
         self.forget_directory();
         outcome

@@ -1,6 +1,7 @@
 //! The settings of sign-in, which are one definition.
 
 use twin_automation::{Body, DefinitionKind, SinkTarget, StoredDefinition, invalid};
+use twin_automation_engine::Draft;
 use twin_automation_engine::{Automation, PutOutcome};
 use twin_cluster::FeatureError;
 use twin_core::ids::DefinitionName;
@@ -130,7 +131,7 @@ fn url<'a>(body: &Body<'a>, member: &str) -> Result<Option<&'a str>, Refusal> {
 
 impl People {
     /// Stores the settings, on the first cell's leader. Without `clientSecret`, the same client of the same issuer keeps its secret.
-    pub async fn put_sign_in(&self, body: Value) -> Result<PutOutcome, FeatureError> {
+    pub async fn put_sign_in(&self, body: Value, draft: Draft<'_>) -> Result<PutOutcome, FeatureError> {
         let provider = SignIn::parse(&body, None)?.provider;
         if let Some(provider) = &provider {
             let hosts = self.sink_hosts();
@@ -155,7 +156,7 @@ impl People {
         };
         self.cell
             .feature::<Automation>()
-            .put_with(DefinitionKind::SignIn, &SignIn::definition_name(), body, take_secrets)
+            .put_with(DefinitionKind::SignIn, &SignIn::definition_name(), body, draft, take_secrets)
             .await
     }
 }

@@ -11,7 +11,8 @@ use crate::looks::until;
 use crate::world::World;
 
 /// Operations that are no GET and change nothing. A code for the console does nothing before it is used, and that is in the log.
-const READS: [&str; 6] = ["batchGetTwins", "previewChange", "previewList", "testRule", "query", "inviteToConsole"];
+const READS: [&str; 7] =
+    ["testConfig", "batchGetTwins", "previewChange", "previewList", "testRule", "query", "inviteToConsole"];
 /// Operations that only a console token may use; `console.rs` checks their audit lines.
 const SESSIONS: [&str; 2] = ["signInToConsole", "signOutOfConsole"];
 /// The operation that carries a tunnel's bytes. Only the opening of the tunnel is audited.

@@ -68,6 +68,7 @@ mod site_tokens;
 mod sites;
 mod swaps;
 mod swaps_with_automation;
+mod templates;
 mod tokens;
 mod transactions;
 mod twins;

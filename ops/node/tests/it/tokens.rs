@@ -230,6 +230,8 @@ fn expected(operation: &str) -> &'static str {
         "endOldGatewayKey",
         "inviteGateways",
         "listWaitingGateways",
+        "listAcceptedGateways",
+        "testConfig",
         "acceptGateway",
         "openTunnel",
         "useTunnel",
@@ -278,7 +280,18 @@ fn expected(operation: &str) -> &'static str {
     if operate.contains(&operation)
         || matches!(
             edited,
-            Some("Rule" | "Filter" | "Series" | "Sink" | "Behaviour" | "Role" | "Policy" | "SignIn" | "Person")
+            Some(
+                "Template"
+                    | "Rule"
+                    | "Filter"
+                    | "Series"
+                    | "Sink"
+                    | "Behaviour"
+                    | "Role"
+                    | "Policy"
+                    | "SignIn"
+                    | "Person"
+            )
         )
     {
         return "operate";

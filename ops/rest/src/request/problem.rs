@@ -144,6 +144,10 @@ impl HttpProblem {
         self.0.status
     }
 
+    pub(crate) fn pointer(&self) -> Option<&str> {
+        self.0.pointer.as_deref()
+    }
+
     pub(crate) fn detail(&self) -> &str {
         &self.0.detail
     }

@@ -2,12 +2,16 @@
 
 mod alarms;
 mod behaviours;
+mod config;
 mod definitions;
 mod edits;
 mod reminders;
+mod templates;
 
 pub use alarms::*;
 pub use behaviours::*;
+pub use config::*;
 pub use definitions::*;
 pub use edits::*;
 pub use reminders::*;
+pub use templates::*;

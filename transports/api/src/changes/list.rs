@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Change, ChangeWaveSize};
 
 /// The result of uploading a twin list.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ChangeListed {
     pub change: Change,

@@ -30,6 +30,8 @@ pub enum DefinitionKind {
     Role,
     /// Says who is notified of alarms.
     Policy,
+    /// Gives new twins their values, describes them for people, and admits devices.
+    Template,
 }
 
 impl DefinitionKind {
@@ -43,6 +45,7 @@ impl DefinitionKind {
             Self::Behaviour => "behaviours",
             Self::Role => "roles",
             Self::Policy => "policies",
+            Self::Template => "templates",
         })
     }
 }

@@ -8,6 +8,7 @@ use twin_core::twin::Twin;
 
 use super::filter::Filter;
 use super::series::Series;
+use super::template::Template;
 use super::{Behaviour, DefinitionKind, DefinitionSet, Rule, Sink, Trigger, for_store};
 use super::{SinkFormat, StoredDefinition};
 use crate::agenda::Agenda;
@@ -37,6 +38,7 @@ pub struct Definitions {
     pub policies: Vec<StoredDefinition>,
     pub(crate) filters: Vec<Filter>,
     pub(crate) series: Vec<Series>,
+    pub(crate) templates: Vec<Template>,
     /// The definitions that boxes get, each with the `where` of its definition.
     pub(crate) for_stores: Vec<(Selector, StoreDefinition)>,
 }
@@ -66,6 +68,7 @@ impl Definitions {
                 DefinitionKind::Sink => all.sinks.push(Sink::parse(stored)?),
                 DefinitionKind::Behaviour => all.behaviours.push(Behaviour::parse(stored)?),
                 DefinitionKind::Policy => all.policies.push(stored.clone()),
+                DefinitionKind::Template => all.templates.push(Template::parse(stored)?),
                 DefinitionKind::Role | DefinitionKind::SignIn => {}
             }
             all.for_stores.extend(for_store::split(stored)?);
@@ -85,6 +88,7 @@ impl Definitions {
             .chain(self.series.iter_mut().map(|series| &mut series.selector))
             .chain(self.sinks.iter_mut().map(|sink| &mut sink.selector))
             .chain(self.behaviours.iter_mut().map(|behaviour| &mut behaviour.selector))
+            .chain(self.templates.iter_mut().map(|template| &mut template.selector))
             .chain(self.for_stores.iter_mut().map(|(selector, _)| selector))
             .for_each(|selector| selector.bind(sites));
         self
@@ -193,12 +197,17 @@ impl Definitions {
         self.sinks.iter().find(|sink| sink.number == number)
     }
 
-    /// Checks a change of `tags` or `desired` against all filters. `is_site_limited`: the writer holds the token of one site.
+    /// Checks a change of `tags` or `desired` against all filters.
     ///
     /// # Errors
     /// A violation whose code is [`FILTER_CODE_PREFIX`](super::FILTER_CODE_PREFIX) and the filter's name.
-    pub fn check_filters(&self, before: &Twin, after: &Twin, is_site_limited: bool) -> Result<(), Refusal> {
-        self.filters.iter().try_for_each(|filter| filter.check(before, after, is_site_limited))
+    pub fn check_filters(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
+        self.filters.iter().try_for_each(|filter| filter.check(before, after))
+    }
+
+    /// Refuses a change of a tag that a filter reads.
+    pub(crate) fn check_tags_of_site_caller(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
+        self.filters.iter().try_for_each(|filter| filter.check_tags_unchanged(before, after))
     }
 
     /// The index of the twin's behaviour: the first by name that selects it.

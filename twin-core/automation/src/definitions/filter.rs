@@ -45,21 +45,21 @@ impl Filter {
         Ok(filter)
     }
 
+    /// Refuses a change of a tag that the filter reads, for a writer who is limited to a site.
+    pub(super) fn check_tags_unchanged(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
+        let conditions = self.selector.0.iter().chain(self.require.iter().map(|(condition, _)| condition));
+        let mut tags = conditions.flat_map(Condition::paths).filter(|(kind, _)| *kind == SectionKind::Tags);
+        let changed = tags.find(|(kind, path)| value_at(before, *kind, path) != value_at(after, *kind, path));
+        let why =
+            "a token that is limited to a site cannot set, change or delete a tag that a validation filter depends on";
+        changed.map_or(Ok(()), |(kind, path)| Err(self.refusal(kind, path, why)))
+    }
+
     /// Checks what a write has changed. A twin that the write brings under the filter is checked whole.
-    pub(super) fn check(&self, before: &Twin, after: &Twin, is_site_limited: bool) -> Result<(), Refusal> {
+    pub(super) fn check(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
         let is_changed =
             |(kind, path): &(SectionKind, &Path)| value_at(before, *kind, path) != value_at(after, *kind, path);
         let required = || self.require.iter().flat_map(|(condition, _)| condition.paths());
-
-        let mut read = self.selector.0.iter().flat_map(Condition::paths).chain(required());
-        if is_site_limited && let Some((kind, path)) = read.find(|read| read.0 == SectionKind::Tags && is_changed(read))
-        {
-            return Err(self.refusal(
-                kind,
-                path,
-                "a token that is limited to a site cannot set, change or delete a tag that a validation filter depends on",
-            ));
-        }
         let applied_before = before.exists() && self.selector.selects(TwinFields::Live(before));
         if !after.exists() || !applied_before && !self.selector.selects(TwinFields::Live(after)) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Rules, filters, series and sinks, in their stored and compiled forms.
+//! Rules, filters, series, sinks and templates, in their stored and compiled forms.
 
 mod behaviour;
 mod compiled;
@@ -10,6 +10,7 @@ mod schema;
 mod series;
 mod sink;
 mod stored;
+mod template;
 mod versions;
 
 pub use behaviour::Behaviour;
@@ -23,3 +24,5 @@ pub(crate) use series::Series;
 pub(crate) use sink::ItemKind;
 pub use sink::{Sink, SinkFormat, SinkTarget, SinkTls};
 pub use stored::{DefinitionKind, DefinitionSet, StoredDefinition};
+pub(crate) use template::draft;
+pub use template::{Admission, DeviceKind, InitialValues, TwinDescription};

@@ -33,6 +33,8 @@ pub struct Rule {
     pub(super) selector: Selector,
     pub(crate) during: Option<Schedule>,
     pub(crate) trigger: Trigger,
+    /// The text of `when`.
+    pub(super) when: Option<String>,
     pub(crate) properties: Vec<RuleProperty>,
     pub(crate) severity: Option<Severity>,
 }
@@ -68,6 +70,7 @@ impl Rule {
             revision,
             selector,
             during: Schedule::parse(&body)?,
+            when: body.text("when")?.map(str::to_owned),
             trigger,
             properties,
             severity,

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use twin_core::duration_text;
 use twin_core::ids::DefinitionName;
 use twin_core::json::compact_len;
 use twin_core::record;
@@ -36,6 +37,8 @@ pub enum DefinitionKind {
     SignIn,
     /// Says who is notified of alarms. `twin-notification` parses it.
     Policy,
+    /// Gives new twins their values, describes them, and admits devices.
+    Template,
 }
 
 impl DefinitionKind {
@@ -49,6 +52,7 @@ impl DefinitionKind {
             Self::Role => ROLES_MAX,
             Self::SignIn => 1,
             Self::Policy => POLICIES_MAX,
+            Self::Template => crate::limits::TEMPLATES_MAX,
         }
     }
 }
@@ -64,6 +68,7 @@ impl fmt::Display for DefinitionKind {
             Self::Role => "role",
             Self::SignIn => "sign-in",
             Self::Policy => "policy",
+            Self::Template => "template",
         })
     }
 }
@@ -123,9 +128,10 @@ impl DefinitionSet {
         &mut self,
         kind: DefinitionKind,
         name: DefinitionName,
-        body: Value,
+        mut body: Value,
         target: Option<SinkTarget>,
     ) -> Result<(), Refusal> {
+        write_durations_in_iso(kind, &mut body);
         let old = self.get(kind, &name);
         if old.is_some_and(|old| old.body == body && old.target == target) {
             return Ok(());
@@ -217,6 +223,28 @@ impl DefinitionSet {
             }
         }
         Ok(())
+    }
+}
+
+/// Earlier nodes and agents cannot read `5m`.
+fn write_durations_in_iso(kind: DefinitionKind, body: &mut Value) {
+    let Value::Object(members) = body else { return };
+    for (name, value) in members {
+        match (kind, &**name, value) {
+            (DefinitionKind::Policy, "steps", Value::Array(steps)) => {
+                for step in steps {
+                    write_durations_in_iso(kind, step);
+                }
+            }
+            (DefinitionKind::Rule, "for" | "silentFor", Value::String(text))
+            | (DefinitionKind::Series, "step" | "keep", Value::String(text))
+            | (DefinitionKind::Policy, "after" | "every", Value::String(text)) => {
+                if let Some(ms) = duration_text::parse_short(text) {
+                    *text = duration_text::write(ms).into();
+                }
+            }
+            _ => {}
+        }
     }
 }
 

@@ -178,7 +178,7 @@ impl<'t> Turn<'t, '_> {
             }
             let definitions = self.definitions;
             let author = Author { behaviour: Some(behaviour.name.as_str().into()), ..Author::default() };
-            let check: WriteCheck<'_> = &|before, after| definitions.check_filters(before, after, false);
+            let check: WriteCheck<'_> = &|before, after| definitions.check_filters(before, after);
             self.hooked.patch_desired(patch, author, (!definitions.filters.is_empty()).then_some(check))?;
         }
         // Nothing is refused from here on.

@@ -167,9 +167,8 @@ impl Turn<'_, '_> {
             EditAuthor::Behaviour(turn) => author.behaviour = Some(turn.name.as_str().into()),
         }
         let (definitions, environment) = (self.definitions, self.environment);
-        let check: WriteCheck<'_> = &|before, after| {
-            definitions.check_filters(before, after, true).inspect_err(|_| environment.filter_refused())
-        };
+        let check: WriteCheck<'_> =
+            &|before, after| definitions.check_filters(before, after).inspect_err(|_| environment.filter_refused());
         let written = if edit.is_live {
             self.hooked.patch_desired(edit.patch(), author, Some(check))
         } else {

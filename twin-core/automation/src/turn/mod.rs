@@ -15,6 +15,7 @@ mod readings;
 mod reminders;
 mod rules;
 mod state;
+mod templates;
 mod turn;
 mod writes;
 

@@ -12,12 +12,14 @@ use twin_core::report::PackedReport;
 use twin_core::rows::RowKind;
 use twin_core::section::SectionKind;
 use twin_core::twin::{HookedTurn, Twin, WriteCheck};
+use twin_core::value::Members;
 use twin_core::will::{WillChange, WillMessage};
 
 use super::availability::{DeclaredTimes, is_polled};
 use super::effects::{Effects, Environment};
 use super::held::{held_values, record_released, revert_to_rules};
 use super::mail::mailbox_full;
+use super::templates;
 use super::turn::{Cause, Report, Turn};
 use crate::agenda::Agenda;
 use crate::behaviour::CauseKind;
@@ -86,7 +88,7 @@ impl TwinAutomation {
                 reverted = revert_to_rules(changed, hooked.twin(), &self.definitions, &self.agenda);
             }
         }
-        self.run(hooked, command, environment);
+        let template_failure = self.run_with_templates(hooked, command, environment).err();
         record_released(hooked.changed_properties_mut(), &held);
 
         let step = hooked.step();
@@ -95,7 +97,7 @@ impl TwinAutomation {
         {
             return None;
         }
-        let has_alarm = step.changed.contains(RowKind::Alarms);
+        let has_alarm = step.changed.contains(RowKind::Alarms) || template_failure.is_some();
         let site = if is_delete { deleted_from.as_ref() } else { self.select(hooked.twin()) }?;
         let Selection { rules, series, sinks, behaviour } = &self.selection;
         let is_unselected = rules.is_empty() && series.is_empty() && sinks.is_empty() && behaviour.is_none();
@@ -109,6 +111,9 @@ impl TwinAutomation {
         } else {
             turn.hold_reverted(&reverted);
             turn.follow_command(&cause);
+            if let Some(refusal) = &template_failure {
+                turn.open_refusal_alarm(templates::FAILED_ALARM, Members::new(), refusal);
+            }
         }
         turn.finish()
     }
@@ -208,7 +213,28 @@ impl TwinAutomation {
         Cause { report, provenance, evidence_age_ms, declared, is_large: command.is_large_event() }
     }
 
-    fn run(&self, hooked: &mut HookedTurn<'_>, command: TwinCommand, environment: &dyn Environment) {
+    /// An error means that a device has created its twin without the templates' values.
+    fn run_with_templates(
+        &self,
+        hooked: &mut HookedTurn<'_>,
+        mut command: TwinCommand,
+        environment: &dyn Environment,
+    ) -> Result<(), Refusal> {
+        let may_create = !self.definitions.templates.is_empty() && !hooked.twin().exists();
+        let is_of_device = may_create && templates::is_of_device(&command);
+        let own = may_create.then(|| templates::complete_command(&self.definitions, hooked.twin().id(), &mut command));
+        self.run(hooked, command, own.flatten().map(Box::new).as_deref(), environment);
+        if is_of_device { templates::complete_twin(&self.definitions, hooked) } else { Ok(()) }
+    }
+
+    /// `own`: the new twin with only the tags that the caller has given.
+    fn run(
+        &self,
+        hooked: &mut HookedTurn<'_>,
+        command: TwinCommand,
+        own: Option<&Twin>,
+        environment: &dyn Environment,
+    ) {
         let is_site_limited = hooked.is_site_limited();
         // A store that could delete a twin could create it again without the tags that a filter selects by.
         let is_checked = || is_filtered(&command) || is_site_limited && is_deletion(&command);
@@ -216,7 +242,12 @@ impl TwinAutomation {
             return hooked.run(command, None);
         }
         let check: WriteCheck<'_> = &|before, after| {
-            self.definitions.check_filters(before, after, is_site_limited).inspect_err(|_| environment.filter_refused())
+            let of_caller =
+                is_site_limited.then(|| self.definitions.check_tags_of_site_caller(before, own.unwrap_or(after)));
+            of_caller
+                .unwrap_or(Ok(()))
+                .and_then(|()| self.definitions.check_filters(before, after))
+                .inspect_err(|_| environment.filter_refused())
         };
         hooked.run(command, Some(check));
     }

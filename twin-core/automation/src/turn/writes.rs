@@ -4,6 +4,7 @@ use twin_core::alarm::Severity;
 use twin_core::history::Author;
 use twin_core::numbers::Version;
 use twin_core::path::Path;
+use twin_core::refusal::Refusal;
 use twin_core::twin::{Twin, WriteCheck};
 use twin_core::value::{Members, Value};
 
@@ -52,6 +53,13 @@ impl<'t> Turn<'t, '_> {
         write.complete(&mut self.agenda.rules, |path| version_at(twin, path));
     }
 
+    /// Opens a system alarm for a write that was refused.
+    pub(super) fn open_refusal_alarm(&mut self, name: &str, mut details: Members, refusal: &Refusal) {
+        let reason: String = refusal.to_string().chars().take(REASON_CHARS_MAX).collect();
+        details.insert("reason".into(), reason.as_str().into());
+        self.open_alarm(AlarmSource::System, name, Severity::Major, Value::Object(details), self.hooked.now());
+    }
+
     /// Writes values in the name of a rule. A refusal opens an alarm, and never fails the turn.
     fn write(&mut self, at: usize, values: &[(Path, Value)]) -> bool {
         let mut patch = Members::new();
@@ -64,13 +72,10 @@ impl<'t> Turn<'t, '_> {
         }
         let (name, definitions) = (self.agenda.rules[at].name.clone(), self.definitions);
         let author = Author { rule: Some(name.as_str().into()), ..Author::default() };
-        let check: WriteCheck<'_> = &|before, after| definitions.check_filters(before, after, false);
+        let check: WriteCheck<'_> = &|before, after| definitions.check_filters(before, after);
         let check = (!definitions.filters.is_empty()).then_some(check);
         let Err(refusal) = self.hooked.patch_desired(Value::Object(patch), author, check) else { return true };
-        let reason: String = refusal.to_string().chars().take(REASON_CHARS_MAX).collect();
-        let details =
-            Value::Object([("rule".into(), name.as_str().into()), ("reason".into(), reason.as_str().into())].into());
-        self.open_alarm(AlarmSource::System, FAILED_ALARM, Severity::Major, details, self.hooked.now());
+        self.open_refusal_alarm(FAILED_ALARM, [("rule".into(), name.as_str().into())].into(), &refusal);
         false
     }
 }

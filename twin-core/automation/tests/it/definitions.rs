@@ -15,7 +15,7 @@ fn a_mistake_is_refused_with_its_place_and_changes_nothing() {
         (Rule, r#"{"alarm": {}}"#, "/when"),
         (Rule, r#"{"when": "properties.reported.t >", "alarm": {}}"#, "/when"),
         (Rule, r#"{"when": "properties.reported.t > 8"}"#, "/alarm"),
-        (Rule, r#"{"when": "properties.reported.t > 8", "alarm": {}, "for": "5m"}"#, "/for"),
+        (Rule, r#"{"when": "properties.reported.t > 8", "alarm": {}, "for": "5 min"}"#, "/for"),
         (Rule, r#"{"when": "properties.reported.t > 8", "alarm": {"severity": "high"}}"#, "/alarm/severity"),
         (Rule, r#"{"when": "properties.reported.t > 8", "alarm": {}, "unitl": "true"}"#, "/unitl"),
         (Rule, r#"{"when": "properties.reported.t > 8", "desired": {"a": 1}, "otherwise": {"b": 1}}"#, "/otherwise"),
@@ -113,4 +113,11 @@ fn boxes_get_a_filters_schema_of_desired_and_no_other_part() {
     };
     assert_eq!(for_boxes(r#"{"require": "tags.lowest > 0", "desired": {}}"#), [json(r#"{"desired": {}}"#)]);
     assert_eq!(for_boxes(r#"{"require": "tags.lowest > 0"}"#), []);
+}
+
+#[test]
+fn a_short_duration_is_stored_as_earlier_releases_read_it() {
+    let mut set = DefinitionSet::first();
+    set.put(Rule, name("x"), json(r#"{"silentFor": "90m", "desired": {"for": "5m"}}"#), None).unwrap();
+    assert_eq!(set.all[0].body, json(r#"{"silentFor": "PT1H30M", "desired": {"for": "5m"}}"#));
 }

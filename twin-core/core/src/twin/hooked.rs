@@ -190,6 +190,31 @@ impl<'a> HookedTurn<'a> {
         patched
     }
 
+    /// Merges patches into `tags` and `desired` of a twin that a device has just created, with a history entry of their own.
+    ///
+    /// # Errors
+    /// As for [`Self::patch_desired`].
+    pub fn patch_new_twin(
+        &mut self,
+        tags: Value,
+        desired: Value,
+        author: Author,
+        check: WriteCheck<'_>,
+    ) -> Result<(), Refusal> {
+        let merge = |patch| Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) });
+        let command =
+            TwinCommand::SteerBriefly { tags: merge(tags), desired: merge(desired), precondition: <_>::default() };
+        self.context.open_changes = (self.open_changes)();
+        let step = self.checked_step(command, Some(check)).by(&author);
+        self.add(step)?;
+        if let (Ok(CommandAnswer::Attached { desired_version, .. }), Some(desired)) =
+            (&mut self.step.answer, self.twin.desired())
+        {
+            *desired_version = desired.version();
+        }
+        Ok(())
+    }
+
     /// Adds an alarm to the twin's latest, under the gateway name `source`, and publishes it. `None`: the twin does not exist.
     pub fn record_alarm(&mut self, source: GatewayName, alarm: Alarm) -> Option<AlarmNo> {
         let life = self.twin.life.as_deref_mut()?;

@@ -23,11 +23,12 @@ use twin_transports::server::{
     VerifiedHello, WatchGuard,
 };
 
+use super::new_devices::UNCHECKED;
 use crate::FIRST_CELL;
 use crate::cell::events::SecurityEvent;
 use crate::cell::gateways::GatewayRow;
 use crate::cell::{CellHandle, SubmittedCommand};
-use crate::limits::{GATEWAY_ELECTION_LOOK_INTERVAL, GATEWAY_ELECTION_WAIT};
+use crate::limits::{ADMISSION_TIMEOUT, GATEWAY_ELECTION_LOOK_INTERVAL, GATEWAY_ELECTION_WAIT};
 use crate::node::MemberRequest;
 use crate::node::routing::NodeRole;
 use crate::registry::directory::{EnrolmentPolicy, gateway_address};
@@ -80,20 +81,57 @@ impl GatewayBackend {
         self.cell.notify(SecurityEvent::CredentialConflict { gateway, peer, standing, denied });
     }
 
-    /// An attach that finds no twin, and may not make one, is a device that nobody knows; and another site's device is not this
-    /// gateway's to attach.
-    fn audit_refusal(&self, twin: TwinId, gateway: GatewayId, reply: ReplyHandle) -> ReplyHandle {
+    /// Wraps the reply to an attach. One that finds no twin, and is not yet admitted, goes to [`Self::admit`].
+    fn on_refused_attach(
+        &self,
+        twin: TwinId,
+        gateway: GatewayId,
+        attach: Option<TwinCommand>,
+        reply: ReplyHandle,
+    ) -> ReplyHandle {
         let this = self.clone();
-        ReplyHandle::once(move |answer| {
-            if let Err(refusal @ (Refusal::NotFound { .. } | Refusal::OtherSite { .. })) = &answer {
-                let how = refusal.to_string();
-                this.cell.notify(SecurityEvent::DeviceRefused { gateway, twin, how });
+        let runtime = tokio::runtime::Handle::current();
+        ReplyHandle::once(move |answer| match (answer, attach) {
+            (Err(Refusal::NotFound { .. }), Some(attach)) => {
+                drop(runtime.spawn(this.admit(twin, gateway, attach, reply)));
             }
-            reply.send(answer);
+            (Err(refusal @ (Refusal::NotFound { .. } | Refusal::OtherSite { .. })), _) => {
+                this.refuse_device(twin, gateway, refusal, reply);
+            }
+            (answer, _) => reply.send(answer),
         })
     }
 
-    fn submit_as(&self, twin: &TwinId, mut command: TwinCommand, bytes: usize, mut reply: ReplyHandle, urgent: bool) {
+    fn refuse_device(&self, twin: TwinId, gateway: GatewayId, refusal: Refusal, reply: ReplyHandle) {
+        self.cell.notify(SecurityEvent::DeviceRefused { gateway, twin, how: refusal.to_string() });
+        reply.send(Err(refusal));
+    }
+
+    /// Repeats an attach with the right to create the twin, if a hook admits the device. Otherwise lists the device as unknown.
+    async fn admit(self, twin: TwinId, gateway: GatewayId, attach: TwinCommand, reply: ReplyHandle) {
+        let site = &gateway.site;
+        let terms = self.cell.store.hooks().iter().find_map(|hook| hook.admission(&twin, site));
+        let admitted = match terms {
+            _ if self.enrolment(site) == EnrolmentPolicy::List => Err("the id is not on the site's list"),
+            None => Err("no template admits the id"),
+            Some(terms) => {
+                let admitting =
+                    tokio::time::timeout(ADMISSION_TIMEOUT, Box::pin(self.cell.admit_device(&twin, site, terms)));
+                admitting.await.unwrap_or(Err(UNCHECKED))
+            }
+        };
+        match admitted {
+            Ok(()) => self.submit_as(&twin, SubmittedCommand { command: attach, bytes: 0, reply, urgent: false }, true),
+            Err(reason) => {
+                self.cell.note_unknown_device(&twin, &gateway, reason);
+                let refusal = Refusal::NotFound { twin: twin.to_string() };
+                self.refuse_device(twin, gateway, refusal, reply);
+            }
+        }
+    }
+
+    fn submit_as(&self, twin: &TwinId, submitted: SubmittedCommand, is_admitted: bool) {
+        let SubmittedCommand { mut command, bytes, mut reply, urgent } = submitted;
         if let Err(refusal) = self.cell.check_box_twin(twin, &command) {
             if let (TwinCommand::Attach { sender, .. }, Refusal::OtherSite { .. }) = (command, &refusal) {
                 let (gateway, twin, how) = (
@@ -111,11 +149,14 @@ impl GatewayBackend {
                 Err(refusal) => return reply.send(Err(refusal)),
             };
             // As the site is now, not as it was when the session was opened.
-            *may_create = self.enrols(&sender.gateway.site, twin) || matches!(self.cell.box_of(twin), Ok(Some(_)));
+            *may_create =
+                is_admitted || self.enrols(&sender.gateway.site, twin) || matches!(self.cell.box_of(twin), Ok(Some(_)));
             if *may_create {
                 reply = inside.until_answered(reply);
             }
-            reply = self.audit_refusal(twin.clone(), sender.gateway.clone(), reply);
+            let gateway = sender.gateway.clone();
+            let attach = (!*may_create).then(|| command.clone());
+            reply = self.on_refused_attach(twin.clone(), gateway, attach, reply);
         }
         if let TwinCommand::ChangeBoth { site, may_create: may_create @ true, .. } = command.bare_mut() {
             match self.cell.gates.enter(site).ok().filter(|_| self.enrols(site, twin)) {
@@ -124,11 +165,7 @@ impl GatewayBackend {
                 None => *may_create = false,
             }
         }
-        if urgent {
-            self.cell.dispatch(twin, SubmittedCommand { command, bytes, reply, urgent: true });
-        } else {
-            self.cell.dispatch(twin, SubmittedCommand { command, bytes, reply, urgent: false });
-        }
+        self.cell.dispatch(twin, SubmittedCommand { command, bytes, reply, urgent });
     }
 }
 
@@ -346,11 +383,11 @@ impl SessionBackend for GatewayBackend {
     }
 
     fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
-        self.submit_as(twin, command, bytes, reply, false);
+        self.submit_as(twin, SubmittedCommand { command, bytes, reply, urgent: false }, false);
     }
 
     fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
-        self.submit_as(twin, command, bytes, reply, true);
+        self.submit_as(twin, SubmittedCommand { command, bytes, reply, urgent: true }, false);
     }
 
     fn submit_all(&self, batch: Vec<SubmittedMessage>) {

@@ -17,7 +17,7 @@ use super::feature::{Fleet, FleetRequest, FleetResponse, unexpected_response};
 use super::rows::{InvitationRow, SerialRow, sha256};
 use super::rules::{AcceptPlan, plan, violation};
 use super::waiting::WaitingBox;
-use crate::limits::INVITATIONS_OF_BOXES_MAX;
+use crate::limits::{ACCEPTED_BOXES_PAGE, INVITATIONS_OF_BOXES_MAX};
 use crate::registry::FeatureError;
 use crate::rows::{decode, encode, unreadable};
 
@@ -111,6 +111,21 @@ impl Fleet {
         Ok(boxes)
     }
 
+    /// A page of the accepted serial numbers with their gateways, and whether more follow.
+    pub async fn accepted(&self, after: Option<&str>) -> Result<(Vec<(String, GatewayId)>, bool), Refusal> {
+        self.context.confirm_committed().await?;
+        let prefix = RowType::BOX_SERIAL.prefix;
+        let after = after.map(enrolment::serial);
+        let page = self.context.reader().scan(enrolment::FAMILY, prefix, after.as_deref(), ACCEPTED_BOXES_PAGE);
+        let page = page.map_err(|error| unreadable("the accepted boxes", error))?;
+        let mut boxes = Vec::new();
+        for (key, row) in &page.rows {
+            let row: SerialRow = decode("enrolment", row).map_err(|error| unreadable("an enrolment", error))?;
+            boxes.push((String::from_utf8_lossy(&key[prefix.len()..]).into_owned(), row.gateway));
+        }
+        Ok((boxes, page.more))
+    }
+
     /// Accepts a serial number, and creates its gateway and the box's twin. Returns `false` if it was accepted like this before.
     #[boxed_future]
     pub async fn accept(&self, wanted: Acceptance) -> Result<bool, FeatureError> {
@@ -157,7 +172,13 @@ impl Fleet {
             }
             AcceptPlan::Reserve(key) => {
                 self.context.require(ClusterFeature::BOX_ENROLMENT).await?;
-                let reserved = self.ask_site(&gateway.site, FleetRequest::Reserve(gateway.clone(), *replaces)).await?;
+                // Without templates, an earlier release may lead the site's cell.
+                let has_templates =
+                    self.context.cell.node.registry.node_table().is_in_use(ClusterFeature::TEMPLATES)?;
+                let is_returning = has_templates
+                    && self.waiting().await?.iter().any(|one| one.serial == *serial && one.former.is_some());
+                let reserve = if is_returning { FleetRequest::ReserveReturning } else { FleetRequest::Reserve };
+                let reserved = self.ask_site(&gateway.site, reserve(gateway.clone(), *replaces)).await?;
                 let FleetResponse::Reserve(placeholder) = reserved else { return Err(unexpected_response().into()) };
                 SerialRow { gateway: gateway.clone(), placeholder, key }
             }

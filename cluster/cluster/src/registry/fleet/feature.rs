@@ -43,6 +43,8 @@ pub enum FleetRequest {
     Reserve(GatewayId, bool),
     /// Has the site's cell replace the first key by the second. If `true`, the response lists the gateway's devices.
     Install(GatewayId, [u8; 32], [u8; 32], bool),
+    /// Like `Reserve`, for a box that returns after a restore. Its twin gets no `desired` from templates, so the box keeps its maps.
+    ReserveReturning(GatewayId, bool),
 }
 
 /// The response to the [`FleetRequest`] of the same name.
@@ -75,7 +77,12 @@ impl Feature for Fleet {
         Ok(match request {
             FleetRequest::Enrol(request, peer) => FleetResponse::Enrol(self.enrol(&request, peer).await?),
             FleetRequest::Exists(gateway) => FleetResponse::Exists(self.has_gateway(&gateway).await?),
-            FleetRequest::Reserve(gateway, replaces) => FleetResponse::Reserve(self.reserve(&gateway, replaces).await?),
+            FleetRequest::Reserve(gateway, replaces) => {
+                FleetResponse::Reserve(self.reserve(&gateway, replaces, false).await?)
+            }
+            FleetRequest::ReserveReturning(gateway, replaces) => {
+                FleetResponse::Reserve(self.reserve(&gateway, replaces, true).await?)
+            }
             FleetRequest::Install(gateway, placeholder, key, lists_devices) => {
                 FleetResponse::Install(self.install(&gateway, placeholder, key, lists_devices).await?)
             }

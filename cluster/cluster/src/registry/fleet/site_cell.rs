@@ -31,7 +31,12 @@ impl Fleet {
     ///
     /// **Invariant:** without `replaces` no existing twin is adopted, since a store's token could have written maps into it.
     #[boxed_future]
-    pub(super) async fn reserve(&self, gateway: &GatewayId, replaces: bool) -> Result<PublicKey, Refusal> {
+    pub(super) async fn reserve(
+        &self,
+        gateway: &GatewayId,
+        replaces: bool,
+        is_returning: bool,
+    ) -> Result<PublicKey, Refusal> {
         let (cell, twin, GatewayId { site, name }) = (&self.context.cell, twin_of(gateway)?, gateway);
         let twin_exists = || {
             let message = format!(
@@ -62,8 +67,13 @@ impl Fleet {
         } else {
             cell.sites().add_gateway(site, name, None).await?
         };
-        let (tags, desired) = (Value::empty_object(), Value::empty_object());
-        let create = TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::Absent };
+        let site = Some(site.clone());
+        let precondition = Precondition::Absent;
+        let create = if is_returning {
+            TwinCommand::PutBriefly { site, tags: None, desired: None, precondition, credentials: None }
+        } else {
+            TwinCommand::Put { site, tags: Value::empty_object(), desired: Value::empty_object(), precondition }
+        };
         match cell.call(&twin, create, 0).await {
             Err(Refusal::PreconditionFailed { .. }) if !replaces => return Err(twin_exists()),
             Err(refusal @ Refusal::OtherSite { .. }) => return Err(refusal),

@@ -9,7 +9,7 @@ use twin_runner::{Code, Failure, FailureKind, Language};
 use twin_storage::ClusterFeature;
 
 use super::code::sha256_text;
-use crate::editing::PutOutcome;
+use crate::editing::{Draft, PutOutcome};
 use crate::feature::Automation;
 use crate::limits::RUNNER_RETRY_PAUSE;
 
@@ -24,6 +24,7 @@ impl Automation {
         name: &DefinitionName,
         members: Members,
         script: Option<(String, Code)>,
+        draft: Draft<'_>,
     ) -> Result<PutOutcome, FeatureError> {
         let put = |set: &mut DefinitionSet| -> Result<PutOutcome, Refusal> {
             let (old, mut members) = (set.get(DefinitionKind::Behaviour, name), members.clone());
@@ -52,6 +53,9 @@ impl Automation {
             let runtime = self.leader()?.runtime;
             let mut runner = runtime.settings.runners.lock_any().await;
             runner.check(code).await.map_err(refusal_of)?;
+        }
+        if let Some(set) = draft {
+            return Ok(put(set)?);
         }
         if tried.definition.reads_site_profile() {
             self.cell.require(ClusterFeature::SITE_PROFILES).await?;

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value as Json;
 use twin_api::automation as api;
 use twin_automation::{DefinitionKind, invalid};
+use twin_automation_engine::Draft;
 use twin_automation_engine::{Automation, Code, PutOutcome};
 use twin_core::ids::DefinitionName;
 use twin_core::json::to_compact;
@@ -101,11 +102,12 @@ pub(super) async fn put(
     automation: &Automation,
     name: &DefinitionName,
     body: Value,
+    draft: Draft<'_>,
 ) -> Result<PutOutcome, HttpProblem> {
     let mut members = members(body, &PUT_MEMBERS, "a behaviour")?;
     let script = take_code(&mut members, name.as_str())?;
     members.retain(|member, _| PUT_MEMBERS[..4].contains(&&**member));
-    Ok(automation.put_behaviour(name, members, script).await?)
+    Ok(automation.put_behaviour(name, members, script, draft).await?)
 }
 
 /// Takes the script's name and the code out of a body.

@@ -1,4 +1,4 @@
-//! `/api/v1/rules`, `/filters`, `/series`, `/sinks`, `/behaviours`, `/roles`, `/policies` and `/sign-in`, which share their handlers.
+//! `/api/v1/rules`, `/filters`, `/series`, `/sinks`, `/behaviours`, `/templates`, `/roles`, `/policies` and `/sign-in`, which share their handlers.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_api::automation as api;
 use twin_automation::{DefinitionKind, StoredDefinition};
-use twin_automation_engine::CellStatus;
+use twin_automation_engine::{CellStatus, Draft, PutOutcome};
 use twin_core::ids::DefinitionName;
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
@@ -17,7 +17,7 @@ use twin_people::SignIn;
 use utoipa::ToSchema;
 
 use super::description::{
-    BehaviourInput, FilterInput, PolicyInput, RoleInput, RuleInput, SeriesInput, SignInInput, SinkInput,
+    BehaviourInput, FilterInput, PolicyInput, RoleInput, RuleInput, SeriesInput, SignInInput, SinkInput, TemplateInput,
 };
 use super::warnings::warnings;
 use crate::RestState;
@@ -52,7 +52,7 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("storing a definition (the request is safe to retry)"),
         variants: each_kind,
-        schemas: [RuleInput, FilterInput, SeriesInput, SinkInput, BehaviourInput, RoleInput, PolicyInput],
+        schemas: [RuleInput, FilterInput, SeriesInput, SinkInput, BehaviourInput, RoleInput, PolicyInput, TemplateInput],
         openapi(
             tag = "automation", operation_id = "put{Kind}", summary = "Creates or replaces a {kind}",
             description = "The definition is in effect on all reachable cells (Raft groups) when the response arrives. Repeating the request changes nothing.",
@@ -107,13 +107,21 @@ routes! {
 /// The route for each kind of definition. Reading sinks, roles and policies needs scope `operate`, because they show addresses.
 fn each_kind(template: Route) -> Vec<Route> {
     let of = |(kind, kinds)| template.variant(&[("kind", kind), ("kinds", kinds)]);
-    let open = [("rule", "rules"), ("filter", "filters"), ("series", "series"), ("behaviour", "behaviours")].map(of);
+    let open = [
+        ("rule", "rules"),
+        ("filter", "filters"),
+        ("series", "series"),
+        ("behaviour", "behaviours"),
+        ("template", "templates"),
+    ]
+    .map(of);
     let closed = [("sink", "sinks"), ("role", "roles"), ("policy", "policies")].map(of);
     open.into_iter().chain(closed.map(|route| Route { scope: Scope::Operate, ..route })).collect()
 }
 
 /// The path segment of each kind.
-const COLLECTIONS: [(&str, DefinitionKind); 8] = [
+pub(super) const COLLECTIONS: [(&str, DefinitionKind); 9] = [
+    ("templates", DefinitionKind::Template),
     ("rules", DefinitionKind::Rule),
     ("filters", DefinitionKind::Filter),
     ("series", DefinitionKind::Series),
@@ -254,16 +262,27 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     json(StatusCode::OK, &DefinitionBody { warnings, ..DefinitionBody::new(definition, &automation.status().await?) })
 }
 
+/// Checks a definition, and stores it or puts it into the draft.
+pub(super) async fn store(
+    rest: &RestState,
+    (kind, name): (DefinitionKind, &DefinitionName),
+    body: Value,
+    draft: Draft<'_>,
+) -> Result<PutOutcome, HttpProblem> {
+    let automation = rest.cluster.automation().of_all_sites()?;
+    Ok(match kind {
+        DefinitionKind::Behaviour => super::behaviours::put(&automation, name, body, draft).await?,
+        DefinitionKind::Role => rest.cluster.people()?.put_role(name, body, draft).await?,
+        DefinitionKind::SignIn => rest.cluster.people()?.put_sign_in(body, draft).await?,
+        DefinitionKind::Policy => rest.cluster.cell()?.feature::<Notification>().put_policy(name, body, draft).await?,
+        kind => automation.put(kind, name, body, draft).await?,
+    })
+}
+
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = kind_and_name(&request)?;
     let (body, automation) = (read_definition(&request, payload).await?, rest.cluster.automation().of_all_sites()?);
-    let outcome = match kind {
-        DefinitionKind::Behaviour => super::behaviours::put(&automation, &name, body).await?,
-        DefinitionKind::Role => rest.cluster.people()?.put_role(&name, body).await?,
-        DefinitionKind::SignIn => rest.cluster.people()?.put_sign_in(body).await?,
-        DefinitionKind::Policy => rest.cluster.cell()?.feature::<Notification>().put_policy(&name, body).await?,
-        kind => automation.put(kind, &name, body).await?,
-    };
+    let outcome = store(&rest, (kind, &name), body, None).await?;
     // The definition is stored, and its secret must reach the caller.
     let cells = automation.status().await.unwrap_or_default();
     let warnings = warnings(&rest, &outcome.definition).await.unwrap_or_default();

@@ -26,14 +26,18 @@ pub(super) struct RuleInput {
         nullable = false,
         example = "PT5M",
         max_length = 32,
-        pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$"
+        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
     )]
     r#for: Option<String>,
     /// The condition that ends the rule. By default, the rule ends once its `when` condition has been false for the `for` duration.
     #[schema(nullable = false)]
     until: Option<String>,
     /// Instead of `when`: starts the rule when the device has sent nothing for this long.
-    #[schema(nullable = false, max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    #[schema(
+        nullable = false,
+        max_length = 32,
+        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
+    )]
     silent_for: Option<String>,
     /// Merge patch of `desired`, applied when the rule starts.
     #[schema(nullable = false, value_type = Option<Object>)]
@@ -75,6 +79,56 @@ pub(super) struct FilterInput {
     require: Option<String>,
 }
 
+/// Gives new twins the values that they lack, describes their properties for people, and admits devices.
+#[derive(ToSchema)]
+pub(super) struct TemplateInput {
+    /// Selects the twins by a pattern, with one `*` and one `{site}` at most. Only a pattern that ends in `@{site}` selects boxes.
+    #[schema(nullable = false, example = "{site}-fridge-*")]
+    id: Option<String>,
+    /// Selects the twins by their id, site and tags; all by default.
+    #[schema(nullable = false)]
+    r#where: Option<String>,
+    /// The tags of a new twin.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    tags: Option<()>,
+    /// The desired properties of a new twin.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    desired: Option<()>,
+    /// Registers a matching device at its first report, while its site has fewer twins than this that match `id`.
+    #[schema(nullable = false, minimum = 1, maximum = 20_000)]
+    admit: Option<u32>,
+    /// The heading under which the console lists the devices.
+    #[schema(nullable = false, max_length = 64)]
+    title: Option<String>,
+    /// By property: `title`, `unit`, `decimals`, `min`, `max`, `labels` and `list`, each optional.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    properties: Option<()>,
+}
+
+/// Definitions and sites to test.
+#[derive(ToSchema)]
+pub(super) struct ConfigInput {
+    /// Tested in their order, each after the valid ones before it.
+    #[schema(nullable = false, inline, max_items = 512)]
+    definitions: Option<Vec<ConfigDefinition>>,
+    /// Each with `site`, and optionally `title`, `tags`, `timeZone`, and a box's `serial` and `gateway`.
+    #[schema(nullable = false, value_type = Option<Vec<Object>>)]
+    sites: Option<()>,
+    /// Test policies as if the roles and sinks that the request lacks were deleted.
+    #[schema(nullable = false)]
+    prune: Option<bool>,
+}
+
+#[derive(ToSchema)]
+struct ConfigDefinition {
+    /// The collection, such as `rules`.
+    kind: String,
+    name: String,
+    /// The body of the definition's PUT.
+    #[schema(value_type = Object)]
+    definition: (),
+}
+
 /// Records the minimum and maximum of a numeric reported property for each time step.
 #[derive(ToSchema)]
 pub(super) struct SeriesInput {
@@ -85,14 +139,18 @@ pub(super) struct SeriesInput {
     #[schema(example = "properties.reported.temperature")]
     path: String,
     /// The length of a step, from 10 seconds to a day; `PT5M` by default.
-    #[schema(nullable = false, max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    #[schema(
+        nullable = false,
+        max_length = 32,
+        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
+    )]
     step: Option<String>,
     /// How long points are kept, up to 316,800 steps; the latest 288 steps by default.
     #[schema(
         nullable = false,
         max_length = 32,
         example = "P365D",
-        pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$"
+        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
     )]
     keep: Option<String>,
     /// Rounds values to this many decimal places, which makes them smaller to store; exact by default.
@@ -153,7 +211,11 @@ pub(super) struct EditPolicyInput {
     #[schema(nullable = false, max_items = 16)]
     guards: Option<Vec<String>>,
     /// How long a box accepts handhelds' tokens while offline, from an hour to 7 days; `P7D` in a new site.
-    #[schema(nullable = false, max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    #[schema(
+        nullable = false,
+        max_length = 32,
+        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
+    )]
     offline_for: Option<String>,
 }
 
@@ -165,7 +227,7 @@ pub(super) struct ReminderInput {
         nullable = false,
         example = "PT15M",
         max_length = 32,
-        pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$"
+        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
     )]
     r#in: Option<String>,
     /// The repeat interval, at least 10 seconds.
@@ -173,7 +235,7 @@ pub(super) struct ReminderInput {
         nullable = false,
         example = "PT6H",
         max_length = 32,
-        pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$"
+        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
     )]
     every: Option<String>,
     /// Any JSON of up to 512 bytes.

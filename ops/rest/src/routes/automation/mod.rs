@@ -2,6 +2,7 @@
 
 pub(crate) mod alarms;
 pub(crate) mod behaviours;
+mod config_test;
 pub(crate) mod definitions;
 mod description;
 pub(crate) mod edits;
@@ -12,6 +13,7 @@ mod report_csv;
 pub(crate) mod rule_test;
 pub(crate) mod series;
 pub(crate) mod sinks;
+mod templates;
 mod warnings;
 
 use crate::route::Route;
@@ -28,6 +30,8 @@ pub(crate) fn routes() -> Vec<Route> {
         rule_test::routes(),
         series::routes(),
         sinks::routes(),
+        templates::routes(),
+        config_test::routes(),
     ];
     named.into_iter().flatten().map(description::with_name_parameter).chain(alarms::routes()).collect()
 }

@@ -52,17 +52,29 @@ pub(crate) struct PlanBody {
     #[schema(minimum = 1, maximum = 10_000_000)]
     at_least: Option<u64>,
     /// How long the devices of a wave have to respond, as an ISO 8601 duration; 30 minutes by default, 30 days at most.
-    #[schema(example = "PT30M", max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    #[schema(
+        example = "PT30M",
+        max_length = 32,
+        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
+    )]
     settle: Option<String>,
     /// How long a wave that has passed waits before `next` and `halt` judge it again, as an ISO 8601 duration of at most 30 days; none by
     /// default. Needs at least two waves.
-    #[schema(example = "PT10M", max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    #[schema(
+        example = "PT10M",
+        max_length = 32,
+        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
+    )]
     soak: Option<String>,
     /// Pauses before each wave after the first, until `POST /api/v1/changes/{id}/approve`. Needs at least two waves.
     approve: Option<bool>,
     /// Sends the uploaded content that `desired` names to each wave's gateways before the wave's twins are patched, and waits for them at
     /// most this long. An ISO 8601 duration of at most 30 days.
-    #[schema(example = "PT6H", max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    #[schema(
+        example = "PT6H",
+        max_length = 32,
+        pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
+    )]
     prefetch: Option<String>,
     /// A query condition. A patched twin counts as applied only while it matches.
     #[schema(min_length = 1, max_length = 8000, example = "properties.reported.version = '2.1'")]

@@ -1,4 +1,4 @@
-//! `/api/v1/gateways:invite`, `:waiting` and `:accept`: boxes that enrol from one image.
+//! `/api/v1/gateways:invite`, `:waiting`, `:accepted` and `:accept`: boxes that enrol from one image.
 
 use std::time::Duration;
 
@@ -45,6 +45,16 @@ routes! {
             tag = "sites", operation_id = "listWaitingGateways",
             summary = "Lists the boxes (store computers) that are waiting for an operator to accept them as gateways",
             responses((status = 200, description = "The waiting boxes", body = api::WaitingBoxes)),
+        )
+    }
+
+    GET "/gateways:accepted" => accepted {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "sites", operation_id = "listAcceptedGateways",
+            summary = "Lists the serial numbers of the accepted boxes (store computers), with their gateways",
+            params(("cursor" = Option<String>, Query, description = "`next` from the previous page")),
+            responses((status = 200, description = "A page of boxes", body = api::AcceptedBoxes)),
         )
     }
 
@@ -136,6 +146,18 @@ async fn waiting(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
     QueryParameters::read(&request, &[])?;
     let boxes = fleet(&rest)?.waiting().await?;
     json(StatusCode::OK, &api::WaitingBoxes { boxes: boxes.into_iter().map(waiting_box_body).collect() })
+}
+
+async fn accepted(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["cursor"])?;
+    let (boxes, has_more) = fleet(&rest)?.accepted(query.get("cursor")).await?;
+    let next = boxes.last().filter(|_| has_more).map(|(serial, _)| serial.clone());
+    let item = |(serial, GatewayId { site, name })| api::AcceptedBox {
+        serial,
+        site: site.to_string(),
+        name: name.to_string(),
+    };
+    json(StatusCode::OK, &api::AcceptedBoxes { items: boxes.into_iter().map(item).collect(), next })
 }
 
 /// The request body for accepting a box.

@@ -106,6 +106,7 @@ impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
             rule: by.rule.as_deref().map(str::to_owned),
             gateway: by.gateway.as_deref().map(str::to_owned),
             behaviour: by.behaviour.as_deref().map(str::to_owned),
+            template: by.template.as_deref().map(str::to_owned),
             client: by.client.as_deref().map(str::to_owned),
             certificate: by.certificate.as_deref().map(hex),
         };

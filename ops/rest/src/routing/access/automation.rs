@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use twin_automation::store::{EditPolicy, EditRecord, PolicyChange};
 use twin_automation::{
-    AlarmAction, AlarmSelector, BehaviourView, HeldValue, NewReminder, ReminderView, SeriesRange, SeriesView,
+    AlarmAction, AlarmSelector, BehaviourView, Definitions, HeldValue, NewReminder, ReminderView, SeriesRange,
+    SeriesView,
 };
 use twin_automation_engine::{
     AlarmPage, AlarmQuery, Automation, AutomationSettings, ListedAlarm, Report, ReportRequest,
 };
-use twin_cluster::FeatureError;
+use twin_cluster::{FeatureError, UnknownDevice};
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -80,6 +81,16 @@ impl AutomationAccess<'_> {
     /// The notification of the request's cell, for use with this site only.
     pub(crate) fn notification(&self, site: &SiteId) -> Result<Notification, Refusal> {
         self.access.check(site).map(|()| self.access.cell.feature())
+    }
+
+    /// The definitions, to be applied to this site only.
+    pub(crate) fn definitions_for(&self, site: &SiteId) -> Result<Arc<Definitions>, Refusal> {
+        self.access.check(site)?;
+        Ok(self.automation.definitions_in_use()?.0)
+    }
+
+    pub(crate) fn unknown_devices(&self, site: &SiteId) -> Result<Vec<UnknownDevice>, Refusal> {
+        self.access.check(site).map(|()| self.access.cell.unknown_devices(site))
     }
 
     pub(crate) fn report_series(&self) -> Result<Vec<DefinitionName>, Refusal> {

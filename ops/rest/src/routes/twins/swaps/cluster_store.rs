@@ -14,6 +14,7 @@ use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::record;
 use twin_core::refusal::Refusal;
+use twin_core::value::Members;
 
 use super::store::{Snapshot, TwinStore, conflict};
 use crate::RestState;
@@ -84,7 +85,13 @@ impl ClusterStore<'_> {
     async fn read_in(&self, cell: CellId, twin: &TwinId) -> Result<(Option<Snapshot>, bool), HttpProblem> {
         let headers = vec![(PART_HEADER, READ_PART.to_owned()), (HELD_HEADER, "true".to_owned())];
         let MovableTwin { twin, has_credentials, held } = self.ask(cell, twin, headers).await?;
-        Ok((twin.map(|twin| Snapshot { held, ..twin }), has_credentials))
+        Ok((twin.map(|twin| self.completed(twin, held)).transpose()?, has_credentials))
+    }
+
+    /// Adds what rules and templates have contributed to a twin.
+    fn completed(&self, twin: Snapshot, held: Vec<HeldValue>) -> Result<Snapshot, HttpProblem> {
+        let definitions = self.rest.cluster.automation().definitions_for(&twin.site)?;
+        Ok(Snapshot { held, initial: definitions.initial_values(&twin.id, &twin.site, &Members::new()), ..twin })
     }
 
     /// Carries out a command in this cell. This node's copy of the registry may still lack the claim of a twin that was just created here.
@@ -138,7 +145,7 @@ impl TwinStore for ClusterStore<'_> {
             Ok((answer, self.rest.cluster.automation().held_values(twin).await?))
         };
         match Box::pin(read).await {
-            Ok((CommandAnswer::Document { document, .. }, held)) => Ok(Some(Snapshot { held, ..(*document).into() })),
+            Ok((CommandAnswer::Document { document, .. }, held)) => self.completed((*document).into(), held).map(Some),
             Ok((other, _)) => Err(HttpProblem::internal(format!("expected a document from the twin, got {other:?}"))),
             Err(Refusal::NotFound { .. }) => Ok(None),
             Err(refusal) => Err(refusal.into()),

@@ -11,6 +11,7 @@
 //! **Invariant:** between steps 3 and 4 a gateway of either site may create a blank twin. That twin never overwrites the placeholder.
 
 use ring::digest::{SHA256, digest};
+use twin_automation::InitialValues;
 use twin_core::command::{DeviceNote, Precondition, TwinCommand};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
@@ -51,7 +52,7 @@ impl Relocation {
                 (None, None) => return Err(Refusal::NotFound { twin: self.twin.to_string() }.into()),
                 (None, Some(noted)) => self.create(store, noted).await?,
                 (Some(twin), noted) if twin.site == self.site => match noted {
-                    Some(noted) if twin.tags.is_empty() => self.fill(store, &twin, noted).await?,
+                    Some(noted) if !twin.has_own_tags() => self.fill(store, &twin, noted).await?,
                     None if placeholder.is_none() => {
                         // Nothing is written, but invalid properties are refused as in any other move.
                         if self.desired.is_some() {
@@ -117,8 +118,10 @@ impl Relocation {
     /// Step 4 for a twin that a gateway of the new site has created. What was written to it since is newer, and stays.
     async fn fill(&self, store: &impl TwinStore, twin: &Snapshot, from: &Snapshot) -> Result<bool, HttpProblem> {
         let mut desired = self.desired_of(from);
-        desired.extend(twin.desired.clone());
-        store.write(&self.twin, put(&self.site, from.tags.clone(), desired, Some(twin))).await
+        desired.extend(twin.desired_beyond_templates());
+        let mut tags = from.tags.clone();
+        InitialValues::fill(&mut tags, &twin.tags);
+        store.write(&self.twin, put(&self.site, tags, desired, Some(twin))).await
     }
 
     fn put(&self, from: &Snapshot, current: Option<&Snapshot>) -> TwinCommand {

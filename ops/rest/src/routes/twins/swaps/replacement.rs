@@ -4,6 +4,7 @@
 //! only while the old twin is unchanged, or to create the new one, so a slow request cannot undo a faster one.
 
 use twin_automation::HeldValue;
+use twin_automation::InitialValues;
 use twin_core::command::TwinCommand;
 use twin_core::ids::TwinId;
 use twin_core::path::Path;
@@ -161,6 +162,9 @@ impl Replacement {
         }
         if let Some(new) = new {
             desired = new.with_held(desired, HeldValue::impose);
+        }
+        if let Some(new) = new {
+            InitialValues::fill(&mut tags, &new.initial.tags);
         }
         if let Some(model) = own_model {
             tags.insert(MODEL.into(), model.clone());

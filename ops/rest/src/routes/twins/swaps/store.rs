@@ -2,7 +2,7 @@
 
 use actix_web::http::StatusCode;
 use serde::{Deserialize, Serialize};
-use twin_automation::HeldValue;
+use twin_automation::{HeldValue, InitialValues};
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
@@ -26,6 +26,9 @@ pub(super) struct Snapshot {
     /// The desired properties that rules hold. Sent separately, as earlier releases refuse further fields.
     #[serde(skip)]
     pub(super) held: Vec<HeldValue>,
+    /// The values that templates would give the twin if its device created it now.
+    #[serde(skip)]
+    pub(super) initial: InitialValues,
 }
 
 impl From<TwinDocument> for Snapshot {
@@ -44,20 +47,31 @@ impl From<TwinDocument> for Snapshot {
             desired: plain(document.desired),
             status_reason: document.status_reason,
             held: Vec::new(),
+            initial: InitialValues::default(),
         }
     }
 }
 
 impl Snapshot {
-    /// Is the twin as a gateway creates it, without tags and desired properties?
+    /// Is the twin as a gateway creates it, with only the values of templates?
     pub(super) fn is_blank(&self) -> bool {
-        self.tags.is_empty() && !self.has_own_desired()
+        !self.has_own_tags() && !self.has_own_desired()
     }
 
-    /// Has the twin a desired property that no rule holds?
+    /// Has the twin a tag that is not a template's?
+    pub(super) fn has_own_tags(&self) -> bool {
+        !InitialValues::beyond(&self.tags, &self.initial.tags).is_empty()
+    }
+
+    /// The desired properties that are not a template's.
+    pub(super) fn desired_beyond_templates(&self) -> Members {
+        InitialValues::beyond(&self.desired, &self.initial.desired)
+    }
+
+    /// Has the twin a desired property that is not a template's, and that no rule holds?
     pub(super) fn has_own_desired(&self) -> bool {
         let is_held = |op: &Op| self.held.iter().any(|held| op.path().covers(&held.path));
-        !self.desired.is_empty() && !ops_of_patch(Value::Object(self.desired.clone())).iter().all(is_held)
+        !ops_of_patch(Value::Object(self.desired_beyond_templates())).iter().all(is_held)
     }
 
     /// The desired properties for a copy of the twin, which its rules do not follow: as if they had ended.

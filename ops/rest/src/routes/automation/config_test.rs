@@ -1,0 +1,145 @@
+//! `/api/v1/config:test`: the dry run behind `twinctl config apply`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use twin_api::automation::{ConfigTest, TestedItem};
+use twin_automation::{Body, DefinitionKind, DefinitionSet, StoredDefinition, beyond, invalid};
+use twin_automation_engine::ProfileChange;
+use twin_core::ids::{DefinitionName, GatewayId};
+use twin_core::path::Path;
+use twin_core::value::Value;
+use twin_people::SignIn;
+use twin_transports::frames::fleet::check_serial;
+
+use super::definitions::{COLLECTIONS, store};
+use crate::RestState;
+use crate::limits::CONFIG_DEFINITIONS_MAX;
+use crate::request::body::{AcceptedContentType, members, read_json};
+use crate::request::document::{json, json_value};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::{parse_gateway, parse_site};
+use crate::route::routes;
+use crate::routes::sites::settings::title;
+
+routes! {
+    POST "/config:test" => post {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        traits: [Query],
+        openapi(
+            tag = "automation", operation_id = "testConfig", summary = "Validates definitions and sites together, and stores nothing",
+            request_body(content = super::description::ConfigInput, content_type = "application/json"),
+            responses((status = 200, description = "A result for each item, also for an invalid one", body = ConfigTest)),
+        )
+    }
+}
+
+async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let given = read_json(&request, payload, AcceptedContentType::Json).await?.value;
+    let body = Body::new(&given, Path::root(), "a configuration", &["definitions", "sites", "prune"])?;
+    let objects = |member| {
+        let read = body.read(member, "an array of objects", |value| match value {
+            Value::Array(items) if items.iter().all(|item| item.as_object().is_some()) => Some(&items[..]),
+            _ => None,
+        });
+        read.map(Option::unwrap_or_default)
+    };
+    let prunes = body
+        .read("prune", "true or false", |value| if let Value::Bool(prunes) = value { Some(*prunes) } else { None })?;
+    let items = objects("definitions")?;
+    if items.len() > CONFIG_DEFINITIONS_MAX {
+        return Err(beyond(
+            "/definitions",
+            CONFIG_DEFINITIONS_MAX,
+            format!("a test takes at most {CONFIG_DEFINITIONS_MAX} definitions"),
+        )
+        .into());
+    }
+    let items =
+        items.iter().enumerate().map(|(at, item)| definition(item, body.path("definitions").child(&at.to_string())));
+    let items = items.collect::<Result<Vec<_>, _>>()?;
+    let sites = objects("sites")?.iter().map(|site| test_site(site).unwrap_or_else(refused)).collect();
+
+    let mut draft = rest.cluster.automation().of_all_sites()?.definitions().await?;
+    let mut definitions = Vec::new();
+    for (kind, name, body) in &items {
+        if *kind == DefinitionKind::Policy && prunes == Some(true) {
+            let is_listed = |stored: &StoredDefinition| {
+                items.iter().any(|(kind, name, _)| *kind == stored.kind && *name == stored.name.as_str())
+            };
+            draft.all.retain(|stored| {
+                !matches!(stored.kind, DefinitionKind::Role | DefinitionKind::Sink) || is_listed(stored)
+            });
+        }
+        definitions.push(match test_definition(&rest, &mut draft, *kind, name, body).await {
+            Err(problem) if problem.status().is_client_error() && problem.status() != StatusCode::TOO_MANY_REQUESTS => {
+                refused(problem)
+            }
+            tested => tested?,
+        });
+        // Each test compiles all definitions.
+        tokio::task::yield_now().await;
+    }
+    json(StatusCode::OK, &ConfigTest { definitions, sites })
+}
+
+fn definition(item: &Value, at: Path) -> Result<(DefinitionKind, &str, &Value), HttpProblem> {
+    let item = Body::new(item, at, "an item", &["kind", "name", "definition"])?;
+    let kind = item.read("kind", "a collection, such as rules", |kind| {
+        COLLECTIONS.into_iter().find(|(name, _)| Some(*name) == kind.as_str())
+    })?;
+    Ok((
+        kind.ok_or_else(|| item.missing("kind"))?.1,
+        item.text("name")?.ok_or_else(|| item.missing("name"))?,
+        item.get("definition").filter(|body| body.as_object().is_some()).ok_or_else(|| item.missing("definition"))?,
+    ))
+}
+
+fn refused(problem: HttpProblem) -> TestedItem {
+    TestedItem {
+        problem: Some(problem.detail().to_owned()),
+        pointer: problem.pointer().map(str::to_owned),
+        ..TestedItem::default()
+    }
+}
+
+async fn test_definition(
+    rest: &RestState,
+    draft: &mut DefinitionSet,
+    kind: DefinitionKind,
+    name: &str,
+    body: &Value,
+) -> Result<TestedItem, HttpProblem> {
+    let name = match kind {
+        DefinitionKind::SignIn => SignIn::definition_name(),
+        _ => DefinitionName::new(name).map_err(|error| invalid("", error.to_string()))?,
+    };
+    let before = draft.get(kind, &name).cloned();
+    let after = Box::pin(store(rest, (kind, &name), body.clone(), Some(draft))).await?.definition;
+    let secrets =
+        |stored: &StoredDefinition| stored.target.clone().map(|target| (target.url, target.token, target.client_key));
+    Ok(TestedItem {
+        changes_secrets: before.as_ref().is_some_and(|before| secrets(before) != secrets(&after)),
+        before: before.map(|before| json_value(&before.body)).unwrap_or_default(),
+        after: json_value(&after.body),
+        ..TestedItem::default()
+    })
+}
+
+fn test_site(site: &Value) -> Result<TestedItem, HttpProblem> {
+    let given = members(site.clone(), &["site", "title", "tags", "timeZone", "serial", "gateway"], "a site")?;
+    let text = |member: &str| given.get(member).and_then(Value::as_str);
+    let site = parse_site(text("site").unwrap_or_default())?;
+    given.get("title").map(title).transpose()?;
+    let profile = ProfileChange::parse(&given)?.map(ProfileChange::into_members).unwrap_or_default();
+    if let Some(serial) = text("serial") {
+        check_serial(serial).map_err(|rule| invalid("/serial", rule))?;
+        let gateway = GatewayId { site, name: parse_gateway(text("gateway").unwrap_or_default())? };
+        gateway.box_twin().map_err(|error| {
+            invalid("/gateway", format!("the id of the box's twin, NAME@SITE, is too long: {error}"))
+        })?;
+    }
+    Ok(TestedItem { after: json_value(&Value::Object(profile)), ..TestedItem::default() })
+}

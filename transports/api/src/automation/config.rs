@@ -1,0 +1,34 @@
+//! The result of testing a configuration.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// A result for each item of the request, in its order.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[cfg_attr(not(feature = "openapi"), non_exhaustive)]
+pub struct ConfigTest {
+    /// The definitions.
+    pub definitions: Vec<TestedItem>,
+    /// The sites.
+    pub sites: Vec<TestedItem>,
+}
+
+/// The effect that storing an item would have.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[cfg_attr(not(feature = "openapi"), non_exhaustive)]
+pub struct TestedItem {
+    /// Why the item would be refused.
+    pub problem: Option<String>,
+    /// The JSON pointer to the member with the problem.
+    pub pointer: Option<String>,
+    /// The stored definition, without secrets; null if it is new.
+    pub before: Value,
+    /// The definition, or a site's tags and time zone, as they would be stored.
+    pub after: Value,
+    /// Whether a stored URL, token or key would change.
+    pub changes_secrets: bool,
+}

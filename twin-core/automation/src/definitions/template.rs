@@ -1,0 +1,289 @@
+//! Templates, which give new twins their values, describe them for people, and admit devices.
+
+use std::collections::BTreeSet;
+
+use twin_core::command::{Precondition, TwinCommand};
+use twin_core::id_pattern::{self, IdPattern};
+use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::later_writes::OpenChanges;
+use twin_core::numbers::{Floor, WallTime};
+use twin_core::path::Path;
+use twin_core::refusal::{Refusal, RuleViolation};
+use twin_core::rules::check_section;
+use twin_core::section::SectionKind;
+use twin_core::twin::{StepContext, Twin};
+use twin_core::value::{Members, Number, Value};
+
+use super::{Definitions, StoredDefinition};
+use crate::body::Body;
+use crate::fields::{Selector, TwinFields};
+use crate::limits::{ADMITTED_MAX, SERIES_DECIMALS_MAX, TITLE_CHARS_MAX};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Template {
+    name: DefinitionName,
+    pattern: Option<IdPattern>,
+    pub(super) selector: Selector,
+    /// The text of `where`.
+    condition: Option<String>,
+    tags: Members,
+    desired: Members,
+    /// The most matching twins that a site may have for a further device to be admitted.
+    admit: Option<usize>,
+    title: Option<String>,
+    properties: Members,
+}
+
+/// The values that templates give a new twin.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct InitialValues {
+    /// The tags.
+    pub tags: Members,
+    /// The desired properties.
+    pub desired: Members,
+    /// The templates that select the twin and have values.
+    pub templates: Vec<DefinitionName>,
+}
+
+/// The terms on which a template admits a device.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Admission {
+    /// The template's pattern.
+    pub pattern: IdPattern,
+    /// The site must have fewer twins than this that match the pattern.
+    pub twins_max: usize,
+    /// None of these sites may exist, since the id would be theirs.
+    pub rival_sites: Vec<SiteId>,
+}
+
+/// A template with a title, as a site's devices are grouped by.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct DeviceKind {
+    /// The template's name.
+    pub name: DefinitionName,
+    /// The template's title.
+    pub title: String,
+    /// A query condition for its twins in the site.
+    pub condition: String,
+    /// The descriptions of properties.
+    pub properties: Members,
+}
+
+/// What the definitions say about a twin, for people.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct TwinDescription {
+    /// The descriptions of properties.
+    pub properties: Members,
+    /// The rules with an alarm, each with its `when`.
+    pub rules: Vec<(DefinitionName, String)>,
+}
+
+impl Template {
+    pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
+        let known = ["id", "where", "tags", "desired", "admit", "title", "properties"];
+        let body = Body::new(&stored.body, Path::root(), "a template", &known)?;
+        let pattern = body.text("id")?.map(IdPattern::parse).transpose().map_err(|why| body.invalid("id", why))?;
+        let admit = body.read(
+            "admit",
+            &format!("the most devices of one site, from 1 to {ADMITTED_MAX}"),
+            |value| match value {
+                Value::Number(Number::Integer(most @ 1..=ADMITTED_MAX)) => Some(*most as usize),
+                _ => None,
+            },
+        )?;
+        if admit.is_some() && !pattern.as_ref().is_some_and(|pattern| pattern.has_site() && !pattern.is_for_boxes()) {
+            return Err(body.invalid(
+                "admit",
+                "admit needs an `id` of devices with {site}, such as {site}-fridge-*, because ids are global",
+            ));
+        }
+        let properties = body.read("properties", "an object", Value::as_object)?.cloned().unwrap_or_default();
+        properties
+            .iter()
+            .try_for_each(|(name, value)| check_description(value, body.path("properties").child(name)))?;
+        Ok(Self {
+            name: stored.name.clone(),
+            pattern,
+            selector: Selector::parse(&body)?,
+            condition: body.text("where")?.map(str::to_owned),
+            tags: section(&body, SectionKind::Tags)?,
+            desired: section(&body, SectionKind::Desired)?,
+            admit,
+            title: short_text(&body, "title")?.map(str::to_owned),
+            properties,
+        })
+    }
+
+    fn selects(&self, twin: &Twin) -> bool {
+        twin.site().is_some_and(|site| id_pattern::selects(self.pattern.as_ref(), twin.id(), site))
+            && self.selector.selects(TwinFields::Live(twin))
+    }
+}
+
+fn section(body: &Body<'_>, kind: SectionKind) -> Result<Members, Refusal> {
+    let members = body.read(kind.name(), "an object", Value::as_object)?.cloned().unwrap_or_default();
+    let invalid = |violation: RuleViolation| body.invalid(kind.name(), Refusal::from(violation).to_string());
+    check_section(&Value::Object(members.clone()), kind).map_err(invalid)?;
+    Ok(members)
+}
+
+fn is_short(text: &str) -> bool {
+    text.chars().count() <= TITLE_CHARS_MAX && !text.contains(char::is_control)
+}
+
+fn short_text<'a>(body: &Body<'a>, member: &str) -> Result<Option<&'a str>, Refusal> {
+    body.read(member, &format!("one line of at most {TITLE_CHARS_MAX} characters"), |value| {
+        value.as_str().filter(|text| is_short(text))
+    })
+}
+
+fn check_description(value: &Value, at: Path) -> Result<(), Refusal> {
+    let body = Body::new(
+        value,
+        at,
+        "a property's description",
+        &["title", "unit", "decimals", "min", "max", "labels", "list"],
+    )?;
+    short_text(&body, "title")?;
+    short_text(&body, "unit")?;
+    body.read("decimals", &format!("an integer from 0 to {SERIES_DECIMALS_MAX}"), |value| {
+        (0..=SERIES_DECIMALS_MAX).find(|decimals| *value == Value::from(i64::from(*decimals)))
+    })?;
+    body.read("list", "true or false", |value| matches!(value, Value::Bool(_)).then_some(()))?;
+    body.read("labels", "an object with a short text for each value", |value| {
+        value.as_object()?.values().all(|label| label.as_str().is_some_and(is_short)).then_some(())
+    })?;
+    let number = |member| {
+        body.read(member, "a number", |value| match value {
+            Value::Number(Number::Integer(number)) => Some(*number as f64),
+            Value::Number(Number::Float(number)) => Some(*number),
+            _ => None,
+        })
+    };
+    if number("min")?.zip(number("max")?).is_some_and(|(min, max)| min > max) {
+        return Err(body.invalid("min", "min must not be greater than max"));
+    }
+    Ok(())
+}
+
+/// A twin with these tags, for conditions to read. It does not exist if the tags break a document rule.
+pub(crate) fn draft(id: &TwinId, site: &SiteId, tags: &Members) -> Twin {
+    let put = TwinCommand::PutBriefly {
+        site: Some(site.clone()),
+        tags: Some(Value::Object(tags.clone())),
+        desired: None,
+        precondition: Precondition::None,
+        credentials: None,
+    };
+    let context = StepContext {
+        now: WallTime::default(),
+        floor: Floor::default(),
+        observed: false,
+        gateway_away: false,
+        open_changes: OpenChanges::NONE,
+    };
+    let mut twin = Twin::absent(id.clone());
+    twin.step(put, context);
+    twin
+}
+
+impl InitialValues {
+    /// Gives `target` the values of `defaults` that it lacks, at any depth.
+    pub fn fill(target: &mut Members, defaults: &Members) {
+        for (name, default) in defaults {
+            match (target.get_mut(name), default) {
+                (Some(Value::Object(target)), Value::Object(defaults)) => Self::fill(target, defaults),
+                (Some(_), _) => {}
+                (None, default) => drop(target.insert(name.clone(), default.clone())),
+            }
+        }
+    }
+
+    /// The values of `members` that `defaults` has not, or has differently.
+    pub fn beyond(members: &Members, defaults: &Members) -> Members {
+        let differing = members.iter().filter_map(|(name, value)| match (value, defaults.get(name)) {
+            (Value::Object(members), Some(Value::Object(defaults))) => {
+                let own = Self::beyond(members, defaults);
+                (!own.is_empty()).then(|| (name.clone(), Value::Object(own)))
+            }
+            (value, default) => (Some(value) != default).then(|| (name.clone(), value.clone())),
+        });
+        differing.collect()
+    }
+}
+
+impl Definitions {
+    /// The values for a new twin with these tags of its own. A `where` also sees the tags that templates give by the twin's own.
+    pub fn initial_values(&self, id: &TwinId, site: &SiteId, own_tags: &Members) -> InitialValues {
+        let mut selected = BTreeSet::new();
+        let mut values = InitialValues::default();
+        for _ in 0..2 {
+            let mut tags = own_tags.clone();
+            InitialValues::fill(&mut tags, &values.tags);
+            let twin = draft(id, site, &tags);
+            selected.extend((0..self.templates.len()).filter(|at| self.templates[*at].selects(&twin)));
+            values = InitialValues::default();
+            let templates = selected.iter().map(|at| &self.templates[*at]);
+            for template in templates.filter(|template| !template.tags.is_empty() || !template.desired.is_empty()) {
+                InitialValues::fill(&mut values.tags, &template.tags);
+                InitialValues::fill(&mut values.desired, &template.desired);
+                values.templates.push(template.name.clone());
+            }
+            if values.tags.is_empty() {
+                break;
+            }
+        }
+        values
+    }
+
+    /// The terms of the first template that admits this device.
+    pub fn admission(&self, id: &TwinId, site: &SiteId) -> Option<Admission> {
+        let admitting = || self.templates.iter().filter(|template| template.admit.is_some());
+        let twin = admitting().next().map(|_| draft(id, site, &Members::new()))?;
+        let template = admitting().find(|template| template.selects(&twin))?;
+        let patterns = self.templates.iter().filter_map(|template| template.pattern.as_ref());
+        Some(Admission {
+            pattern: template.pattern.clone()?,
+            twins_max: template.admit?,
+            rival_sites: patterns.flat_map(|pattern| pattern.rival_sites(id, site)).collect(),
+        })
+    }
+
+    /// The templates with a title that may select twins of a site.
+    pub fn device_kinds(&self, site: &SiteId) -> Vec<DeviceKind> {
+        let kind = |template: &Template| {
+            let by_id = template.pattern.as_ref().map(|pattern| pattern.condition_in(site));
+            let parts =
+                [Some(format!("site = '{site}'")), by_id, template.condition.as_ref().map(|text| format!("({text})"))];
+            Some(DeviceKind {
+                name: template.name.clone(),
+                title: template.title.clone()?,
+                condition: parts.into_iter().flatten().collect::<Vec<_>>().join(" AND "),
+                properties: template.properties.clone(),
+            })
+        };
+        self.templates
+            .iter()
+            .filter(|template| template.selector.selects(TwinFields::Site(site.as_str())))
+            .filter_map(kind)
+            .collect()
+    }
+
+    /// Describes a twin with these tags.
+    pub fn describe(&self, id: &TwinId, site: &SiteId, tags: &Members) -> TwinDescription {
+        let twin = draft(id, site, tags);
+        let mut properties = Members::new();
+        for template in self.templates.iter().filter(|template| template.selects(&twin)) {
+            InitialValues::fill(&mut properties, &template.properties);
+        }
+        let rules = self.rules.iter().filter(|rule| rule.severity.is_some() && rule.selects(TwinFields::Live(&twin)));
+        TwinDescription {
+            properties,
+            rules: rules.filter_map(|rule| Some((rule.name.clone(), rule.when.clone()?))).collect(),
+        }
+    }
+}

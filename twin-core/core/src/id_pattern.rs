@@ -1,0 +1,135 @@
+//! The patterns by which templates select twin ids.
+
+use crate::ids::{SiteId, TwinId};
+
+const SITE: &str = "{site}";
+
+/// A twin id in which one `*` may stand for any text, and one `{site}` for the twin's own site.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct IdPattern(Box<str>);
+
+impl IdPattern {
+    /// Parses a pattern. The error says what is wrong.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        if text.matches('*').count() > 1 || text.matches(SITE).count() > 1 {
+            return Err("a pattern can have one * and one {site}".to_owned());
+        }
+        if text.contains("*{site}") || text.contains("{site}*") {
+            return Err(
+                "put a separator such as - between {site} and *, or store-1 would match the ids of store-12".to_owned()
+            );
+        }
+        TwinId::new(&text.replace(SITE, "s")).map_err(|error| format!("the pattern can match no id: {error}"))?;
+        Ok(Self(text.into()))
+    }
+
+    /// Does the pattern have `{site}`?
+    pub fn has_site(&self) -> bool {
+        self.0.contains(SITE)
+    }
+
+    /// Is this a pattern for the twins of boxes?
+    pub fn is_for_boxes(&self) -> bool {
+        self.0.ends_with("@{site}")
+    }
+
+    /// The text before the `*` in one site, and the text after it. `None`: the first is the whole id.
+    pub fn in_site(&self, site: &str) -> (String, Option<String>) {
+        match self.0.split_once('*') {
+            Some((before, after)) => (before.replace(SITE, site), Some(after.replace(SITE, site))),
+            None => (self.0.replace(SITE, site), None),
+        }
+    }
+
+    /// Does the id of a twin in this site match?
+    pub fn matches(&self, id: &str, site: &str) -> bool {
+        let (before, after) = self.in_site(site);
+        id.strip_prefix(&before).is_some_and(|rest| after.map_or(rest.is_empty(), |after| rest.ends_with(&after)))
+    }
+
+    /// The other sites for which the id matches too, and whose own id is no shorter: `store-1-2` for `store-1-2-fridge` in `store-1`.
+    pub fn rival_sites(&self, id: &TwinId, site: &SiteId) -> Vec<SiteId> {
+        let Some((before, after)) = self.0.split_once(SITE) else { return Vec::new() };
+        let id = id.as_str();
+        // One side of `{site}` has no `*`, which fixes one end of the site's id.
+        let candidate = |length: usize| {
+            let start = if before.contains('*') { id.len().checked_sub(after.len() + length)? } else { before.len() };
+            id.get(start..start + length)
+        };
+        let rivals = (site.as_str().len()..=id.len()).filter_map(candidate);
+        rivals
+            .filter(|rival| *rival != site.as_str() && self.matches(id, rival))
+            .filter_map(|rival| rival.parse().ok())
+            .collect()
+    }
+
+    /// A query condition that holds for the matching ids of one site.
+    pub fn condition_in(&self, site: &SiteId) -> String {
+        match self.in_site(site.as_str()) {
+            (whole, None) => format!("deviceId = {}", quoted(&whole)),
+            (before, Some(after)) => {
+                format!("STARTSWITH(deviceId, {}) AND ENDSWITH(deviceId, {})", quoted(&before), quoted(&after))
+            }
+        }
+    }
+
+    /// A query condition that holds for the matching ids of all sites, and possibly for others.
+    pub fn wide_condition(&self) -> String {
+        let literals = self.0.split('*').flat_map(|part| part.split(SITE));
+        format!("CONTAINS(deviceId, {})", quoted(literals.max_by_key(|literal| literal.len()).unwrap_or_default()))
+    }
+}
+
+/// Can a template with this pattern, or with none, select the id? A box's twin needs a pattern for boxes, since its `desired` holds the maps.
+pub fn selects(pattern: Option<&IdPattern>, id: &TwinId, site: &SiteId) -> bool {
+    !id.is_move_placeholder()
+        && id.is_of_box_in(site) == pattern.is_some_and(IdPattern::is_for_boxes)
+        && pattern.is_none_or(|pattern| pattern.matches(id.as_str(), site.as_str()))
+}
+
+/// An id has no backslash.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "\\'"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pattern(text: &str) -> IdPattern {
+        IdPattern::parse(text).unwrap()
+    }
+
+    #[test]
+    fn a_pattern_matches_ids_of_the_twins_own_site() {
+        for (text, id, is_selected) in [
+            ("{site}-fridge-*", "store-1-fridge-3", true),
+            ("{site}-fridge-*", "store-12-fridge-3", false),
+            ("{site}-fridge", "store-1-fridge-3", false),
+            ("ab*ba", "aba", false),
+            ("*@{site}", "bs-1@store-1", true),
+            ("*", "bs-1@store-1", false),
+        ] {
+            let found = selects(Some(&pattern(text)), &id.parse().unwrap(), &"store-1".parse().unwrap());
+            assert_eq!(found, is_selected, "{text} {id}");
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_or_impossible_pattern_is_refused() {
+        for text in ["{site}*", "*{site}", "*-*", "{site}-{site}", "{store}-*", "a b", ""] {
+            assert!(IdPattern::parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_site_with_the_longer_id_is_a_rival_of_the_shorter_only() {
+        let rivals = |text, id: &str, site: &str| {
+            let rivals = pattern(text).rival_sites(&id.parse().unwrap(), &site.parse().unwrap());
+            rivals.iter().map(ToString::to_string).collect::<Vec<_>>()
+        };
+        assert_eq!(rivals("{site}-*", "store-1-2-fridge", "store-1"), ["store-1-2"]);
+        assert_eq!(rivals("{site}-*", "store-1-2-fridge", "store-1-2"), [""; 0]);
+        assert_eq!(rivals("*.{site}", "door.a.b", "b"), ["a.b"]);
+    }
+}
