@@ -25,6 +25,14 @@ pub(crate) enum Command {
     /// Block or unblock a handheld terminal's access token on the running agent.
     #[command(subcommand)]
     Token(TokenCommand),
+    /// Verify and install one file for the agent, which is connected to standard input and output. For the unit twin-agent-install.
+    #[command(hide = true)]
+    Install {
+        /// The file of installers.
+        installers: PathBuf,
+        /// A directory for the copy of the file, to which the agent has no access.
+        directory: PathBuf,
+    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -100,6 +108,9 @@ pub(crate) struct RunArgs {
     pub(crate) lan: Option<String>,
     #[command(flatten)]
     pub(crate) content: ContentArgs,
+    /// The TOML file of installers: the commands that install signed content, and the key for updates of the agent. None by default.
+    #[arg(long, env = "TWIN_AGENT_INSTALLERS", value_name = "FILE")]
+    pub(crate) installers: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]

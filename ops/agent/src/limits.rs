@@ -195,3 +195,16 @@ pub(crate) const REPORTED_MAPS_MEMBERS_MAX: usize = 900;
 
 /// Longest wait for a content to complete before its signature is verified. Below the usual timeouts of HTTP clients.
 pub(crate) const CONTENT_WAIT: Duration = Duration::from_secs(20);
+
+/// The file of installers, and a file with an attempt or the agent's versions.
+pub(crate) const INSTALL_FILE_BYTES_MAX: u64 = 256 << 10;
+/// An installer's command without a `timeout`: enough to flash a controller over a serial line.
+pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// A new version of the agent must reconnect within this time, unless its installer has a `timeout`.
+pub(crate) const TRIAL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// The time that the root unit gets beyond its command's, to copy and verify the file.
+pub(crate) const ROOT_COPY_TIME: Duration = Duration::from_secs(15 * 60);
+/// The largest content, and so the largest file that the root unit takes.
+pub(crate) const INSTALLED_BYTES_MAX: u64 = 4 << 30;
+/// The end of a command's output that fits into a rejection beside its status.
+pub(crate) const OUTPUT_END_CHARS: usize = 140;

@@ -89,12 +89,20 @@ impl Maps {
     }
 }
 
+/// Checks the `modbus` and `mqtt` properties of a box's twin, as a box does before it runs them.
+///
+/// # Errors
+/// The first mistake, after the name of its member.
+pub fn check_maps(desired: &serde_json::Map<String, Value>) -> Result<(), String> {
+    Maps::parse(desired, "site").map(drop)
+}
+
 /// Deserializes a part of the maps.
 pub(crate) fn member<T: DeserializeOwned>(place: &str, value: Value) -> Result<T, String> {
     serde_json::from_value(value).map_err(|error| format!("{place}: {error}"))
 }
 
-/// Parses a duration such as `500ms`, `5s`, `1m` or `2h`, of at most a day.
+/// Parses a duration such as `500ms`, `5s`, `1m`, `2h` or `PT5M`, of at most a day.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     duration_up_to(text, 24)
 }
@@ -104,7 +112,8 @@ pub(crate) fn duration_up_to(text: &str, hours_max: u64) -> Result<Duration, Str
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let unit_ms = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000)].into_iter().find(|(name, _)| *name == unit);
     let ms = number.parse::<u32>().ok().zip(unit_ms).map(|(number, (_, unit_ms))| u64::from(number) * unit_ms);
-    ms.filter(|ms| (1..=hours_max * 3_600_000).contains(ms))
+    ms.or_else(|| twin_core::duration_text::parse(text))
+        .filter(|ms| (1..=hours_max * 3_600_000).contains(ms))
         .map(Duration::from_millis)
         .ok_or_else(|| format!("{text:?} is not a duration from 1ms to {hours_max}h"))
 }

@@ -45,8 +45,8 @@ impl Drivers {
         Ok(drivers)
     }
 
-    /// Applies or rejects each new version of the maps. Returns only if a driver has crashed.
-    pub(crate) async fn follow_maps(mut self, kept: KeptMaps) {
+    /// Applies or rejects each new version of the maps. Returns only if a driver has crashed. The `installed` properties are not maps.
+    pub(crate) async fn follow_maps(mut self, kept: KeptMaps, installed: Vec<String>) {
         let agent = Arc::clone(&self.agent);
         let subscriber = agent.reader.subscribe(TwinPatterns(vec![agent.own_id.to_string()]), false);
         loop {
@@ -54,7 +54,8 @@ impl Drivers {
                 _ = subscriber.next() => {}
                 Some(_) = self.tasks.join_next() => return,
             }
-            let Some((maps, version)) = agent.reader.desired(&agent.own_id) else { continue };
+            let Some((mut maps, version)) = agent.reader.desired(&agent.own_id) else { continue };
+            let has_installed = installed.iter().filter_map(|property| maps.remove(property)).count() > 0;
             if kept.overrides(maps.is_empty(), version) {
                 self.report_maps().await;
                 continue;
@@ -67,12 +68,18 @@ impl Drivers {
                     if *is_new && let Err(error) = tokio::task::block_in_place(|| agent.file.save_maps(&self.maps)) {
                         tracing::error!(%error, "failed to store the Modbus and MQTT configuration (maps)");
                     }
-                    self.report_maps().await;
-                    agent.gateway.ack_desired(id, version).await
+                    // An acknowledgement would also cover a file that is not installed yet.
+                    if self.report_maps().await && has_installed {
+                        Ok(())
+                    } else {
+                        agent.gateway.ack_desired(id, version).await.map(drop)
+                    }
                 }
-                Err(error) => {
-                    agent.gateway.reject_desired(id, &twin_gateway::Path::root(), version, &shortened(error)).await
-                }
+                Err(error) => agent
+                    .gateway
+                    .reject_desired(id, &twin_gateway::Path::root(), version, &shortened(error))
+                    .await
+                    .map(drop),
             };
             if let Err(error) = answered {
                 tracing::warn!(%error, "failed to queue the report of whether the new Modbus and MQTT configuration (maps) was applied");
@@ -81,8 +88,8 @@ impl Drivers {
         }
     }
 
-    /// Reports the maps that run. Only that ends the rejection of a property which was not set again.
-    async fn report_maps(&self) {
+    /// Reports the maps that run. Only that ends the rejection of a property which was not set again. Returns whether they fit.
+    async fn report_maps(&self) -> bool {
         let maps = Value::from(self.maps.clone());
         let fits = maps.to_string().len() <= REPORTED_MAPS_BYTES_MAX && members(&maps) <= REPORTED_MAPS_MEMBERS_MAX;
         let running = if fits { self.maps.clone() } else { Object::new() };
@@ -93,6 +100,7 @@ impl Drivers {
         {
             tracing::warn!(%error, "failed to report the active Modbus and MQTT configuration (maps)");
         }
+        fits
     }
 
     /// Restarts the drivers with new maps, and returns whether they were new. After an error the old ones keep running.

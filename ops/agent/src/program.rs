@@ -8,16 +8,18 @@ use tracing_subscriber::EnvFilter;
 use twin_runner::RunnerCommand;
 
 use crate::cli::{Cli, Command, RunArgs, TokenCommand};
+use crate::install::{self, Installer, Launcher};
+use crate::service::Exit;
 use crate::{api, log_tail, service, trial};
 
-/// Runs the agent with these flags, on the current Tokio runtime, until `stop` resolves or the agent fails.
+/// Runs the agent with these flags, on the current Tokio runtime, until `stop` resolves or the agent fails. Installers do not run.
 pub async fn run(
     flags: Vec<String>,
     runner: RunnerCommand,
     stop: impl Future<Output = ()> + Send,
 ) -> anyhow::Result<()> {
     let cli = Cli::try_parse_from(std::iter::once("twin-agent".to_owned()).chain(flags))?;
-    service::run(cli.run, runner, std::pin::pin!(stop)).await
+    service::run(cli.run, Vec::new(), runner, std::pin::pin!(stop)).await.map(drop)
 }
 
 /// The program `twin-agent`.
@@ -35,18 +37,21 @@ pub fn main() -> ExitCode {
         .map_err(Into::into)
         .and_then(|runtime| {
             runtime.block_on(async {
-                match cli.command {
-                    None => run_until_signal(cli.run).await.map(|()| true),
+                let is_ok = match cli.command {
+                    None => return run_until_signal(cli.run).await,
                     Some(Command::Try(trial)) => trial::run(trial).await,
                     Some(Command::Status(local)) => api::print_status(&local.socket_to_connect()).await,
                     Some(Command::Token(TokenCommand::Block(args))) => api::block_token(&args, true).await,
                     Some(Command::Token(TokenCommand::Unblock(args))) => api::block_token(&args, false).await,
-                }
+                    Some(Command::Install { installers, directory }) => {
+                        install::serve_as_root(&installers, &directory).await
+                    }
+                }?;
+                Ok(if is_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
             })
         });
     match result {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
+        Ok(code) => code,
         Err(error) => {
             // Some errors of libraries repeat their cause.
             let add =
@@ -57,7 +62,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-async fn run_until_signal(args: RunArgs) -> anyhow::Result<()> {
+async fn run_until_signal(args: RunArgs) -> anyhow::Result<ExitCode> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let stop = async {
@@ -66,5 +71,16 @@ async fn run_until_signal(args: RunArgs) -> anyhow::Result<()> {
             _ = interrupt.recv() => {}
         }
     };
-    service::run(args, RunnerCommand::this_program(), std::pin::pin!(stop)).await
+    let mut stop = std::pin::pin!(stop);
+    let installers = Installer::load_all(args.installers.as_deref())?;
+    let launcher = Launcher::find()?;
+    tokio::select! {
+        () = &mut stop => return Ok(ExitCode::SUCCESS),
+        () = launcher.launch(&installers, &args.local.state_dir) => {}
+    }
+    match service::run(args, installers, RunnerCommand::this_program(), stop).await? {
+        Exit::Stopped => Ok(ExitCode::SUCCESS),
+        Exit::Confirmed => Ok(ExitCode::from(install::CONFIRMED)),
+        Exit::Updated => Err(anyhow::Error::new(launcher.restart()).context("cannot restart the agent")),
+    }
 }

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
-use twin_gateway::{Credentials, Gateway, Lan, Options, TwinId};
+use twin_gateway::{Credentials, Gateway, Lan, Options, TwinId, TwinLink};
 use twin_runner::RunnerCommand;
 
 use crate::agent::Agent;
 use crate::cli::RunArgs;
 use crate::contents::ContentSettings;
 use crate::enrolment::{InvitedBox, KeptMaps};
+use crate::install::{self, Installer, Installs};
 use crate::limits::{HUNG_AFTER, TICK};
 use crate::maps::LocalPermissions;
 use crate::modbus::LinkSettings;
@@ -25,11 +26,22 @@ use crate::twins::ReportPatch;
 use crate::watchdog::SYSTEMD;
 use crate::{api, availability, behaviours, cell_link, deletions, edits, remote, tunnels};
 
+/// Why the agent has ended without an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exit {
+    Stopped,
+    /// A new version waits for the launcher.
+    Updated,
+    /// This version was on trial, and has reconnected.
+    Confirmed,
+}
+
 pub(crate) async fn run(
     args: RunArgs,
+    installers: Vec<Installer>,
     runner: RunnerCommand,
     mut stop: Pin<&mut (dyn Future<Output = ()> + Send)>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Exit> {
     let RunArgs {
         nodes: Some(nodes),
         credentials,
@@ -41,6 +53,7 @@ pub(crate) async fn run(
         handhelds,
         lan,
         content,
+        ..
     } = args
     else {
         bail!("--nodes is required");
@@ -57,7 +70,7 @@ pub(crate) async fn run(
     let invited = InvitedBox::open(fleet, &nodes, &local.state_dir)?;
     let (credentials, inherited) = match &invited {
         Some(invited) => tokio::select! {
-            () = &mut stop => return Ok(()),
+            () = &mut stop => return Ok(Exit::Stopped),
             enrolled = invited.credentials() => enrolled?,
         },
         None => (load_credentials(&credentials.context("--credentials or --invitation is required")?)?, None),
@@ -88,9 +101,17 @@ pub(crate) async fn run(
         }
         tasks.spawn(invited.return_when_forgotten(Arc::clone(&agent), credentials.clone()));
     }
+    let installed = installers.iter().filter_map(Installer::box_property).map(str::to_owned).collect();
     tasks.spawn(
-        Drivers::start(Arc::clone(&agent), permissions, broker).await?.follow_maps(KeptMaps::in_dir(&state_dir)),
+        Drivers::start(Arc::clone(&agent), permissions, broker)
+            .await?
+            .follow_maps(KeptMaps::in_dir(&state_dir), installed),
     );
+    let installs = Installs::new(Arc::clone(&agent), state_dir.clone());
+    let is_on_trial = install::is_on_trial();
+    for installer in installers.into_iter().filter(|_| !is_on_trial) {
+        tasks.spawn(Arc::clone(&installs).run(installer));
+    }
     drop(started.set(Arc::clone(&agent)));
     tasks.spawn(Arc::clone(&agent).follow_desired());
     tasks.spawn(Arc::clone(&agent).flush_queued());
@@ -122,12 +143,16 @@ pub(crate) async fn run(
     let mut ticks = tokio::time::interval(TICK);
     let outcome = loop {
         tokio::select! {
-            () = &mut stop => break Ok(()),
+            () = &mut stop => break Ok(Exit::Stopped),
+            () = installs.staged.notified() => break Ok(Exit::Updated),
             _ = tasks.join_next() => break Err(anyhow!("an internal task of the agent has crashed")),
             now = ticks.tick() => {
                 let status = agent.gateway.status();
                 if let Some(failure) = status.disk_failure {
                     break Err(anyhow!("the outbox cannot be written: {failure}"));
+                }
+                if is_on_trial && status.connected && matches!(agent.gateway.link(&agent.own_id), TwinLink::Attached(_)) {
+                    break Ok(Exit::Confirmed);
                 }
                 // Writes wait while the disk is full, which a restart would not help.
                 let hung = agent.watchdog.hung(now).filter(|_| !status.disk_full);
@@ -140,12 +165,14 @@ pub(crate) async fn run(
             }
         }
     };
-    SYSTEMD.notify("STOPPING=1");
+    if !matches!(outcome, Ok(Exit::Updated)) {
+        SYSTEMD.notify("STOPPING=1");
+    }
     tasks.shutdown().await;
     drop(std::fs::remove_file(socket));
     let saved = agent.save(true).await;
     agent.gateway.shutdown().await;
-    outcome.and(saved)
+    outcome.and_then(|exit| saved.map(|()| exit))
 }
 
 fn load_credentials(path: &Path) -> anyhow::Result<Credentials> {

@@ -34,13 +34,13 @@ fn local(store: &Store, state_dir: &str, request: &str) -> Response {
     exchange(unix(store.dir.path().join(state_dir).join("agent.sock"), TIMEOUT).unwrap(), request, "")
 }
 
-fn rest(store: &Store, method: &str, path: &str, media_type: &str, body: &[u8]) -> Value {
+pub(crate) fn rest(store: &Store, method: &str, path: &str, media_type: &str, body: &[u8]) -> Value {
     let (status, body) = store.rest().send(method, path, &[("Content-Type", media_type)], Some(body)).status_and_json();
     assert!((200..300).contains(&status), "{path}: {body}");
     body
 }
 
-fn upload(store: &Store, bytes: &[u8]) -> ContentId {
+pub(crate) fn upload(store: &Store, bytes: &[u8]) -> ContentId {
     let id = ContentId::from_slice(digest(&SHA256, bytes).as_ref()).unwrap();
     rest(store, "PUT", &format!("content/{id}?name=a.mp4"), "application/octet-stream", bytes);
     id

@@ -16,9 +16,9 @@ use crate::store::{AGENT, BOX, Process, TIMEOUT, ask_agent};
 const MAPS: &str = r#"{"desired":{"modbus":{"models":{"fridge":{"temperature":"input\u0020256\u0020i16"}}}}}"#;
 
 /// A node with the sites `s1` and `s2`, and an invitation for three boxes.
-struct Chain {
-    node: BlockingNode,
-    dir: TempDir,
+pub(crate) struct Chain {
+    pub(crate) node: BlockingNode,
+    pub(crate) dir: TempDir,
 }
 
 impl Chain {
@@ -32,7 +32,7 @@ impl Chain {
     }
 
     /// A command of `twinctl` whose arguments have no spaces.
-    fn twinctl(&self, arguments: &str) -> Command {
+    pub(crate) fn twinctl(&self, arguments: &str) -> Command {
         let program = Path::new(AGENT).with_file_name("twinctl");
         assert!(program.exists(), "run `cargo build` first");
         let mut command = Command::new(program);
@@ -42,7 +42,7 @@ impl Chain {
     }
 
     #[track_caller]
-    fn run(&self, arguments: &str) -> String {
+    pub(crate) fn run(&self, arguments: &str) -> String {
         let ran = self.twinctl(arguments).output().unwrap();
         assert!(ran.status.success(), "{arguments}: {ran:?}");
         String::from_utf8(ran.stdout).unwrap()
@@ -56,7 +56,7 @@ impl Chain {
     }
 
     #[track_caller]
-    fn until_shown(&self, arguments: &str, text: &str) -> String {
+    pub(crate) fn until_shown(&self, arguments: &str, text: &str) -> String {
         let output = || String::from_utf8(self.twinctl(arguments).output().unwrap().stdout).unwrap();
         wait_for(text, output, |output| output.contains(text))
     }
@@ -142,6 +142,7 @@ fn boxes_enrol_from_one_image_and_are_cloned_replaced_and_forgotten() {
     drop(replacement);
     chain.run("gateway rm --site s1 --name bs-1");
     chain.run(&format!("twin delete {BOX}"));
+    chain.run(r#"template put box {"id":"*@{site}","tags":{"kind":"box"},"desired":{"modbus":{"buses":{}}}}"#);
     let mut forgotten = chain.boot("SN-3", "replacement", "");
     until_ready(&mut forgotten);
     chain.until_price("replacement", 1);
@@ -149,6 +150,8 @@ fn boxes_enrol_from_one_image_and_are_cloned_replaced_and_forgotten() {
     let key = waiting.lines().find(|line| line.starts_with("SN-3")).unwrap().split(',').nth(3).unwrap();
     chain.run(&format!("gateway accept SN-3 --site s1 --name bs-1 --replace --key {key}"));
     until("the box is enrolled again", || !chain.run("gateway waiting").contains("SN-3"));
+    let twin: Value = serde_json::from_str(&chain.run(&format!("--json twin get {BOX}"))).unwrap();
+    assert!(twin["tags"]["kind"] == "box" && twin["properties"]["desired"]["modbus"].is_null(), "{twin}");
     // A restart saves the minute that the gateway waits after a refusal.
     drop(forgotten);
     let mut returned = chain.boot("SN-3", "replacement", "");

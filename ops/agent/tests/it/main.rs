@@ -2,10 +2,12 @@
 #![allow(clippy::disallowed_methods, reason = "tests")]
 
 mod api;
+mod chain;
 mod content;
 mod declaring;
 mod examples;
 mod fleet;
+mod installers;
 mod modbus;
 mod modbus_health;
 mod mqtt;

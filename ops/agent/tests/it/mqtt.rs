@@ -12,7 +12,7 @@ use twin_visible_skip::skipped;
 
 use crate::store::{BOX, Process, Store};
 
-const MOSQUITTO: &str = "/usr/sbin/mosquitto";
+pub(crate) const MOSQUITTO: &str = "/usr/sbin/mosquitto";
 
 #[test]
 fn a_bridge_reports_gets_commands_and_loses_nothing_while_the_agent_restarts() {

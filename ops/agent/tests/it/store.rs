@@ -71,6 +71,11 @@ impl Store {
         self.agent = Some(self.start_agent("bs-1", "state", "127.0.0.1:0", &self.flags));
     }
 
+    pub(crate) fn restart_agent_with(&mut self, flags: &[&str]) {
+        self.flags = flags.iter().map(ToString::to_string).collect();
+        self.restart_agent();
+    }
+
     /// Adds a gateway to the site, and starts its agent with a state directory of the same name.
     pub(crate) fn add_box(&self, name: &str, content_listen: &str) -> Process {
         self.add_gateway(name);

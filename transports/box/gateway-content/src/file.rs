@@ -41,6 +41,11 @@ impl ContentFile {
         self.stored.size_bytes()
     }
 
+    /// The text of the cached minisign signature, which a copy of the file can be verified with.
+    pub fn signature(&self) -> Option<String> {
+        self.stored.signature.lock().as_ref().map(|file| String::from_utf8_lossy(file).into_owned())
+    }
+
     /// Verifies the content's minisign signature, and returns its trusted comment. Reads the whole file.
     ///
     /// If the cached signature fails and the gateway is connected, the node is asked for a newer one.

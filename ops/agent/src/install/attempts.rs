@@ -1,0 +1,79 @@
+//! The files in `installs/`: for each installer and twin, the last value that was run, and its outcome.
+//!
+//! **Invariant:** an attempt is stored as interrupted before anything runs. So after a crash it is rejected, and does not run again.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use ring::digest::{SHA256, digest};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use twin_gateway::TwinId;
+use twin_transports::auth::hex;
+use twin_transports::private_file;
+
+use super::settings::Installer;
+
+pub(super) const INTERRUPTED: &str = "the installation was interrupted, and is not repeated by itself";
+
+/// The last value that an installer has run for a twin.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Attempt {
+    pub(super) value: String,
+    /// `None`: the value is installed.
+    pub(super) error: Option<String>,
+    /// The success is in the outbox.
+    pub(super) is_reported: bool,
+}
+
+/// A JSON file of the state directory.
+pub(super) struct StateFile(PathBuf);
+
+impl StateFile {
+    /// The file of an attempt. `None` is the box's own twin.
+    pub(super) fn of_attempt(state_dir: &Path, installer: &Installer, device: Option<&TwinId>) -> Self {
+        let twin =
+            device.map_or_else(|| "box".to_owned(), |id| hex(&digest(&SHA256, id.as_str().as_bytes()).as_ref()[..16]));
+        Self::named(state_dir, &format!("{}.{twin}", installer.name))
+    }
+
+    pub(super) fn named(state_dir: &Path, name: &str) -> Self {
+        Self(state_dir.join("installs").join(format!("{name}.json")))
+    }
+
+    pub(super) fn read<T: DeserializeOwned>(&self) -> Result<Option<T>, String> {
+        match std::fs::read(&self.0) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            bytes => bytes
+                .and_then(|bytes| Ok(serde_json::from_slice(&bytes)?))
+                .map(Some)
+                .map_err(|error| self.failed("read", &error)),
+        }
+    }
+
+    /// Durable on return.
+    pub(super) fn write(&self, content: &impl Serialize) -> Result<(), String> {
+        let write = || {
+            self.0.parent().map_or(Ok(()), create_directory)?;
+            private_file::write(&self.0, &serde_json::to_vec(content)?)
+        };
+        write().map_err(|error| self.failed("write", &error))
+    }
+
+    pub(super) fn remove(&self) {
+        drop(std::fs::remove_file(&self.0));
+    }
+
+    fn failed(&self, verb: &str, error: &io::Error) -> String {
+        format!("cannot {verb} {}: {error}", self.0.display())
+    }
+}
+
+/// Creates a directory in the state directory, durably.
+pub(super) fn create_directory(path: &Path) -> io::Result<()> {
+    if !path.is_dir() {
+        std::fs::create_dir(path)?;
+        std::fs::File::open(path.join(".."))?.sync_all()?;
+    }
+    Ok(())
+}

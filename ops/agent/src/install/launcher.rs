@@ -1,0 +1,171 @@
+//! Runs the agent's own updates from `versions/`.
+//!
+//! The packaged program is the launcher. It runs a new version on trial, as its child, and the child exits with [`CONFIRMED`] once it has
+//! reconnected. The launcher then becomes the newest confirmed version, or else runs the agent itself.
+//!
+//! **Invariant:** a version on trial converts no file, so the previous one opens the state directory with all reports taken meanwhile.
+//! A version may convert files at its next start, which is after the confirmation.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use twin_gateway_content::{ContentFile, ContentId, names_in};
+use twin_query::order_versions;
+
+use super::attempts::{Attempt, StateFile, create_directory};
+use super::command;
+use super::settings::Installer;
+use crate::limits::TICK;
+use crate::watchdog::SYSTEMD;
+
+/// The exit code of a version on trial that has reconnected. Packaged launchers rely on it, and on both variables: never change them.
+pub(crate) const CONFIRMED: u8 = 75;
+/// Set for a version on trial.
+const TRIAL: &str = "TWIN_AGENT_TRIAL";
+/// For a launched version, the path of the packaged program.
+const LAUNCHER: &str = "TWIN_AGENT_LAUNCHER";
+
+/// Is this process a new version that has not been confirmed?
+pub(crate) fn is_on_trial() -> bool {
+    std::env::var_os(TRIAL).is_some()
+}
+
+/// `installs/versions.json`.
+#[derive(Default, Serialize, Deserialize)]
+struct Versions {
+    confirmed: Option<SignedProgram>,
+    /// Waits for its trial.
+    next: Option<SignedProgram>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SignedProgram {
+    /// The content's id, which is its name in `versions/`.
+    file: String,
+    signature: String,
+}
+
+/// Copies a verified version out of the cache, for the launcher's next start. Blocks.
+pub(super) fn stage(state_dir: &Path, id: ContentId, content: &ContentFile) -> Result<(), String> {
+    let directory = state_dir.join("versions");
+    let file = id.to_string();
+    let copy = || {
+        create_directory(&directory)?;
+        // The version that runs may be this one, and cannot be overwritten in place.
+        let part = directory.join("part");
+        std::fs::copy(content.path(), &part)?;
+        std::fs::set_permissions(&part, std::fs::Permissions::from_mode(0o700))?;
+        std::fs::File::open(&part)?.sync_all()?;
+        std::fs::rename(part, directory.join(&file))?;
+        std::fs::File::open(&directory)?.sync_all()
+    };
+    copy().map_err(|error| format!("cannot copy the new version to {}: {error}", directory.display()))?;
+    let versions = StateFile::named(state_dir, "versions");
+    let next = Some(SignedProgram { file, signature: content.signature().unwrap_or_default() });
+    versions.write(&Versions { next, ..versions.read()?.unwrap_or_default() })
+}
+
+/// The packaged program.
+pub(crate) struct Launcher {
+    path: PathBuf,
+    is_this_process: bool,
+}
+
+impl Launcher {
+    pub(crate) fn find() -> std::io::Result<Self> {
+        match std::env::var_os(LAUNCHER) {
+            Some(path) => Ok(Self { path: path.into(), is_this_process: false }),
+            None => Ok(Self { path: std::env::current_exe()?, is_this_process: true }),
+        }
+    }
+
+    /// Replaces this process by the launcher. Returns only with an error.
+    pub(crate) fn restart(&self) -> std::io::Error {
+        std::process::Command::new(&self.path).args(std::env::args_os().skip(1)).env_remove(LAUNCHER).exec()
+    }
+
+    /// Tries a staged version, and replaces this process by the confirmed one. Returns if this program is to run the agent.
+    pub(crate) async fn launch(&self, installers: &[Installer], state_dir: &Path) {
+        if is_on_trial() {
+            // Without a supervisor, nobody else would end a trial whose launcher is killed.
+            let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
+        }
+        if let Some(installer) = installers.iter().find(|installer| installer.is_agent && self.is_this_process)
+            && let Err(error) = self.launch_with(installer, state_dir).await
+        {
+            tracing::error!(error, "cannot run the updated agent; running the packaged version");
+        }
+    }
+
+    async fn launch_with(&self, installer: &Installer, state_dir: &Path) -> Result<(), String> {
+        let file = StateFile::named(state_dir, "versions");
+        let mut versions: Versions = file.read()?.unwrap_or_default();
+        let directory = state_dir.join("versions");
+        let command_of = |program: &SignedProgram| {
+            let path = directory.join(&program.file);
+            let version = installer.verify(&path, &program.signature)?;
+            let packaged = env!("CARGO_PKG_VERSION");
+            if order_versions(&version, packaged).is_none_or(std::cmp::Ordering::is_lt) {
+                return Err(format!("version {version} is older than the packaged version {packaged}"));
+            }
+            let mut command = std::process::Command::new(path);
+            command.args(std::env::args_os().skip(1)).env(LAUNCHER, &self.path);
+            Ok(command)
+        };
+        let mut failure = None;
+        // Taken before the trial, so that a power cut ends it. On a full disk, the confirmed version must still run.
+        if let Some(next) = versions.next.take() {
+            let tried = async {
+                file.write(&versions)?;
+                run_trial(command_of(&next)?, installer.timeout()).await
+            };
+            let tried = tried.await;
+            tracing::info!(file = next.file, outcome = ?tried, "the trial of a new version has ended");
+            let confirmed = Versions { confirmed: Some(next), next: None };
+            match tried.and_then(|()| file.write(&confirmed)) {
+                Ok(()) => versions = confirmed,
+                Err(error) => failure = Some(error),
+            }
+        }
+        let confirmed = versions.confirmed.as_ref().map(|program| program.file.as_str());
+        if let Err(error) = note_outcome(&StateFile::of_attempt(state_dir, installer, None), confirmed, failure) {
+            tracing::error!(error, "failed to store the outcome of the agent's update");
+        }
+        for unused in std::fs::read_dir(&directory)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter(|entry| entry.file_name().to_str() != confirmed)
+        {
+            drop(std::fs::remove_file(unused.path()));
+        }
+        let Some(program) = &versions.confirmed else { return Ok(()) };
+        Err(command_of(program)?.exec().to_string())
+    }
+}
+
+async fn run_trial(mut command: std::process::Command, timeout: Duration) -> Result<(), String> {
+    command.env(TRIAL, "1").env_remove("NOTIFY_SOCKET");
+    let mut trial = std::pin::pin!(command::run(command.into(), timeout, CONFIRMED.into()));
+    let mut ticks = tokio::time::interval(TICK);
+    SYSTEMD.notify("READY=1");
+    loop {
+        tokio::select! {
+            outcome = &mut trial => return outcome.map_err(|why| format!("the new version did not reconnect: it {why}")),
+            _ = ticks.tick() => SYSTEMD.notify("WATCHDOG=1"),
+        }
+    }
+}
+
+/// Completes the attempt, which says that it was interrupted.
+fn note_outcome(file: &StateFile, confirmed: Option<&str>, failure: Option<String>) -> Result<(), String> {
+    let Some(attempt) = file.read::<Attempt>()?.filter(|attempt| attempt.error.is_some()) else { return Ok(()) };
+    let is_confirmed = names_in(&attempt.value).any(|id| Some(id.to_string().as_str()) == confirmed);
+    if failure.is_some() || is_confirmed {
+        file.write(&Attempt { error: failure, ..attempt })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! The example chain, from its folder to the e-mail about a warm fridge.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use twin_node::NodeOptions;
+use twin_node_harness::BlockingNode;
+use twin_testkit::blocking::{until, wait_for};
+use twin_testkit::ports::free_port;
+use twin_visible_skip::skipped;
+use twin_wires::mailbox::Mailbox;
+
+use crate::fleet::Chain;
+use crate::modbus::Server;
+use crate::mqtt::MOSQUITTO;
+use crate::store::{AGENT, Process};
+
+const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/chain");
+
+#[test]
+fn three_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
+    let Some(fridge) = Server::start() else { return };
+    if !Path::new(MOSQUITTO).exists() || !Path::new("/usr/bin/mosquitto_pub").exists() {
+        return skipped("the example chain: mosquitto or its clients are not installed");
+    }
+    let port = free_port().to_string();
+    let _broker = Process::start(Command::new(MOSQUITTO).args(["-p", &port]).stderr(Stdio::null()));
+    until("the broker", || TcpStream::connect(format!("127.0.0.1:{port}")));
+    let mailbox = Mailbox::start().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let sink_hosts = vec![mailbox.addr.to_string().parse().unwrap()];
+    let chain = Chain {
+        node: BlockingNode::start(NodeOptions { sink_hosts, ..NodeOptions::local(dir.path().join("data")) }),
+        dir,
+    };
+    let bus = format!("tcp://127.0.0.1:{}", fridge.port);
+    let apply = |folder: &Path| {
+        let mut command = chain.twinctl("config apply --yes");
+        let ran = command
+            .arg(folder)
+            .env("MAIL_URL", format!("smtp://{}", mailbox.addr))
+            .env("FRIDGE_BUS", &bus)
+            .output()
+            .unwrap();
+        assert!(ran.status.success() && ran.stderr.is_empty(), "{ran:?}");
+        String::from_utf8(ran.stdout).unwrap()
+    };
+    let boot = |number: u32| {
+        let mut agent = Command::new(AGENT);
+        agent.args([
+            "--invitation",
+            "invite.json",
+            "--serial",
+            &format!("SN-000{number}"),
+            "--state-dir",
+            &format!("box-{number}"),
+        ]);
+        agent.args(["--nodes", &chain.node.quic_addr().to_string(), "--buses", &bus, "--content-listen", ""]);
+        Process::start(
+            agent
+                .args(["--broker", &format!("mqtt://127.0.0.1:{port}")])
+                .current_dir(chain.dir.path())
+                .env("RUST_LOG", "error"),
+        )
+    };
+
+    apply(Path::new(EXAMPLE));
+    chain.run("gateway invite --count 4 --out invite.json");
+    let _boxes = [1, 2, 3].map(boot);
+    let mut publish = Command::new("mosquitto_pub");
+    publish.args(["-h", "127.0.0.1", "-p", &port, "-r", "-t", "zigbee2mqtt/door-1", "-m", r#"{"contact": true}"#]);
+    assert!(publish.status().unwrap().success());
+    for store in 1..=3 {
+        chain.until_shown(&format!("--json twin get store-{store}-fridge-1"), r#""temperature":4"#);
+        chain.until_shown(&format!("--json twin get store-{store}-door-1"), r#""kind":"door""#);
+    }
+    fridge.mbpoll("-t 4 -r 0 135");
+    let told = || {
+        let mails = mailbox.received();
+        let is_told = |store: &u8| {
+            mails
+                .iter()
+                .any(|mail| mail.to == format!("store-{store}@chain.example") && mail.text.contains("very-warm"))
+        };
+        (1..=3).filter(is_told).count()
+    };
+    wait_for("each manager's e-mail", told, |managers| *managers == 3);
+
+    let copy = chain.dir.path().join("chain");
+    fs::create_dir(&copy).unwrap();
+    for file in fs::read_dir(EXAMPLE).unwrap().flatten() {
+        let line = if file.file_name() == "sites.csv" { "store-4,Nice,Europe/Paris,south,SN-0004,bs-1\n" } else { "" };
+        fs::write(copy.join(file.file_name()), fs::read_to_string(file.path()).unwrap() + line).unwrap();
+    }
+    assert_eq!(apply(&copy), "+ site store-4\n+ box SN-0004 as gateway store-4/bs-1\n2 changes applied\n");
+    let _fourth = boot(4);
+    chain.until_shown("alarm list --site store-4", "very-warm");
+}
